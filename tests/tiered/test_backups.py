@@ -1,12 +1,15 @@
-"""A cluster that starts from a backup or a clone of its disks changes nothing in the original's directory."""
+"""A cluster that starts from a backup or a clone of its disks costs neither cluster any record."""
 
 import copy
 import shutil
+import time
 
+import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
-from tiering import Topic, alter, metric, offsets_of, vltava, wait_finding
+from tiering import Topic, alter, metric, offloaded, spawn, vltava, wait_finding, wait_renewed
 
+from harness import log_files
 from harness.processes import Cluster, wait_for
 
 MOVED = "no longer needs its former directories"
@@ -16,24 +19,14 @@ def directories(store):
     return {key.split("/")[0] for key in store.objects()}
 
 
-def renewals(store):
-    return max(int(key.split("/")[2][:20]) for key in store.objects() if "/claims/" in key)
-
-
-def offloaded(cluster):
-    topic = Topic(cluster, local_retention_bytes=0)
-    topic.write(300)
-    topic.wait_offloaded(0)
-    return topic
-
-
-def back_up(topic, start):
+def back_up(topic, start, resumes=True):
     """Returns a function that starts the backup at other ports, and returns its topic."""
     broker, clone = topic.cluster.broker(1), copy.copy(topic)
     clone.written = dict(topic.written)
     broker.pause()
     backup = shutil.copytree(broker.data, topic.cluster.directory / "backup")
-    broker.resume()
+    if resumes:
+        broker.resume()
 
     def with_backup(*arguments, **settings):
         cluster = Cluster(*arguments, **settings)
@@ -46,11 +39,6 @@ def back_up(topic, start):
         return clone
 
     return start_backup
-
-
-def wait_renewed(store):
-    before = renewals(store)
-    wait_for("new claims", lambda: renewals(store) > before + 1, 60)
 
 
 def wait_logged(topic, message):
@@ -69,6 +57,7 @@ def test_a_clone_becomes_independent_of_the_running_original(start, store):
     clone = start_clone(store, remote_log_manager_copy_max_bytes_per_second=1)
     wait_finding(clone.cluster, "warning: history is still in cluster-.* has claimed")
     assert metric(clone.cluster.broker(1), "vltava_remote_former_directories") == 1
+    wait_finding(original.cluster, "warning: no objects are deleted while .*")
     clone.assert_readable()
     delete_records(clone, 150)
     alter(clone.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
@@ -88,8 +77,7 @@ def test_a_clone_becomes_independent_of_the_running_original(start, store):
 
 def test_a_clone_waits_for_an_original_that_has_not_renewed_its_claim_yet(start, files):
     original = offloaded(start(files))
-    start_clone, uploaded = back_up(original, start), original.objects(files)
-    original.cluster.broker(1).pause()
+    start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
     clone = start_clone(files, remote_log_manager_task_interval_ms=10_000)
     clone.admin.delete_topics([clone.name])[clone.name].result(60)
     original.cluster.broker(1).resume()
@@ -117,16 +105,71 @@ def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
     assert {key: files.get(key) for key in before} == before
 
 
-def test_a_segment_that_the_original_has_deleted_is_named(start, files):
+def test_an_original_that_loses_the_directory_keeps_its_history(start, files):
+    """The clone deletes the topic while the original is still copying it."""
     original = offloaded(start(files))
-    start_backup, first = back_up(original, start), original.objects(files)[0]
-    _, end = offsets_of(first)
-    delete_records(original, end)
-    wait_for("the sweep", lambda: first not in files.objects())
+    alter(original.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1)
+    start_clone = back_up(original, start, resumes=False)
+    original.cluster.destroy()
+    clone = start_clone(files)
+    wait_logged(clone, "using the object store")
+    original.cluster.start()
+    wait_finding(clone.cluster, "warning: no objects are deleted while .*")
+    vltava(clone.cluster, "topics", "delete", clone.name)
+    wait_renewed(files, 6)
+    alter(original.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
+    wait_logged(original, MOVED)
+    wait_for("the sweep", lambda: len({key.split("/")[0] for key in clone.objects(files)}) == 1, 60)
+    original.assert_readable()
+
+
+def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, files):
+    """The topic was deleted by mistake."""
+    original = offloaded(start(files))
+    original.alter(local_retention_bytes=-2)
+    original.write(300)
+    original.wait_uploaded()
+    start_backup = back_up(original, start)
+    vltava(original.cluster, "topics", "delete", original.name)
+    wait_for("the sweep", lambda: not original.objects(files))
     wait_renewed(files)
 
-    topic = start_backup(files)
-    wait_finding(topic.cluster, f"warning: history is still in .* cannot copy 1 segment.*{first} is missing")
-    topic.assert_readable(end)
-    delete_records(topic, end)
+    topic = start_backup(files, remote_log_manager_copy_max_bytes_per_second=1)
+    topic.alter(local_retention_bytes=0)
+    time.sleep(1)
+    alter(topic.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
+    wait_finding(topic.cluster, "warning: history is still in .*\nwarning: cannot copy events-0 below offset 300: .*")
+    topic.wait_offloaded(0)
+    topic.assert_readable(300)
+    delete_records(topic, 300)
     wait_finding(topic.cluster, "")
+
+
+@pytest.mark.long
+def test_a_restore_from_an_unfinished_move_names_the_former_directory(start, files):
+    original = offloaded(start(files))
+    start_backup, (former,) = back_up(original, start), directories(files)
+    wait_renewed(files)
+    start_backup(files, remote_log_manager_copy_max_bytes_per_second=1)
+    document = wait_for("the catalog", lambda: [it for it in files.objects() if "/topic-" in it and former not in it])
+    _, messages = spawn(start(files), f"restore --dry-run --from {document[0].split('/')[0]}").communicate()
+    assert f"--from {former}" in messages
+
+
+@pytest.mark.long
+def test_the_gap_in_a_backup_with_older_metadata_is_named(start, files):
+    original = offloaded(start(files))
+    start_backup, broker = back_up(original, start), original.cluster.broker(1)
+    original.write(100)
+    original.wait_offloaded(0)
+    wait_renewed(files)
+    broker.kill()
+    log = log_files.partition_directory(broker, original.name, 0)
+    saved = original.cluster.directory / "backup" / log.relative_to(broker.data)
+    shutil.rmtree(saved)
+    log.rename(saved)
+    topic = start_backup(files)
+    for _ in range(2):
+        wait_finding(topic.cluster, "critical: consumers skip records of events-0: offsets 300-399 are in neither tier")
+        topic.write(1)
+        topic.wait_uploaded()

@@ -2,12 +2,14 @@
 
 import json
 import shutil
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
-from tiering import LATEST_TIERED, MIB, Topic, alter, metric, offsets_of, vltava
+from tiering import LATEST_TIERED, MIB, Topic, alter, metric, offloaded, offsets_of, vltava, wait_finding, wait_renewed
 
+from harness.object_store import FileStore
 from harness.processes import wait_for
 
 
@@ -25,6 +27,38 @@ def test_nothing_is_uploaded_to_an_empty_mount_point(start, files):
     alter(cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
     topic.wait_offloaded()
     topic.assert_readable()
+
+
+def test_a_mount_that_vanishes_before_the_first_upload_is_not_replaced(start, files, tmp_path):
+    cluster = start(files)
+    wait_renewed(files)
+    files.directory.rename(tmp_path / "unmounted")
+    time.sleep(1)
+    wait_finding(cluster, "warning: the object store is unusable on broker 1: the store does not hold .*")
+
+
+def test_an_unused_store_can_be_exchanged(start, files, tmp_path):
+    cluster, other = start(files), FileStore(tmp_path / "other")
+    wait_renewed(files)
+    cluster.destroy()
+    cluster.broker(1).settings |= other.settings
+    cluster.start()
+    wait_renewed(other)
+
+
+@pytest.mark.parametrize("message", [pytest.param("does not hold", marks=pytest.mark.long), "is an outdated copy"])
+def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(start, files, tmp_path, message):
+    cluster, other = start(files, 3), FileStore(tmp_path / "other")
+    topic, first = offloaded(cluster), cluster.broker(1)
+    if "copy" in message:
+        marker = next(key for key in files.objects() if key.endswith("cluster.json"))
+        other.put(marker, files.get(marker))
+    first.stop()
+    first.settings |= other.settings
+    cluster.start()
+    wait_finding(cluster, f".*: the object store is unusable on broker 1: the store {message}.*")
+    vltava(cluster, "topics", "delete", topic.name)
+    wait_for("the sweep", lambda: not topic.objects(files), 60)
 
 
 def test_an_internal_topic_cannot_be_tiered(start, files):

@@ -202,6 +202,22 @@ class Topic:
         wait_for("the deletion of obsolete objects", lambda: all(map(is_exact, self.partitions)), 60, 0.2)
 
 
+def offloaded(cluster: Cluster) -> Topic:
+    """A topic whose 300 records are only in the store."""
+    topic = Topic(cluster, local_retention_bytes=0)
+    topic.write(300)
+    topic.wait_offloaded(0)
+    return topic
+
+
+def wait_renewed(store: S3Store | FileStore, times: int = 2) -> None:
+    def sequence() -> int:
+        return max(map(int, re.findall(r"/claims/(\d+)", " ".join(store.objects()))), default=0)
+
+    before = sequence()
+    wait_for("new claims", lambda: sequence() >= before + times, 60)
+
+
 def offsets_of(key: str) -> tuple[int, ...]:
     """The base and end offsets in an object's name."""
     return tuple(map(int, re.findall(r"\d{20}", key)[-2:]))

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use imbl::Vector;
-use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
 use crate::map::ImageMap;
 
@@ -21,6 +21,14 @@ pub struct Claim {
     pub nonce: u64,
 }
 
+/// The broker that recorded the newest claim. It also does the jobs that a cluster needs once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holder {
+    pub broker_id: BrokerId,
+    /// When it intends to renew the claim.
+    pub interval_ms: u64,
+}
+
 /// Numbers the times that tiered storage was enabled for any topic. It names the topic's directory and is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
@@ -34,7 +42,8 @@ pub struct RemoteImage {
     /// `None` until a broker has created the cluster's directory.
     pub store_id: Option<StoreId>,
     pub claim: Claim,
-    /// Directories that were lost to another cluster, newest first. They may hold segments that this one's still lacks.
+    pub holder: Option<Holder>,
+    /// Directories that were lost to another cluster, newest first. They hold the segments that have not moved yet.
     pub former_stores: Vec<StoreId>,
     pub next_generation: Generation,
     /// The topics with `remote.storage.enable=true`.
@@ -92,6 +101,9 @@ pub struct RemoteLog {
     segments: Vector<RemoteSegment>,
     epochs: Epochs,
     size_bytes: u64,
+    /// It only decreases while the cluster keeps its directory.
+    unmoved_end: Offset,
+    last_gap: Option<Range<Offset>>,
 }
 
 /// One uploaded range of offsets. Its first batch may begin below `base_offset`.
@@ -147,7 +159,18 @@ pub enum RemoteRecord {
     },
     Claim {
         claim: Claim,
+        holder: Option<Holder>,
         former_stores: Vec<StoreId>,
+    },
+    /// The segments below this offset are in a former directory.
+    Unmoved {
+        partition: TopicPartition,
+        end_offset: Offset,
+    },
+    /// Replaces the last unmoved segment with its copy in the cluster's directory.
+    Move {
+        partition: TopicPartition,
+        segment: RemoteSegment,
     },
 }
 
@@ -155,8 +178,14 @@ impl RemoteImage {
     pub(crate) fn replay(&mut self, record: &RemoteRecord) {
         match record {
             RemoteRecord::Store { store_id } => self.store_id = Some(*store_id),
-            RemoteRecord::Claim { claim, former_stores } => {
-                (self.claim, self.former_stores) = (*claim, former_stores.clone());
+            RemoteRecord::Claim { claim, holder, former_stores } => {
+                (self.claim, self.holder, self.former_stores) = (*claim, *holder, former_stores.clone());
+            }
+            RemoteRecord::Unmoved { partition, end_offset } => {
+                Arc::make_mut(self.logs.get_or_default(*partition)).unmoved_end = *end_offset;
+            }
+            RemoteRecord::Move { partition, segment } => {
+                Arc::make_mut(self.logs.get_or_default(*partition)).replace_unmoved(*segment);
             }
             RemoteRecord::Generations { next } => self.next_generation = *next,
             RemoteRecord::Topic { topic_id, generation: None } => self.remove_topic(*topic_id),
@@ -188,6 +217,12 @@ impl RemoteImage {
         }
     }
 
+    /// Whether any segment is still in a former directory.
+    #[must_use]
+    pub fn has_unmoved(&self) -> bool {
+        self.logs.values().any(|log| log.last_unmoved().is_some())
+    }
+
     pub fn logs_of(&self, topic_id: TopicId) -> impl Iterator<Item = (&TopicPartition, &Arc<RemoteLog>)> {
         let at = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
         self.logs.range(at(0)..=at(i32::MAX))
@@ -200,7 +235,11 @@ impl RemoteImage {
     pub(crate) fn to_records(&self) -> Vec<RemoteRecord> {
         let mut records = Vec::from_iter(self.store_id.map(|store_id| RemoteRecord::Store { store_id }));
         if self.claim != Claim::default() {
-            records.push(RemoteRecord::Claim { claim: self.claim, former_stores: self.former_stores.clone() });
+            records.push(RemoteRecord::Claim {
+                claim: self.claim,
+                holder: self.holder,
+                former_stores: self.former_stores.clone(),
+            });
         }
         if self.next_generation != Generation::default() {
             records.push(RemoteRecord::Generations { next: self.next_generation });
@@ -212,6 +251,9 @@ impl RemoteImage {
             records.push(RemoteRecord::Trim { partition, start_offset: log.start_offset });
             let segments = log.segments().copied().collect();
             records.push(RemoteRecord::Append { partition, segments, epochs: log.epochs.clone() });
+            if log.unmoved_end != Offset::default() {
+                records.push(RemoteRecord::Unmoved { partition, end_offset: log.unmoved_end });
+            }
         }
         for (&partition, restore) in &self.restores {
             records.push(RemoteRecord::Restore { partition, restore: restore.clone() });
@@ -258,8 +300,19 @@ impl RemoteLog {
     /// The segment that holds `offset`, or the next one after a gap.
     #[must_use]
     pub fn segment_from(&self, offset: Offset) -> Option<&RemoteSegment> {
-        let found = self.segments.binary_search_by_key(&offset, |segment| segment.id.end_offset.plus(-1));
-        self.segments.get(found.unwrap_or_else(|index| index))
+        self.segments.get(self.index_from(offset))
+    }
+
+    /// This segment and all earlier ones are in a former directory (ADR 19).
+    #[must_use]
+    pub fn last_unmoved(&self) -> Option<&RemoteSegment> {
+        self.segments.get(self.index_from(self.unmoved_end).checked_sub(1)?)
+    }
+
+    /// The last offsets within the log that no segment holds.
+    #[must_use]
+    pub fn last_gap(&self) -> Option<Range<Offset>> {
+        self.last_gap.clone()
     }
 
     #[must_use]
@@ -283,8 +336,24 @@ impl RemoteLog {
         self.start_offset..self.end_offset()
     }
 
+    fn index_from(&self, offset: Offset) -> usize {
+        let found = self.segments.binary_search_by_key(&offset, |segment| segment.id.end_offset.plus(-1));
+        found.unwrap_or_else(|index| index)
+    }
+
+    fn replace_unmoved(&mut self, copy: RemoteSegment) {
+        let replaced = self.segments.set(self.index_from(copy.id.base_offset), copy);
+        self.size_bytes = self.size_bytes - replaced.size_bytes + copy.size_bytes;
+        self.unmoved_end = replaced.id.base_offset;
+    }
+
     fn append(&mut self, segments: &[RemoteSegment], epochs: &Epochs) {
-        self.segments.extend(segments.iter().copied());
+        for segment in segments {
+            if self.end_offset() < segment.id.base_offset {
+                self.last_gap = Some(self.end_offset()..segment.id.base_offset);
+            }
+            self.segments.push_back(*segment);
+        }
         self.size_bytes += segments.iter().map(|segment| segment.size_bytes).sum::<u64>();
         for &(epoch, start) in epochs {
             if self.epochs.last().is_none_or(|(last, _)| *last < epoch) {
@@ -297,6 +366,7 @@ impl RemoteLog {
     fn trim(&mut self, start_offset: Offset) -> usize {
         let before = self.segments.len();
         self.start_offset = start_offset;
+        self.last_gap = self.last_gap().map(|gap| gap.start.max(start_offset)..gap.end).filter(|gap| !gap.is_empty());
         while let Some(first) = self.segments.front().filter(|first| first.id.end_offset <= start_offset) {
             self.size_bytes -= first.size_bytes;
             self.segments.pop_front();

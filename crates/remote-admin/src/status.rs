@@ -18,8 +18,8 @@ pub struct Status {
     pub claim_problem: Option<String>,
     /// Another cluster's directories, from which this one still has to copy segments.
     pub former_directories: Vec<String>,
-    /// Why some of those could not be copied.
-    pub move_problem: Option<String>,
+    /// The object with which a backup or clone suspends this cluster's deletions.
+    pub hold: Option<String>,
     pub cached_bytes: usize,
     /// The tiered partitions that this broker leads.
     pub partitions: Vec<PartitionStatus>,
@@ -43,6 +43,10 @@ pub struct PartitionStatus {
     pub lag_bytes: u64,
     pub upload_problem: Option<String>,
     pub read_problem: Option<String>,
+    /// Why segments cannot be copied from a former directory.
+    pub move_problem: Option<String>,
+    /// Offsets that consumers skip.
+    pub gap_problem: Option<String>,
 }
 
 impl Status {

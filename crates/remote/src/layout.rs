@@ -3,6 +3,7 @@
 //! ```text
 //! cluster-<store id>/cluster.json
 //! cluster-<store id>/claims/<sequence>-<nonce>
+//! cluster-<store id>/claims/hold-cluster-<store id>
 //! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
@@ -49,6 +50,17 @@ pub fn parse_claim(name: &str) -> Option<Claim> {
     let (sequence, nonce) = name.split_once('-')?;
     let claim = Claim { sequence: sequence.parse().ok()?, nonce: u64::from_str_radix(nonce, 16).ok()? };
     (claim_name(claim) == name).then_some(claim)
+}
+
+/// Suspends the deletions in `store_id` while segments move from there to `target`.
+#[must_use]
+pub fn hold(store_id: StoreId, target: StoreId) -> String {
+    format!("{}/hold-{}", claims_directory(store_id), cluster_directory(target))
+}
+
+#[must_use]
+pub fn parse_hold(name: &str) -> Option<StoreId> {
+    parse_cluster_directory(name.strip_prefix("hold-")?)
 }
 
 #[must_use]

@@ -98,7 +98,9 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinato
             );
         }
     };
-    let tasks = task::spawn_isolated("remote", 2, task::critical("tiered storage", tasks));
+    // With few cores, handing each piece of a download to a second thread costs more than it gains.
+    let threads = if std::thread::available_parallelism().map_or(1, usize::from) < 4 { 1 } else { 2 };
+    let tasks = task::spawn_isolated("remote", threads, task::critical("tiered storage", tasks));
     Ok(Running {
         reader,
         store,

@@ -1,136 +1,183 @@
 //! Copies the cluster's segments from the directories that it has lost to another cluster (ADR 19).
 //!
-//! A segment keeps its name, so the remote logs do not change. Reads fall back on the former directories until every
-//! segment is copied or deleted. The manifests in the new directory are the only record of progress.
+//! Each leader copies its partitions from the end to the start, and records each copy like an upload. The newest segments
+//! are first because local retention waits for them. A hold in each former directory suspends the deletions there.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use futures::future::join_all;
-use tokio::time::sleep;
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, sleep};
+use vltava_host::{random, task};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::controller::remote::RemoteChange;
-use vltava_metadata::remote::{SegmentId, StoreId};
+use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
+use vltava_metadata::remote::{RemoteSegment, SegmentId, StoreId};
+use vltava_replica::partition::Partition;
 use vltava_storage::PartitionName;
-use vltava_types::{TopicPartition, mutation};
+use vltava_types::{Offset, TopicPartition};
 
+use crate::download;
 use crate::layout::{self, SegmentKeys};
-use crate::manifest::Manifest;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError, first_intact};
-use crate::uploader::Uploader;
-use crate::{document, download, sweeper};
+use crate::uploader::{self, Upload, Uploader};
 
-/// Also the most failed copies that are tried again in vain in one task interval.
-const CONCURRENT_COPIES: usize = 8;
-
-type Segment = (TopicPartition, SegmentId);
+const CONCURRENT_PARTITIONS: usize = 8;
+const PAUSE: Duration = Duration::from_secs(1);
 
 struct Mover<'a> {
     node: &'a Node,
     store: &'a dyn Store,
     uploader: &'a Uploader<'a>,
-    store_id: StoreId,
-    /// Any later segment is uploaded to the new directory.
-    image: &'a ClusterImage,
 }
 
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
-    loop {
-        sleep(node.task_interval()).await;
+    let (mover, mut images) = (Mover { node, store, uploader }, node.controller.images());
+    while images.wait_for(|image| !image.remote.former_stores.is_empty()).await.is_ok() {
         let image = node.image();
-        let Some(store_id) = image.remote.store_id else { continue };
-        let mover = Mover { node, store, uploader, store_id, image: &image };
-        if mover.may_continue().await
-            && mover.copy_all().await
-            && node.change(RemoteChange::EndMove { store_id }).await.is_ok()
-        {
-            let former = Vec::from_iter(image.remote.former_stores.iter().copied().map(layout::cluster_directory));
-            tracing::info!(?former, "this cluster no longer needs its former directories in the object store");
-        }
-        node.problems.clear(Job::Move);
+        let store_id = image.remote.store_id.expect("a cluster with former directories has a current one");
+        futures::join!(mover.hold(store_id, &image.remote.former_stores), mover.copy_all(store_id));
     }
 }
 
 impl Mover<'_> {
-    /// Waits for the store. Returns false if there is no move, or it is another broker's job.
-    async fn may_continue(&self) -> bool {
-        let is_moving = |image: &ClusterImage| {
-            image.remote.store_id == Some(self.store_id) && !image.remote.former_stores.is_empty()
-        };
-        while is_moving(&self.node.image()) && self.node.is_first_broker() {
-            if self.node.store_id() == Some(self.store_id) {
-                return true;
+    /// Places the holds, and ends the move.
+    async fn hold(&self, store_id: StoreId, former: &[StoreId]) {
+        let mut is_held = false;
+        while self.is_moving_to(store_id) {
+            let mut result = Ok(());
+            if self.node.access().is_some_and(|access| access.store_id == store_id && access.is_on_duty) {
+                if !self.node.image().remote.has_unmoved() {
+                    result = self.end(store_id, former).await;
+                } else if !is_held {
+                    result = self.place_holds(store_id, former).await;
+                    is_held = result.is_ok();
+                }
             }
-            sleep(self.node.task_interval()).await;
+            let problem = result.err().map(|error| format!("cannot change the hold on a former directory: {error}"));
+            self.node.problems.report(Job::Hold, problem);
+            self.pause().await;
         }
-        false
+        self.node.problems.clear(Job::Hold);
     }
 
-    /// Returns whether the move is complete.
-    async fn copy_all(&self) -> bool {
-        let (mut untried, mut failed) = (oldest_first(self.image), VecDeque::new());
-        while self.may_continue().await {
-            let is_retry = untried.is_empty();
-            let batch = self.next_batch(if is_retry { &mut failed } else { &mut untried });
-            if is_retry && (batch.is_empty() || mutation::is_off("remote-move-retry")) {
-                return true;
-            }
-            let results = join_all(batch.iter().map(|segment| self.copy(*segment, is_retry))).await;
-            let is_stalled = results
-                .iter()
-                .all(|result| result.as_ref().is_err_and(|error| is_retry || matches!(error, StoreError::Failed(_))));
-            for (segment, error) in batch.into_iter().zip(results).filter_map(|(it, result)| Some((it, result.err()?)))
-            {
-                failed.push_back(segment);
-                let problem = format!("cannot copy {} segment(s) to the new directory: {error}", failed.len());
-                self.node.problems.report(Job::Move, Some(problem));
-            }
-            if is_stalled {
-                sleep(self.node.task_interval()).await;
+    async fn place_holds(&self, store_id: StoreId, former: &[StoreId]) -> Result<(), StoreError> {
+        for directory in former {
+            self.store.put(&layout::hold(*directory, store_id), vec![]).await?;
+        }
+        Ok(())
+    }
+
+    async fn end(&self, store_id: StoreId, former: &[StoreId]) -> Result<(), StoreError> {
+        for key in former.iter().map(|directory| layout::hold(*directory, store_id)) {
+            // A clone that may only read there has no hold to delete.
+            if !matches!(self.store.get(&key, None).await, Err(StoreError::NotFound(_))) {
+                self.store.delete(vec![key]).await?;
             }
         }
-        false
-    }
-
-    /// Drops the segments that have been deleted meanwhile.
-    fn next_batch(&self, queue: &mut VecDeque<Segment>) -> Vec<Segment> {
-        let (newest, generations) = (self.node.image(), &self.image.remote.topics);
-        let is_listed = |&(partition, id): &Segment| {
-            !sweeper::is_obsolete(&newest, partition, generations[&partition.topic_id], id)
-        };
-        std::iter::from_fn(|| queue.pop_front()).filter(is_listed).take(CONCURRENT_COPIES).collect()
-    }
-
-    async fn copy(&self, segment: Segment, is_retry: bool) -> Result<(), StoreError> {
-        let keys = self.keys(self.store_id, segment);
-        let download =
-            |store_id| async move { download::segment(self.store, self.uploader, &self.keys(store_id, segment)).await };
-        // A failed attempt may have damaged the records beside an earlier attempt's manifest.
-        let found = match is_retry {
-            true => download(self.store_id).await.map(drop),
-            false => document::read::<Manifest>(self.store, &keys.manifest).await.map(drop),
-        };
-        match found {
-            Err(StoreError::NotFound(_)) => {}
-            Err(StoreError::Corrupt(_)) if is_retry => {}
-            found => return found,
+        if self.node.change(RemoteChange::EndMove { store_id }).await.is_ok() {
+            let former = Vec::from_iter(former.iter().copied().map(layout::cluster_directory));
+            tracing::info!(?former, "this cluster no longer needs its former directories in the object store");
         }
-        let (upload, _memory) = first_intact(&self.image.remote.former_stores, download).await?;
-        self.uploader.throttle(&upload).await;
-        self.uploader.write(&keys, upload).await
+        Ok(())
     }
 
-    fn keys(&self, store_id: StoreId, (TopicPartition { topic_id, partition }, id): Segment) -> SegmentKeys {
-        let name = PartitionName { topic: self.image.topics[&topic_id].name.clone(), partition };
-        SegmentKeys::new(&layout::partition_directory(store_id, &name, self.image.remote.topics[&topic_id]), id)
+    /// The partitions take turns, one segment each.
+    async fn copy_all(&self, store_id: StoreId) {
+        let mut failed_at: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
+        while self.is_moving_to(store_id) {
+            let interval = self.node.task_interval();
+            failed_at.retain(|_, at| at.elapsed() < interval);
+            let led = self.node.led_partitions().into_iter().map(|partition| partition.id());
+            let due = Vec::from_iter(led.filter(|id| !failed_at.contains_key(id)));
+            let copies = stream::iter(due).map(|id| async move { (id, self.copy_next(store_id, id).await) });
+            let (mut copies, mut has_copied) = (copies.buffer_unordered(CONCURRENT_PARTITIONS), false);
+            while let Some((id, result)) = copies.next().await {
+                has_copied |= result == Ok(true);
+                failed_at.extend(result.is_err().then(|| (id, Instant::now())));
+                self.node.problems.report(Job::Move(id), result.err());
+            }
+            if !has_copied {
+                self.pause().await;
+            }
+        }
+    }
+
+    /// Returns whether a copy was recorded.
+    async fn copy_next(&self, store_id: StoreId, id: TopicPartition) -> Result<bool, String> {
+        let image = self.node.image();
+        let next = last_unmoved(self.node, &image, id).filter(|_| self.node.store_id() == Some(store_id));
+        let Some((name, leader, old)) = next else { return Ok(false) };
+        let download = |former| {
+            let keys = SegmentKeys::new(&layout::partition_directory(former, &name, leader.generation), old.id);
+            async move { download::segment(self.store, self.uploader, &keys).await }
+        };
+        let (upload, _memory) = match first_intact(&image.remote.former_stores, download).await {
+            Ok(downloaded) => downloaded,
+            Err(StoreError::Failed(error)) => return Err(error),
+            Err(damage) => {
+                let memory = self.uploader.reserve(old.size_bytes).await;
+                let Some(partition) = self.node.replicas.partition(id) else { return Ok(false) };
+                match task::blocking(move || read_local(&partition, leader, old.id)).await? {
+                    Local::Found(upload) => (upload, memory),
+                    Local::Unknown => return Err(format!("cannot copy {name} yet: {damage}")),
+                    Local::StartsAt(offset) => {
+                        return Err(format!("cannot copy {name} below offset {offset}: {damage}"));
+                    }
+                }
+            }
+        };
+        // A restore finds the history by the epochs of the first uploads.
+        let copy = upload.manifest.segment(old.id.leader_epoch, random::u64() as u32);
+        let segment = RemoteSegment { uploaded_at: old.uploaded_at, ..copy };
+        self.uploader
+            .store(&name, leader, segment.id, upload, |store_id| RemoteChange::Move { leader, store_id, segment })
+            .await
+    }
+
+    fn is_moving_to(&self, store_id: StoreId) -> bool {
+        let remote = &self.node.image().remote;
+        remote.store_id == Some(store_id) && !remote.former_stores.is_empty()
+    }
+
+    async fn pause(&self) {
+        sleep(PAUSE.min(self.node.task_interval())).await;
     }
 }
 
-/// The other cluster's retention deletes in about this order.
-fn oldest_first(image: &ClusterImage) -> VecDeque<Segment> {
-    let logs = image.remote.logs.iter();
-    let mut segments = Vec::from_iter(logs.flat_map(|(partition, log)| log.segments().map(move |it| (partition, it))));
-    segments.sort_by_key(|(_, segment)| segment.uploaded_at);
-    segments.into_iter().map(|(partition, segment)| (*partition, segment.id)).collect()
+/// `None` unless this broker leads the partition.
+fn last_unmoved(
+    node: &Node,
+    image: &ClusterImage,
+    id: TopicPartition,
+) -> Option<(PartitionName, RemoteLeader, RemoteSegment)> {
+    let segment = *image.remote.logs.get(&id)?.last_unmoved()?;
+    let state = image.partition(id.topic_id, id.partition).filter(|state| state.leader == Some(node.config.node_id))?;
+    let name = PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition };
+    let generation = image.remote.topics[&id.topic_id];
+    Some((name, RemoteLeader { partition: id, generation, leader_epoch: state.leader_epoch }, segment))
+}
+
+/// What the leader's disk has of a segment.
+enum Local {
+    Found(Upload),
+    /// The earlier records are missing.
+    StartsAt(Offset),
+    /// The leader is not ready.
+    Unknown,
+}
+
+/// Blocks on the disk.
+fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Result<Local, String> {
+    let Ok(Some(position)) = partition.tier_position(Some(leader.leader_epoch)) else { return Ok(Local::Unknown) };
+    let (start, local_start) = (id.base_offset.max(position.log_start_offset()), position.reader.log_start_offset());
+    if start < local_start {
+        return Ok(Local::StartsAt(local_start.min(id.end_offset)));
+    }
+    if position.last_stable_offset < id.end_offset {
+        return Ok(Local::Unknown);
+    }
+    let upload = uploader::read(&position.reader, start..id.end_offset, u64::MAX).map_err(|error| error.to_string())?;
+    Ok(if upload.manifest.end_offset() == id.end_offset { Local::Found(upload) } else { Local::Unknown })
 }

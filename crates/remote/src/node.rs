@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_config::BrokerConfig;
@@ -28,11 +29,29 @@ pub struct Node {
     pub config: Arc<BrokerConfig>,
     pub controller: Arc<dyn Controller>,
     pub replicas: Arc<ReplicaManager>,
-    /// The cluster's directory, if the last check found its claim held. Nothing is written or deleted without it.
-    pub verified_store: watch::Sender<Option<StoreId>>,
+    /// Nothing is written or deleted without it.
+    pub access: Mutex<Option<Access>>,
     pub counters: Arc<Counters>,
     pub problems: Problems,
     images: watch::Receiver<Arc<ClusterImage>>,
+}
+
+/// What the last check of the store allows this broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Access {
+    pub store_id: StoreId,
+    /// Whether it does the jobs that a cluster needs once. It is harmless if two brokers do.
+    pub is_on_duty: bool,
+    /// Whether a cluster that has lost the directory has had the time to place its hold.
+    pub is_settled: bool,
+    /// The directory of a cluster that is copying from this one.
+    pub hold: Option<StoreId>,
+}
+
+impl Access {
+    pub const fn may_delete(&self) -> bool {
+        self.is_settled && self.hold.is_none()
+    }
 }
 
 impl Node {
@@ -42,7 +61,7 @@ impl Node {
             config,
             controller,
             replicas,
-            verified_store: watch::Sender::new(None),
+            access: Mutex::default(),
             counters: Arc::default(),
             problems: Problems::default(),
         }
@@ -53,8 +72,12 @@ impl Node {
         Arc::clone(&self.images.borrow())
     }
 
+    pub fn access(&self) -> Option<Access> {
+        *self.access.lock()
+    }
+
     pub fn store_id(&self) -> Option<StoreId> {
-        *self.verified_store.borrow()
+        self.access().map(|access| access.store_id)
     }
 
     /// A setting that is never negative, with its dynamic value.
@@ -69,11 +92,6 @@ impl Node {
 
     pub fn task_interval(&self) -> Duration {
         self.duration("remote.log.manager.task.interval.ms")
-    }
-
-    /// Whether this broker does the jobs that a cluster needs once. It is harmless if two believe so.
-    pub fn is_first_broker(&self) -> bool {
-        self.image().live_brokers().next().is_some_and(|broker| broker.broker_id == self.config.node_id)
     }
 
     /// The tiered partitions that this broker leads.

@@ -25,7 +25,7 @@ use crate::status::Job;
 use crate::store::{Store, StoreError, first_intact, retry_if_corrupt};
 use crate::{document, sweeper};
 
-const READ_AHEAD_BLOCKS: usize = 4;
+const READ_AHEAD_BLOCKS: usize = 8;
 const CONCURRENT_DOWNLOADS: usize = 32;
 
 pub struct Reader {
@@ -181,7 +181,9 @@ impl Reader {
         let result = result.map_err(|error| self.on_error(&segment, &error));
         self.cache.lock().complete(segment.key(block), result, size, Instant::now());
         // A hung disk may hold the partition's lock.
-        task::blocking(move || segment.partition.wake_readers()).await;
+        if !segment.partition.try_wake_readers() {
+            task::blocking(move || segment.partition.wake_readers()).await;
+        }
     }
 
     async fn get(&self, segment: &Segment, block: Option<Block>) -> Result<Content, StoreError> {

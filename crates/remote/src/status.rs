@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use vltava_host::task;
 use vltava_metadata::remote::RestoreState;
 pub use vltava_remote_admin::{PartitionStatus, Status};
 use vltava_replica::partition::{Partition, TierPosition};
-use vltava_types::TopicPartition;
+use vltava_types::{Offset, TopicPartition};
 
 use crate::node::Node;
 use crate::{RemoteStorage, layout, plan};
@@ -70,7 +71,7 @@ impl RemoteStorage {
             },
             catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
             deletion_problem: problems.get(Job::Sweep),
-            claim_problem: problems.get(Job::Claim),
+            claim_problem: problems.get(Job::Claim).or_else(|| problems.get(Job::Hold)),
             former_directories: self
                 .node
                 .image()
@@ -80,7 +81,7 @@ impl RemoteStorage {
                 .copied()
                 .map(layout::cluster_directory)
                 .collect(),
-            move_problem: problems.get(Job::Move),
+            hold: self.node.access().and_then(|access| Some(layout::hold(access.store_id, access.hold?))),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
             partitions,
         }
@@ -91,7 +92,7 @@ fn partitions(node: &Node, topics: Option<&BTreeSet<String>>) -> Vec<PartitionSt
     let mut led = node.led_partitions();
     led.retain(|partition| topics.is_none_or(|topics| topics.contains(&partition.name().topic)));
     let status = |partition: &Arc<Partition>| match partition.tier_position(None) {
-        Ok(position) => Some(partition_status(partition, &position?, &node.problems)),
+        Ok(position) => Some(partition_status(partition, &position?, node)),
         Err(_) => restore_status(node, partition),
     };
     led.iter().filter_map(status).collect()
@@ -120,7 +121,8 @@ fn restore_status(node: &Node, partition: &Partition) -> Option<PartitionStatus>
     })
 }
 
-fn partition_status(partition: &Partition, position: &TierPosition, problems: &Problems) -> PartitionStatus {
+fn partition_status(partition: &Partition, position: &TierPosition, node: &Node) -> PartitionStatus {
+    let problems = &node.problems;
     let lagging = Vec::from_iter(plan::pending(position).into_iter().filter(|range| range.is_closed));
     let remote = position.tier.log.clone().unwrap_or_default();
     PartitionStatus {
@@ -137,7 +139,19 @@ fn partition_status(partition: &Partition, position: &TierPosition, problems: &P
         lag_bytes: lagging.iter().map(|range| range.size_bytes).sum(),
         upload_problem: problems.get(Job::Upload(partition.id())),
         read_problem: problems.get(Job::Read(partition.id())),
+        move_problem: remote.last_unmoved().and_then(|_| problems.get(Job::Move(partition.id()))),
+        gap_problem: gap(node, position)
+            .map(|gap| format!("offsets {}-{} are in neither tier", gap.start, gap.end.plus(-1))),
     }
+}
+
+/// A backup has a gap if its metadata was copied before its logs. Those of a restore were accepted by the operator.
+fn gap(node: &Node, position: &TierPosition) -> Option<Range<Offset>> {
+    let (image, id) = (node.image(), position.leader.partition);
+    let log = image.remote.logs.get(&id)?;
+    let between_tiers = Some(log.end_offset()..position.reader.log_start_offset()).filter(|gap| !gap.is_empty());
+    let restored_end = image.remote.restores.get(&id).map(|restore| restore.end_offset);
+    between_tiers.or_else(|| log.last_gap()).filter(|gap| restored_end < Some(gap.end))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,9 +159,10 @@ pub(crate) enum Job {
     Check,
     Sweep,
     Claim,
-    Move,
+    Hold,
     Catalog,
     Groups,
+    Move(TopicPartition),
     Restore(TopicPartition),
     Upload(TopicPartition),
     Read(TopicPartition),
@@ -171,9 +186,9 @@ impl Problems {
     /// Forgets old reads, and the uploads of partitions that have nothing to upload.
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
-            Job::Check | Job::Sweep | Job::Claim | Job::Move | Job::Catalog | Job::Groups => true,
+            Job::Check | Job::Sweep | Job::Claim | Job::Hold | Job::Catalog | Job::Groups => true,
             Job::Upload(partition) => is_uploading(*partition),
-            Job::Read(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
+            Job::Read(_) | Job::Move(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::remote::{Generation, SegmentId, StoreId};
+use vltava_metadata::remote::{Generation, RemoteLog, SegmentId, StoreId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
 
 use crate::catalog::{self, topics::TopicCatalog};
@@ -27,6 +27,13 @@ pub fn is_obsolete(image: &ClusterImage, partition: TopicPartition, generation: 
         return generation < image.remote.next_generation;
     }
     let log = image.remote.logs.get(&partition);
+    let is_unmoved = |log: &RemoteLog| {
+        log.last_unmoved().is_some_and(|last| log.start_offset() < id.end_offset && id.end_offset <= last.id.end_offset)
+    };
+    // The object may be a copy that is about to be recorded.
+    if log.is_some_and(|log| is_unmoved(log)) && !mutation::is_off("remote-move-proof") {
+        return false;
+    }
     let is_deposed = image
         .partition(partition.topic_id, partition.partition)
         .is_some_and(|state| id.leader_epoch < state.leader_epoch);
@@ -40,19 +47,24 @@ pub async fn run(node: &Node, store: &dyn Store) {
     let mut topics = TopicCatalog::default();
     loop {
         sleep(node.task_interval()).await;
-        if !node.is_first_broker() || mutation::is_off("remote-sweep") {
+        let image = node.image();
+        let Some(access) = node.access().filter(|it| image.remote.store_id == Some(it.store_id)) else { continue };
+        if !access.is_on_duty || mutation::is_off("remote-sweep") {
             node.problems.clear(Job::Sweep);
             node.problems.clear(Job::Catalog);
             (last, topics) = Default::default();
             continue;
         }
-        let image = node.image();
-        let Some(store_id) = node.store_id().filter(|id| image.remote.store_id == Some(*id)) else { continue };
-        let sweep = Sweep { store, store_id, image };
+        let store_id = access.store_id;
+        last.take_if(|(before, _)| before.remote.store_id != Some(store_id));
+        let sweep = Sweep { node, store, store_id, image };
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
         // deletions, because a full store needs them.
         let failure = topics.update(node, store, store_id, &sweep.image).await.err();
         node.problems.report(Job::Catalog, failure.map(|error| format!("cannot save the settings of topics: {error}")));
+        if !access.may_delete() {
+            continue;
+        }
         let swept = match &last {
             Some((before, listed_at))
                 if listed_at.elapsed() < node.duration("vltava.remote.storage.sweep.interval.ms") =>
@@ -66,6 +78,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
                 node.problems.clear(Job::Sweep);
                 last = Some((sweep.image, listed_at));
             }
+            Err(_) if !sweep.may_delete() => {}
             Err(error) if node.problems.set(Job::Sweep, &error) => {
                 tracing::warn!(%error, "cannot delete obsolete objects; retrying")
             }
@@ -82,12 +95,25 @@ enum Scope {
 }
 
 struct Sweep<'a> {
+    node: &'a Node,
     store: &'a dyn Store,
     store_id: StoreId,
     image: Arc<ClusterImage>,
 }
 
 impl Sweep<'_> {
+    fn may_delete(&self) -> bool {
+        self.node.access().is_some_and(|access| access.store_id == self.store_id && access.may_delete())
+    }
+
+    /// A long sweep must notice a hold or a rival.
+    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
+        if !self.may_delete() {
+            return Err(StoreError::Failed("deletions are suspended".to_owned()));
+        }
+        self.store.delete(keys).await
+    }
+
     async fn changes_since(&self, before: &ClusterImage) -> Result<(), StoreError> {
         let (old, new) = (&before.remote, &self.image.remote);
         if old.next_generation != new.next_generation || old.topics.len() != new.topics.len() {
@@ -106,15 +132,16 @@ impl Sweep<'_> {
                 .filter(|_| old.topics.get(&id.topic_id) == Some(&generation))
                 .cloned()
                 .unwrap_or_default();
-            if known.end_offset() < start_offset {
-                // Segments may have come and gone between the two images.
+            let is_trimmed = known.start_offset() < start_offset;
+            if known.end_offset() < start_offset || (is_trimmed && known.last_unmoved().is_some()) {
+                // Segments or their copies may have come and gone between the two images.
                 self.partition(&directory, id, generation).await?;
             } else {
                 let trimmed = known.segments().take_while(|segment| segment.id.end_offset <= start_offset);
                 keys.extend(trimmed.flat_map(|segment| SegmentKeys::new(&directory, segment.id).for_deletion()));
             }
         }
-        self.store.delete(keys).await
+        self.delete(keys).await
     }
 
     async fn everything(&self) -> Result<(), StoreError> {
@@ -146,7 +173,7 @@ impl Sweep<'_> {
     async fn topic(&self, directory: &str, topic_id: TopicId, generation: Generation) -> Result<(), StoreError> {
         let Listing { objects, directories: names } = self.store.list(directory).await?;
         if topic_id.is_zero() && generation < self.image.remote.next_generation {
-            self.store.delete(catalog::keys(directory, &objects)).await?;
+            self.delete(catalog::keys(directory, &objects)).await?;
         } else {
             catalog::prune(self.store, directory, &objects).await?;
         }
@@ -170,7 +197,7 @@ impl Sweep<'_> {
             layout::parse_segment_object(name).is_some_and(|id| is_obsolete(&self.image, partition, generation, id))
         });
         let keys = names.iter().map(|name| format!("{directory}/{name}")).collect();
-        self.store.delete(keys).await
+        self.delete(keys).await
     }
 }
 

@@ -7,6 +7,7 @@
 //! 4. Have the controller record the segment. Only then may a replica delete its copy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 use vltava_host::{clock, random, task};
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
+use vltava_metadata::remote::{SegmentId, StoreId};
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_replica::quota::Quota;
 use vltava_storage::{LogReader, PartitionName, ReadLimits, StorageError};
@@ -157,26 +159,35 @@ impl<'a> Uploader<'a> {
         self.memory.acquire_many(charge(bytes)).await.expect("the semaphore is never closed")
     }
 
-    pub async fn throttle(&self, upload: &Upload) {
-        let bytes = upload.manifest.size_bytes();
-        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", bytes).await;
-    }
-
     /// Steps 2 to 4. Returns false if the store, the leader or the remote log has changed meanwhile.
     pub async fn publish(&self, name: &PartitionName, leader: RemoteLeader, upload: Upload) -> Result<bool, String> {
         let (segment, epochs) =
             (upload.manifest.segment(leader.leader_epoch, random::u64() as u32), upload.manifest.epochs());
-        self.throttle(&upload).await;
+        let change = |store_id| RemoteChange::Append { leader, store_id, segment, epochs };
+        self.store(name, leader, segment.id, upload, change).await
+    }
+
+    /// [`Uploader::publish`] under a given name, with the change that records it.
+    pub async fn store(
+        &self,
+        name: &PartitionName,
+        leader: RemoteLeader,
+        id: SegmentId,
+        upload: Upload,
+        change: impl FnOnce(StoreId) -> RemoteChange,
+    ) -> Result<bool, String> {
+        let bytes = upload.manifest.size_bytes();
+        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", bytes).await;
         let Some(store_id) = self.node.store_id() else { return Ok(false) };
         catalog::topics::announce(self.node, self.store, store_id, leader.partition)
             .await
             .map_err(|error| error.to_string())?;
-        let keys = SegmentKeys::new(&layout::partition_directory(store_id, name, leader.generation), segment.id);
+        let keys = SegmentKeys::new(&layout::partition_directory(store_id, name, leader.generation), id);
         if let Err(error) = self.write(&keys, upload).await {
             self.discard(keys).await;
             return Err(error.to_string());
         }
-        let change = RemoteChange::Append { leader, store_id, segment, epochs };
+        let change = change(store_id);
         let error = loop {
             match self.node.change(change.clone()).await {
                 Ok(()) => return Ok(true),
@@ -185,7 +196,10 @@ impl<'a> Uploader<'a> {
             }
         };
         // An earlier attempt may have been recorded, so only an image can tell.
-        if sweeper::is_obsolete(&self.node.image(), leader.partition, leader.generation, segment.id) {
+        let image = self.node.image();
+        if image.remote.store_id == Some(store_id)
+            && sweeper::is_obsolete(&image, leader.partition, leader.generation, id)
+        {
             self.discard(keys).await;
         }
         match error.code {
@@ -194,8 +208,7 @@ impl<'a> Uploader<'a> {
         }
     }
 
-    /// Steps 2 and 3.
-    pub async fn write(&self, keys: &SegmentKeys, Upload { manifest, blocks }: Upload) -> Result<(), StoreError> {
+    async fn write(&self, keys: &SegmentKeys, Upload { manifest, blocks }: Upload) -> Result<(), StoreError> {
         self.store.put(&keys.records, blocks).await?;
         let blocks = stream::iter(manifest.blocks.clone()).map(Ok);
         let verified = blocks.try_for_each_concurrent(CONCURRENT_READ_BACKS, |block| async move {
@@ -228,7 +241,7 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
     }
     // The rest of a segment has no batch if the topic was once compacted or mirrored.
     for range in plan::pending(&position) {
-        match read(&position.reader, position.pending_offset(), range.end_offset.min(end)) {
+        match read(&position.reader, position.pending_offset()..range.end_offset.min(end), MAX_SEGMENT_BYTES.into()) {
             Ok(upload) if upload.blocks.is_empty() => {}
             Ok(upload) => return Ok(Some(upload)),
             Err(StorageError::Truncated) => break,
@@ -241,11 +254,13 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
     Ok(None)
 }
 
-fn read(reader: &LogReader, base_offset: Offset, end_offset: Offset) -> Result<Upload, StorageError> {
+/// Stops after the block that reaches `max_bytes`.
+pub fn read(reader: &LogReader, offsets: Range<Offset>, max_bytes: u64) -> Result<Upload, StorageError> {
+    let (base_offset, end_offset) = (offsets.start, offsets.end);
     let mut manifest =
         Manifest { base_offset: base_offset.value(), uploaded_at: clock::now().value(), ..Manifest::default() };
     let mut blocks = vec![];
-    while manifest.size_bytes() < MAX_SEGMENT_BYTES.into() {
+    while manifest.size_bytes() < max_bytes {
         let block = reader
             .read(manifest.end_offset(), ReadLimits { max_bytes: BLOCK_BYTES, end_offset, at_least_one_batch: true })?;
         if block.is_empty() {

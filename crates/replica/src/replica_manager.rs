@@ -210,6 +210,11 @@ impl ReplicaManager {
         self.context.remote_reader.get_or_init(|| reader);
     }
 
+    /// Lets local retention delete uploaded records.
+    pub fn on_store_claimed(&self) {
+        self.context.is_store_claimed.store(true, Ordering::Release);
+    }
+
     /// The partition, if this broker hosts it.
     #[must_use]
     pub fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {

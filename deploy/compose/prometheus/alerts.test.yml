@@ -200,6 +200,21 @@ tests:
             exp_annotations:
               summary: "a cannot save configs or positions for a restore; see vltava doctor"
 
+  - name: a claim that cannot be renewed is reported
+    interval: 1m
+    input_series:
+      - series: vltava_remote_claim_failing{instance="a"}
+        values: 1x16
+      - series: vltava_remote_store_available{instance="a"}
+        values: 1x16
+    alert_rule_test:
+      - alertname: RemoteClaimFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations:
+              summary: "a cannot renew the claim to the object store; see vltava doctor"
+
   - name: history in another cluster's directory is reported until it is copied
     interval: 1m
     input_series:

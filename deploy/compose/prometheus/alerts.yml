@@ -156,6 +156,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot save configs or positions for a restore; see vltava doctor"
 
+      - alert: RemoteClaimFailing
+        expr: vltava_remote_claim_failing == 1 and vltava_remote_store_available == 1
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew the claim to the object store; see vltava doctor"
+
       - alert: RemoteHistoryShared
         expr: max without (instance, pod) (vltava_remote_former_directories) > 0
         annotations:

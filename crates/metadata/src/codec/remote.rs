@@ -3,7 +3,7 @@
 use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::controller::remote::{RemoteChange, RemoteLeader, RestoreTopic};
-use crate::remote::{Claim, RemoteRecord, RemoteSegment, Restore, RestoreSource, RestoreState, SegmentId};
+use crate::remote::{Claim, Holder, RemoteRecord, RemoteSegment, Restore, RestoreSource, RestoreState, SegmentId};
 
 wire_enum! {
     RemoteRecord {
@@ -13,22 +13,26 @@ wire_enum! {
         3 => Append { partition, segments, epochs },
         4 => Trim { partition, start_offset },
         5 => Restore { partition, restore },
-        6 => Claim { claim, former_stores },
+        6 => Claim { claim, holder, former_stores },
+        7 => Unmoved { partition, end_offset },
+        8 => Move { partition, segment },
     }
 }
 wire_struct! { Claim { sequence, nonce } }
+wire_struct! { Holder { broker_id, interval_ms } }
 wire_struct! { RemoteSegment { id, size_bytes, max_timestamp, uploaded_at } }
 wire_struct! { SegmentId { base_offset, end_offset, leader_epoch, nonce } }
 
 wire_enum! {
     RemoteChange {
-        0 => ClaimStore { store_id, claim, moves_segments },
+        0 => ClaimStore { store_id, claim, holder, moves_segments },
         1 => Append { leader, store_id, segment, epochs },
         2 => Trim { leader, start_offset },
         3 => BeginRestore { 0: request },
         4 => ResumeRestore { topic_id, skips_damaged },
         5 => EndRestore { leader, damage },
         6 => EndMove { store_id },
+        7 => Move { leader, store_id, segment },
     }
 }
 wire_struct! { RemoteLeader { partition, generation, leader_epoch } }

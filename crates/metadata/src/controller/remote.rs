@@ -12,7 +12,7 @@ use crate::configs::{Configs, InvalidConfig, TieringConfig};
 use crate::features::REMOTE_STORAGE_VERSION;
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
-use crate::remote::{Claim, Epochs, Generation, RemoteRecord, RemoteSegment, StoreId};
+use crate::remote::{Claim, Epochs, Generation, Holder, RemoteRecord, RemoteSegment, StoreId};
 pub use restore::RestoreTopic;
 
 /// Keeps the segments within half of the largest metadata snapshot.
@@ -23,7 +23,9 @@ pub const MAX_REMOTE_SEGMENTS: usize = 8_000_000;
 #[non_exhaustive]
 pub enum RemoteChange {
     /// Records the next claim. A cluster with segments can claim another directory only if it `moves_segments` there.
-    ClaimStore { store_id: StoreId, claim: Claim, moves_segments: bool },
+    ClaimStore { store_id: StoreId, claim: Claim, holder: Holder, moves_segments: bool },
+    /// Records a verified copy of the partition's last unmoved segment.
+    Move { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment },
     /// Forgets the former directories, because every segment is in this one.
     EndMove { store_id: StoreId },
     /// Records a verified upload, with the epochs of its records.
@@ -71,7 +73,7 @@ fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChang
         RemoteChange::ClaimStore { claim, .. } if claim.sequence != remote.claim.sequence + 1 => {
             return conflict("The cluster has a newer claim to the object store.");
         }
-        RemoteChange::ClaimStore { store_id, claim, moves_segments } => {
+        RemoteChange::ClaimStore { store_id, claim, holder, moves_segments } => {
             let is_new = remote.store_id != Some(store_id);
             let left = remote.store_id.filter(|_| is_new && remote.segment_count > 0);
             if left.is_some() && !moves_segments {
@@ -79,14 +81,33 @@ fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChang
             }
             let former_stores = left.iter().chain(&remote.former_stores).copied().collect();
             if is_new {
-                draft.push(MetadataRecord::Remote(RemoteRecord::Store { store_id }));
+                change_directory(draft, store_id);
             }
-            RemoteRecord::Claim { claim, former_stores }
+            RemoteRecord::Claim { claim, holder: Some(holder), former_stores }
         }
-        RemoteChange::EndMove { store_id } if remote.store_id != Some(store_id) => {
+        RemoteChange::Move { store_id, .. } | RemoteChange::EndMove { store_id }
+            if remote.store_id != Some(store_id) =>
+        {
             return conflict("The cluster has another directory in the object store.");
         }
-        RemoteChange::EndMove { .. } => RemoteRecord::Claim { claim: remote.claim, former_stores: vec![] },
+        RemoteChange::Move { leader, segment, .. } => {
+            check_leader(&draft.image, leader)?;
+            let (log, id) = (remote.logs.get(&leader.partition).cloned().unwrap_or_default(), segment.id);
+            // The copy may lack the records below the log start offset.
+            let is_next = log.last_unmoved().map(|last| last.id).is_some_and(|last| {
+                let bases = last.base_offset..=last.base_offset.max(log.start_offset());
+                last.end_offset == id.end_offset && bases.contains(&id.base_offset)
+            });
+            match (is_next, log.contains(id)) {
+                (true, _) => RemoteRecord::Move { partition: leader.partition, segment },
+                (false, true) => return Ok(()),
+                (false, false) => return conflict("The segment is not the next one to move."),
+            }
+        }
+        RemoteChange::EndMove { .. } if remote.has_unmoved() => return conflict("Some segments have not moved yet."),
+        RemoteChange::EndMove { .. } => {
+            RemoteRecord::Claim { claim: remote.claim, holder: remote.holder, former_stores: vec![] }
+        }
         RemoteChange::Append { leader, store_id, segment, ref epochs } => {
             check_leader(&draft.image, leader)?;
             let (log, id) = (remote.logs.get(&leader.partition), segment.id);
@@ -121,6 +142,13 @@ fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChang
     };
     draft.push(MetadataRecord::Remote(record));
     Ok(())
+}
+
+fn change_directory(draft: &mut Draft<'_>, store_id: StoreId) {
+    draft.push(MetadataRecord::Remote(RemoteRecord::Store { store_id }));
+    for (&partition, log) in &draft.image.remote.logs.clone() {
+        draft.push(MetadataRecord::Remote(RemoteRecord::Unmoved { partition, end_offset: log.end_offset() }));
+    }
 }
 
 /// A new leader compares its log with the remote log once, and the sweeper deletes what former leaders did not record.

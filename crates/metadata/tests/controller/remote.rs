@@ -5,10 +5,10 @@ use proptest::test_runner::RngSeed;
 use vltava_metadata::codec::{decode_records, encode_records};
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
-use vltava_metadata::remote::{Claim, Generation, RemoteSegment, SegmentId, StoreId};
+use vltava_metadata::remote::{Claim, Generation, Holder, RemoteSegment, SegmentId, StoreId};
 use vltava_metadata::{ClusterImage, MetadataRecord};
 use vltava_types::ErrorCode::{self, InvalidConfig, InvalidUpdateVersion, NotLeaderOrFollower};
-use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicPartition};
+use vltava_types::{BrokerId, Offset, PartitionIndex, TimestampMs, TopicPartition};
 
 use crate::world::World;
 
@@ -68,7 +68,14 @@ fn append(leader: RemoteLeader, base: i64, end: i64) -> RemoteChange {
 }
 
 const fn claim(store_id: StoreId, sequence: u64, moves_segments: bool) -> RemoteChange {
-    RemoteChange::ClaimStore { store_id, claim: Claim { sequence, nonce: store_id.0 }, moves_segments }
+    let holder = Holder { broker_id: BrokerId(1), interval_ms: 1 };
+    RemoteChange::ClaimStore { holder, store_id, claim: Claim { sequence, nonce: store_id.0 }, moves_segments }
+}
+
+fn moved(leader: RemoteLeader, store_id: StoreId, base: i64, end: i64) -> RemoteChange {
+    let RemoteChange::Append { mut segment, .. } = append(leader, base, end) else { unreachable!() };
+    (segment.id.nonce, segment.size_bytes) = (1, 7);
+    RemoteChange::Move { leader, store_id, segment }
 }
 
 const fn trim(leader: RemoteLeader, start: i64) -> RemoteChange {
@@ -110,7 +117,8 @@ fn a_former_leader_or_generation_is_fenced() {
 #[test]
 fn a_directory_with_segments_is_remembered_until_they_have_moved() {
     let mut world = world();
-    let (upload, second, third) = (append(leader(&world), 0, 5), StoreId(8), StoreId(9));
+    let leader = leader(&world);
+    let (upload, second, third) = (append(leader, 0, 5), StoreId(8), StoreId(9));
     for (request, is_accepted, former) in [
         (claim(STORE, 1, false), true, vec![]),
         (claim(second, 1, true), false, vec![]),
@@ -119,10 +127,19 @@ fn a_directory_with_segments_is_remembered_until_they_have_moved() {
         (upload.clone(), false, vec![]),
         (claim(STORE, 3, false), true, vec![]),
         (upload, true, vec![]),
+        (append(leader, 6, 9), true, vec![]),
         (claim(second, 4, false), false, vec![]),
         (claim(second, 4, true), true, vec![STORE]),
         (claim(second, 5, false), true, vec![STORE]),
         (claim(third, 6, true), true, vec![second, STORE]),
+        (moved(leader, second, 6, 9), false, vec![second, STORE]),
+        (moved(leader, third, 0, 5), false, vec![second, STORE]),
+        (moved(leader, third, 6, 9), true, vec![second, STORE]),
+        (moved(leader, third, 6, 9), true, vec![second, STORE]),
+        (RemoteChange::EndMove { store_id: third }, false, vec![second, STORE]),
+        (moved(leader, third, 2, 5), false, vec![second, STORE]),
+        (trim(leader, 2), true, vec![second, STORE]),
+        (moved(leader, third, 2, 5), true, vec![second, STORE]),
         (RemoteChange::EndMove { store_id: second }, false, vec![second, STORE]),
         (RemoteChange::EndMove { store_id: third }, true, vec![]),
     ] {

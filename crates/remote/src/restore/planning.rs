@@ -15,6 +15,7 @@ use super::{CONCURRENT_REQUESTS, Restorer, numbers, reports, selection};
 use crate::catalog::topics::{TopicDocument, defaults};
 use crate::layout::{self, SegmentKeys};
 use crate::manifest::Manifest;
+use crate::ownership::Marker;
 use crate::store::StoreError;
 use crate::{catalog, document};
 
@@ -94,7 +95,15 @@ impl Restorer<'_> {
             validate_only: options.is_dry_run,
         };
         self.change(RemoteChange::BeginRestore(Box::new(request))).await?;
-        let warnings = Vec::from_iter(self.retention_warning(&configs, &surveys));
+        let mut warnings = Vec::from_iter(self.retention_warning(&configs, &surveys));
+        if surveys.iter().any(|it| !it.report.missing.is_empty())
+            && let Ok(Marker { moved_from: Some(former), .. }) =
+                document::read(self.store, &layout::marker(source.store_id)).await
+        {
+            warnings.push(format!(
+                "its cluster was started from a backup or clone; the missing offsets may only be available with --from {former}"
+            ));
+        }
         Ok(Plan { partitions: surveys.into_iter().map(|it| it.report).collect(), warnings, ..Plan::default() })
     }
 

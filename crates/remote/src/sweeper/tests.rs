@@ -67,6 +67,14 @@ fn a_segment_is_obsolete_only_if_no_later_image_can_list_it() {
 }
 
 #[test]
+fn a_copy_of_an_unmoved_segment_may_still_be_recorded() {
+    let (mut image, partition) = (image(), partition(0));
+    image.replay(&MetadataRecord::Remote(RemoteRecord::Unmoved { partition, end_offset: Offset(20) }));
+    let found = [0, 10, 20].map(|base| is_obsolete(&image, partition, Generation(3), segment(base, 4, 1)));
+    assert_eq!(found, [true, false, true]);
+}
+
+#[test]
 fn a_snapshot_remembers_that_a_deleted_topic_is_obsolete() {
     let (mut image, mut loaded) = (image(), ClusterImage::default());
     image.replay(&MetadataRecord::RemoveTopic { topic_id: partition(0).topic_id });

@@ -24,6 +24,8 @@ pub struct PartitionContext {
     pub isr_proposals: IsrProposals,
     pub(super) validator: Validator,
     pub(crate) remote_reader: OnceLock<Weak<dyn RemoteReader>>,
+    /// Until it is set, this may be a backup, whose image lists objects that have been deleted since.
+    pub(crate) is_store_claimed: AtomicBool,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
@@ -53,6 +55,7 @@ impl PartitionContext {
             isr_proposals: IsrProposals::default(),
             validator: Validator::default(),
             remote_reader: OnceLock::new(),
+            is_store_claimed: AtomicBool::new(false),
             log_starts_moved: Notify::new(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),

@@ -125,7 +125,7 @@ impl State {
     }
 
     /// Local retention may delete the records below this offset.
-    pub(super) fn deletable_end(&self) -> Offset {
+    pub(super) fn deletable_end(&self, is_store_claimed: bool) -> Offset {
         let offsets = self.role.offsets();
         // The log gets new configs after the partition does, and the tier changes in a step of its own.
         let has_other_config = self.log.as_ref().is_some_and(|log| *log.config() != self.config.log);
@@ -133,7 +133,13 @@ impl State {
         if !(is_tiered || has_other_config) || mutation::is_off("remote-upload-before-deletion") {
             return offsets.high_watermark;
         }
-        self.tier.as_ref().map_or(Offset(0), Tier::end_offset).clamp(offsets.log_start_offset, offsets.high_watermark)
+        let end = self.remote_log().map_or(Offset(0), |log| {
+            // Another cluster may have deleted the objects of unmoved segments.
+            let is_stored = is_store_claimed
+                && log.last_unmoved().is_none_or(|last| last.id.end_offset <= offsets.log_start_offset);
+            if is_stored { log.end_offset() } else { log.start_offset() }
+        });
+        end.clamp(offsets.log_start_offset, offsets.high_watermark)
     }
 
     /// The epochs of the local log, or of both tiers if `epoch` precedes the local ones.
@@ -193,6 +199,12 @@ impl Partition {
     /// Tells the subscribers that a download has ended.
     pub fn wake_readers(&self) {
         self.wake_waiters(&self.state.lock());
+    }
+
+    /// [`Partition::wake_readers`], unless that would wait for the partition's lock.
+    #[must_use]
+    pub fn try_wake_readers(&self) -> bool {
+        self.state.try_lock().inspect(|state| self.wake_waiters(state)).is_some()
     }
 
     /// Call this before the same image's role is set.

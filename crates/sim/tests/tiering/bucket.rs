@@ -140,7 +140,7 @@ impl Store for Connection {
         let bytes = Bytes::from(parts.concat());
         if segment_of(key).is_some() {
             let earlier = self.bucket.lock().sent.insert(key.to_owned(), bytes.clone());
-            assert!(earlier.is_none_or(|earlier| earlier == bytes), "the name {key} was used again");
+            assert!(earlier.is_none(), "the name {key} was used again");
         }
         self.write(vec![(key.to_owned(), Some(bytes))])
     }

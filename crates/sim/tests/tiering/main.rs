@@ -85,7 +85,7 @@ fn disabling_any_rule_is_detected() {
         ("remote-checksum", "a_failing_store", "was served"),
         ("remote-sweep", "a_failing_store", "orphaned"),
         ("remote-claim", "a_cluster_from_a_backup", "belongs to another cluster"),
-        ("remote-move-retry", "a_cluster_from_a_backup", "is recorded, but"),
+        ("remote-move-proof", "a_cluster_from_a_backup", "is recorded, but"),
         ("remote-continue", "unclean_elections", "in neither tier"),
         ("remote-producers", "acknowledged_records", "is duplicated"),
         ("remote-stable-offset", "only_committed", "an aborted record is shown"),

@@ -1,5 +1,7 @@
 use std::collections::BTreeSet;
 
+use vltava_types::BrokerId;
+
 use super::*;
 
 const fn claim(sequence: u64, nonce: u64) -> Claim {
@@ -7,15 +9,38 @@ const fn claim(sequence: u64, nonce: u64) -> Claim {
 }
 
 #[test]
-fn a_starting_cluster_lets_a_running_one_renew_first() {
-    let (mut renewal, start, interval) = (Renewal::new(claim(5, 0)), Instant::now(), Duration::from_secs(30));
-    let is_due =
-        |renewal: &mut Renewal, sequence, at| renewal.on_held(claim(sequence, 0), interval, start + interval * at);
-    assert_eq!([0, 2, 3].map(|at| is_due(&mut renewal, 5, at)), [false, false, true]);
-    renewal.on_failure();
-    assert_eq!([4, 6, 7].map(|at| is_due(&mut renewal, 5, at)), [false, false, true]);
-    assert_eq!([7, 8].map(|at| is_due(&mut renewal, 6, at)), [false, true]);
-    assert_eq!([5, 6].map(|sequence| renewal.is_exclusive(claim(sequence, 0))), [false, true]);
+fn a_listing_shows_the_standing_of_a_claim() {
+    for (stored, expected) in [
+        (vec![claim(4, 1), claim(5, 0)], Standing::Held),
+        (vec![claim(4, 0)], Standing::Unwritten),
+        (vec![claim(3, 0)], Standing::Outdated),
+        (vec![claim(5, 0), claim(5, 1)], Standing::Lost),
+        (vec![claim(5, 0), claim(6, 0)], Standing::Lost),
+    ] {
+        assert_eq!(standing(claim(5, 0), &stored), expected, "{stored:?}");
+    }
+}
+
+#[test]
+fn the_holder_renews_first_and_a_starting_broker_last() {
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let holder = |id, seconds: u64| Holder { broker_id: BrokerId(id), interval_ms: seconds * 1000 };
+    let seen = |sequence, holder, time| Observation { claim: claim(sequence, 0), holder: Some(holder), at: at(time) };
+    let due = |schedule: &Schedule| (0..).find(|time| schedule.is_renewal_due(at(*time))).unwrap();
+
+    let mut schedule = Schedule::new(holder(1, 5), seen(5, holder(1, 30), 0));
+    schedule.on_outage(at(50));
+    assert_eq!(due(&schedule), 90);
+    schedule.on_outage(at(80));
+    assert_eq!(due(&schedule), 110);
+    schedule.observe(seen(6, holder(2, 5), 200));
+    assert_eq!(due(&schedule), 210);
+    schedule.observe(seen(7, holder(1, 5), 300));
+    assert_eq!(due(&schedule), 305);
+    schedule.on_write(false, at(300));
+    assert_eq!(due(&schedule), 315);
+    assert_eq!(schedule.settling_time(), Duration::from_secs(90));
 }
 
 /// Three clusters from the same disks, and their store. A cluster's nonce is its index.

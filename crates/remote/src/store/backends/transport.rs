@@ -32,6 +32,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_BYTES_PER_SECOND: usize = 200 << 10;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
+/// A connection's buffer stays in the processor's cache until it is copied.
+const BUFFER_BYTES: usize = 128 << 10;
+
 #[derive(Clone, Debug)]
 pub struct Transport(Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>);
 
@@ -67,6 +70,7 @@ impl Transport {
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
         Self(
             Client::builder(TokioExecutor::new())
+                .http1_max_buf_size(BUFFER_BYTES)
                 .pool_timer(TokioTimer::new())
                 .pool_idle_timeout(IDLE_TIMEOUT)
                 .build(https),

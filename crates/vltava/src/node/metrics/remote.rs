@@ -45,7 +45,13 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     let help = "0 while this broker cannot use the object store";
     out.gauge("vltava_remote_store_available", help, status.store_problem.is_none().into())?;
     let help = "1 while obsolete objects cannot be deleted";
-    out.gauge("vltava_remote_deletions_failing", help, status.deletion_problem.is_some().into())?;
+    out.gauge(
+        "vltava_remote_deletions_failing",
+        help,
+        (status.deletion_problem.is_some() || status.hold.is_some()).into(),
+    )?;
+    let help = "1 while the claim to the cluster's directory cannot be renewed";
+    out.gauge("vltava_remote_claim_failing", help, status.claim_problem.is_some().into())?;
     let help = "1 while configs or groups' positions cannot be saved for a restore";
     out.gauge("vltava_remote_catalog_failing", help, status.catalog_problem.is_some().into())?;
     let help = "Directories of other clusters from which segments still have to be copied";

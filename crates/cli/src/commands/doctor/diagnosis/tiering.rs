@@ -1,6 +1,6 @@
 //! Tiered storage, as each broker reports it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_remote_admin::{PartitionStatus, Status};
 
@@ -31,7 +31,7 @@ pub fn stores(facts: &Facts) -> Vec<Finding> {
             ),
         };
         let brokers = some_of(brokers.iter().map(|status| format!("broker {}", status.broker_id)));
-        let fix = format!("{fix} Until then uploads wait, disks fill, and only local records can be read.");
+        let fix = format!("{fix} Until then uploads wait, disks fill, and reads of uploaded records may fail.");
         Finding::new(severity, Check::TieredStorage, format!("{state} on {brokers}: {problem}"), fix)
     });
     findings.collect()
@@ -45,6 +45,11 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
         let fix = "Put the object back from a backup or an earlier version. Its name has its first and end offsets. If it \
                    is gone for good, move consumers to that end offset. This is reported for ten minutes after a failed read.";
         findings.push(Finding::critical(Check::TieredStorage, format!("reads fail in {problem}"), fix));
+    }
+    if let Some(problem) = summary(&connected, |partition| partition.gap_problem.as_deref()) {
+        let fix = "This follows a start from a backup whose metadata is older than its logs. `vltava restore` in a new \
+                   cluster gets the records from the original's directory. This is reported until the log starts after them.";
+        findings.push(Finding::critical(Check::TieredStorage, format!("consumers skip records of {problem}"), fix));
     }
     if let Some(problem) = summary(&connected, |partition| partition.upload_problem.as_deref()) {
         let fix =
@@ -64,29 +69,40 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
         let problem = format!("a restore would get stale configs or positions: {problem}");
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }
-    if let Some(problem) = connected.iter().find_map(|status| status.claim_problem.as_ref()) {
-        let fix = "Check the store's space and the permissions to write and delete. The brokers retry. Until then, start no \
-                   backup or clone of this cluster.";
-        findings.push(Finding::warning(Check::TieredStorage, problem.clone(), fix));
-    }
+    findings.extend(claims(&connected));
     findings.extend(unfinished_move(&connected));
     findings
 }
 
-fn unfinished_move(brokers: &[&Status]) -> Option<Finding> {
-    let former = brokers.iter().map(|status| &status.former_directories).find(|former| !former.is_empty())?.join(", ");
-    let state = format!("history is still in {former}, which a cluster from the same disks has claimed");
-    let (problem, fix) = match brokers.iter().find_map(|status| status.move_problem.as_ref()) {
-        Some(problem) => (
-            format!("{state}; {problem}"),
-            "The brokers retry. If the other cluster has deleted the object, delete the topic, or its records up to the end \
-             offset in the object's name (`vltava kafka-delete-records`).",
-        ),
-        None => {
-            (state, "Keep that directory, and delete no topic in the other cluster, until the brokers have copied it.")
-        }
-    };
-    Some(Finding::warning(Check::TieredStorage, problem, fix))
+fn claims(brokers: &[&Status]) -> Vec<Finding> {
+    let mut findings = vec![];
+    if let Some(problem) = brokers.iter().find_map(|status| status.claim_problem.clone()) {
+        let fix = "Check the store's space and the permissions to write and delete. Without a new claim, a restarted broker uploads \
+                   and deletes nothing.";
+        findings.push(Finding::warning(Check::TieredStorage, problem, fix));
+    }
+    if let Some(hold) = brokers.iter().find_map(|status| status.hold.as_ref()) {
+        let problem = "no objects are deleted while a cluster from the same disks copies its history".to_owned();
+        let fix =
+            format!("Run `vltava doctor` on that backup or clone. If it no longer exists, delete the object {hold}.");
+        findings.push(Finding::warning(Check::TieredStorage, problem, fix));
+    }
+    findings
+}
+
+/// Each blocked partition has a finding, because each needs its own offset.
+fn unfinished_move(brokers: &[&Status]) -> Vec<Finding> {
+    let former = brokers.iter().map(|status| &status.former_directories).find(|former| !former.is_empty());
+    let state = former.map(|former| {
+        let problem =
+            format!("history is still in {}, which a cluster from the same disks has claimed", former.join(", "));
+        Finding::warning(Check::TieredStorage, problem, "Keep that directory until the brokers have copied it.")
+    });
+    let fix = "The leader retries. Put a missing or corrupt object back, or give up all records below the named offset with \
+               `vltava kafka-delete-records`.";
+    let partitions = brokers.iter().flat_map(|status| &status.partitions);
+    let problems = BTreeSet::from_iter(partitions.filter_map(|partition| partition.move_problem.clone()));
+    state.into_iter().chain(problems.into_iter().map(|it| Finding::warning(Check::TieredStorage, it, fix))).collect()
 }
 
 /// The partitions that have a problem, and the first one's. Each problem names another object.
