@@ -28,8 +28,8 @@ pub enum Standing {
 
 pub fn standing(own: Claim, stored: &[Claim]) -> Standing {
     let is_rival = |other: &Claim| *other != own && own.sequence <= other.sequence;
-    if stored.iter().any(is_rival) && !mutation::is_off("remote-claim") {
-        Standing::Lost
+    if stored.iter().any(is_rival) {
+        if mutation::is_off("remote-claim") { Standing::Held } else { Standing::Lost }
     } else if stored.contains(&own) {
         Standing::Held
     } else if own.sequence == 0 || stored.iter().any(|other| other.sequence + 1 == own.sequence) {
@@ -87,9 +87,10 @@ impl Schedule {
         self.newest.at + self.interval(self.newest) * intervals <= now
     }
 
-    /// If every broker wrote the claims, two copies of the store would both stay current.
+    /// If every broker wrote the claims, two copies of the store would both stay current. The initial claim allows
+    /// nothing, and the wait for a running cluster starts again once it is stored.
     pub fn is_write_due(&self, now: Instant) -> bool {
-        self.is_holder() || self.is_abandoned(now)
+        self.is_holder() || self.is_abandoned(now) || !self.is_exclusive(self.newest.claim)
     }
 
     pub fn is_renewal_due(&self, now: Instant) -> bool {

@@ -30,12 +30,14 @@ fn the_holder_renews_first_and_a_starting_broker_last() {
     let due = |schedule: &Schedule| (0..).find(|time| schedule.is_renewal_due(at(*time))).unwrap();
 
     let mut schedule = Schedule::new(holder(1, 5), seen(5, holder(1, 30), 0));
+    assert!(schedule.is_write_due(at(0)));
     schedule.on_outage(at(50));
     assert_eq!(due(&schedule), 90);
     schedule.on_outage(at(80));
     assert_eq!(due(&schedule), 110);
     schedule.observe(seen(6, holder(2, 5), 200));
     assert_eq!(due(&schedule), 210);
+    assert_eq!([209, 210].map(|time| schedule.is_write_due(at(time))), [false, true]);
     schedule.observe(seen(7, holder(1, 5), 300));
     assert_eq!(due(&schedule), 305);
     schedule.on_write(false, at(300));
