@@ -1,17 +1,19 @@
 //! Raises the log start offsets of tiered partitions. It needs only the controller, so it works without the store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use vltava_host::{clock, task};
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_replica::partition::Partition;
-use vltava_types::{ErrorCode, Offset};
+use vltava_types::{ErrorCode, Offset, TopicPartition};
 
 use crate::node::Node;
 use crate::{RemoteStorage, plan};
 
 const CONCURRENT_CHANGES: usize = 8;
+const FOLLOWER_CHECK_PAUSE: Duration = Duration::from_millis(250);
 
 pub async fn run(node: &Node) {
     loop {
@@ -49,6 +51,19 @@ impl RemoteStorage {
             self.trim(partition, offset.or(Some(local_start))).await?;
         }
         Ok(partition.log_start_offset().min(local_start))
+    }
+
+    /// Waits until no follower serves the deleted records of a tiered partition. Followers learn the start of the remote
+    /// log from the metadata, and report only that of the local one to the leader. The caller sets the timeout.
+    pub async fn wait_for_followers(&self, partition: TopicPartition) {
+        let image = self.node.image();
+        let has_followers =
+            image.partition(partition.topic_id, partition.partition).is_some_and(|it| it.replicas.len() > 1);
+        if has_followers && image.remote.logs.contains_key(&partition) {
+            while self.node.change(RemoteChange::CheckApplied { partition, offset: image.offset }).await.is_err() {
+                tokio::time::sleep(FOLLOWER_CHECK_PAUSE).await;
+            }
+        }
     }
 
     /// Returns the offset that was meant, if the topic is tiered.

@@ -82,8 +82,12 @@ async fn delete(
     let target = before.map_or(start, |before| before.min(start));
     // The timeout bounds the wait for followers, not the leader's own checkpoint.
     let deadline = if has_followers { deadline } else { deadline.max(Instant::now() + MIN_COMMIT_TIMEOUT) };
-    let waited = tokio::time::timeout_at(deadline, wait_for_replicas(&partition, target)).await;
-    waited.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    let replicated = async {
+        let low_watermark = wait_for_replicas(&partition, target).await?;
+        Box::pin(context.broker.remote.wait_for_followers(id)).await;
+        Ok(low_watermark)
+    };
+    tokio::time::timeout_at(deadline, replicated).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
 /// Waits until no replica that could become leader can serve a record below `target` again.

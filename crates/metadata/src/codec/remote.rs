@@ -33,6 +33,7 @@ wire_enum! {
         5 => EndRestore { leader, damage },
         6 => EndMove { store_id },
         7 => Move { leader, store_id, segment },
+        8 => CheckApplied { partition, offset },
     }
 }
 wire_struct! { RemoteLeader { partition, generation, leader_epoch } }

@@ -6,6 +6,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, MetadataOffset, Offset, Top
 
 use super::draft::{Draft, error};
 use super::metric_names::MetricNames;
+use super::sessions::Sessions;
 use super::topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use super::{Controller, ControllerError, Decision};
 use crate::configs::{Configs, InvalidConfig, TieringConfig};
@@ -32,6 +33,8 @@ pub enum RemoteChange {
     Append { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment, epochs: Epochs },
     /// Deletes the records below an offset, in both tiers.
     Trim { leader: RemoteLeader, start_offset: Offset },
+    /// Changes nothing. Fails with OFFSET_NOT_AVAILABLE until the partition's unfenced replicas have applied `offset`.
+    CheckApplied { partition: TopicPartition, offset: MetadataOffset },
     /// Creates a topic whose leaders copy its records from another cluster's directory.
     BeginRestore(Box<RestoreTopic>),
     /// Lets the topic's stopped partitions try again.
@@ -56,7 +59,7 @@ impl Controller {
     ) -> Decision<Result<MetadataOffset, ControllerError>> {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let response = check_feature(image)
-            .and_then(|()| decide(&mut draft, &mut self.metric_names, change))
+            .and_then(|()| decide(&mut draft, &mut self.metric_names, &self.sessions, change))
             .map(|()| draft.decided());
         if response.is_err() || matches!(change, RemoteChange::BeginRestore(request) if request.validate_only) {
             return Decision { records: vec![], response: response.map(|_| image.offset) };
@@ -65,7 +68,12 @@ impl Controller {
     }
 }
 
-fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChange) -> Result<(), ControllerError> {
+fn decide(
+    draft: &mut Draft<'_>,
+    metrics: &mut MetricNames,
+    sessions: &Sessions,
+    change: &RemoteChange,
+) -> Result<(), ControllerError> {
     let remote = &draft.image.remote;
     let conflict = |message: &str| Err(error(ErrorCode::InvalidUpdateVersion, message));
     let record = match *change {
@@ -133,6 +141,9 @@ fn decide(draft: &mut Draft<'_>, metrics: &mut MetricNames, change: &RemoteChang
             }
             RemoteRecord::Trim { partition: leader.partition, start_offset }
         }
+        RemoteChange::CheckApplied { partition, offset } => {
+            return check_applied(&draft.image, sessions, partition, offset);
+        }
         RemoteChange::BeginRestore(ref request) => return restore::begin(draft, metrics, request),
         RemoteChange::ResumeRestore { topic_id, skips_damaged } => {
             restore::resume(draft, topic_id, skips_damaged);
@@ -162,6 +173,20 @@ fn check_leader(image: &ClusterImage, leader: RemoteLeader) -> Result<(), Contro
         return Ok(());
     }
     Err(error(ErrorCode::NotLeaderOrFollower, "The partition has another leader, or is no longer tiered."))
+}
+
+fn check_applied(
+    image: &ClusterImage,
+    sessions: &Sessions,
+    id: TopicPartition,
+    offset: MetadataOffset,
+) -> Result<(), ControllerError> {
+    let replicas = image.partition(id.topic_id, id.partition).into_iter().flat_map(|state| &state.replicas);
+    let mut unfenced = replicas.filter_map(|replica| image.broker(*replica)).filter(|broker| !broker.fenced);
+    if unfenced.all(|it| sessions.get(it.broker_id, it.broker_epoch).is_some_and(|session| offset <= session.applied)) {
+        return Ok(());
+    }
+    Err(error(ErrorCode::OffsetNotAvailable, "A replica has not applied the metadata yet."))
 }
 
 fn check_feature(image: &ClusterImage) -> Result<(), ControllerError> {

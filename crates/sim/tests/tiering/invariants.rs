@@ -55,7 +55,10 @@ impl Invariants {
                 ledger.uploaded_end = ledger.uploaded_end.max(id.end_offset);
                 for batch in batches(object).map(Result::unwrap).filter(|batch| !batch.header.is_control()) {
                     for record in records(&object.slice_ref(batch.bytes), 1 << 20).unwrap().map(Result::unwrap) {
-                        ledger.add(record.offset, record.timestamp, record.value.unwrap());
+                        // The first batch may begin with deleted records, which are not part of the segment.
+                        if id.base_offset <= record.offset {
+                            ledger.add(record.offset, record.timestamp, record.value.unwrap());
+                        }
                     }
                 }
             }

@@ -52,6 +52,8 @@ struct World {
     has_store_faults: Cell<bool>,
     /// These brokers stay without power.
     down: RefCell<Vec<i32>>,
+    /// The nemesis cuts this broker off from the others.
+    isolated: Cell<Option<i32>>,
     /// The nemesis starts the cluster from this.
     backup: Cell<Option<Backup>>,
     /// Ends the workloads.

@@ -31,6 +31,9 @@ impl Nemesis {
     pub fn tick(&mut self, cluster: &mut Cluster, world: &World) {
         let now = cluster.elapsed();
         world.bucket.lock().land_late_writes(now);
+        if let Some(broker) = world.isolated.take() {
+            cluster.isolate(broker);
+        }
         if let Some(backup) = world.backup.take() {
             backup.restore(cluster, world);
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::admin::{EARLIEST, LATEST};
-use vltava_types::{Offset, PartitionIndex, TopicPartition};
+use vltava_types::{BrokerId, Offset, PartitionIndex, TopicPartition};
 
 use crate::bucket::{Fault, MAX_DELAY};
 use crate::clients::{
@@ -153,6 +153,26 @@ fn a_failing_store_delays_no_write_and_no_read_of_the_tail() {
         };
         join!(faults, tail, read(world, "t"));
         audit(world, &["t"]).await;
+    });
+}
+
+/// Until it is fenced, the follower would serve the deleted records from the store.
+#[test]
+fn a_deletion_of_uploaded_records_waits_for_an_isolated_follower() {
+    check(async |world| {
+        create(world, "t", &[]).await;
+        assign(world, "t", &[3, 2, 4]).await;
+        Writer::new(world, "t").await.write().await;
+        eventually("the records leave the disk", async || world.ledger("t").local_starts[&4] > Offset(0)).await;
+        sleep(2 * SECOND).await;
+        world.isolated.set(Some(4));
+        world.ledger("t").deletable_end = Offset(1);
+        let deletion = [(("t".to_owned(), 0), 1)].into();
+        eventually("the deletion succeeds", async || {
+            admin().await.delete_records(&deletion).await.is_ok_and(|outcomes| outcomes.values().all(Result::is_ok))
+        })
+        .await;
+        assert!(!world.image().is_unfenced(BrokerId(4)));
     });
 }
 
