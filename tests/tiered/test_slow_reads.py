@@ -30,6 +30,13 @@ def test_waiting_for_space_in_the_cache_costs_no_requests(start, files):
     assert requests - checks_of_the_store < 4 * len(topic.objects(files))
 
 
+def test_a_brief_reader_downloads_two_blocks(start, files):
+    cluster = start(files)
+    assert offloaded(cluster, 1, 80).fetch(0)[0] == 0
+    time.sleep(0.5)
+    assert 2 * MIB < metric(cluster.broker(1), "vltava_remote_cache_bytes") < 5 * MIB
+
+
 @pytest.mark.long
 def test_a_slow_consumer_of_a_busy_topic_also_gets_remote_records(start, files):
     """Its fetches never wait for a download, because they have local records."""

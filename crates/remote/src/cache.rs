@@ -2,6 +2,7 @@
 //!
 //! With more readers than space, least-recently-used eviction would drop each entry before its reader returns. An entry
 //! is therefore protected for a short time until it is read to its end, and further downloads wait for space instead.
+//! After that it still outlasts the finished entries, so that a fast reader does not evict what a slow one needs next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,6 +11,9 @@ use tokio::time::Instant;
 
 const UNREAD_PROTECTION: Duration = Duration::from_secs(3);
 const PARTLY_READ_PROTECTION: Duration = Duration::from_millis(500);
+
+/// An unfinished entry is the first to go if it is unused for this long.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// An unused entry is dropped after this time. It is twice the default `max.poll.interval.ms`, because a slow consumer
 /// must still find what its last fetch asked for.
@@ -28,7 +32,8 @@ pub struct Cache<K, V, E> {
     capacity: usize,
     entries: BTreeMap<K, Entry<V, E>>,
     /// The downloaded entries, by the end of their protection.
-    evictable: BTreeSet<(Instant, K)>,
+    finished: BTreeSet<(Instant, K)>,
+    unfinished: BTreeSet<(Instant, K)>,
     used_bytes: usize,
     unread_bytes: usize,
 }
@@ -36,6 +41,7 @@ pub struct Cache<K, V, E> {
 struct Entry<V, E> {
     size: usize,
     is_unread: bool,
+    is_finished: bool,
     /// How many errors in a row no fetch has received.
     unreported_errors: u8,
     /// With the end of its protection. `None` during the download.
@@ -60,7 +66,14 @@ pub enum Found<V, E> {
 
 impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
     pub const fn new(capacity: usize) -> Self {
-        Self { capacity, entries: BTreeMap::new(), evictable: BTreeSet::new(), used_bytes: 0, unread_bytes: 0 }
+        Self {
+            capacity,
+            entries: BTreeMap::new(),
+            finished: BTreeSet::new(),
+            unfinished: BTreeSet::new(),
+            used_bytes: 0,
+            unread_bytes: 0,
+        }
     }
 
     pub const fn used_bytes(&self) -> usize {
@@ -88,7 +101,10 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         if !self.make_space(size, now) {
             return Found::NoSpace;
         }
-        self.insert(key, Entry { size, is_unread: true, unreported_errors: missed_errors, result: None });
+        self.insert(
+            key,
+            Entry { size, is_unread: true, is_finished: false, unreported_errors: missed_errors, result: None },
+        );
         Found::Reserved
     }
 
@@ -100,6 +116,7 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
             Entry {
                 size: self.charge(size),
                 is_unread: result.is_ok(),
+                is_finished: false,
                 unreported_errors,
                 result: Some((result, until)),
             },
@@ -111,13 +128,16 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         let Some(mut entry) = self.remove(key) else { return };
         if let Some((Ok(_), until)) = &mut entry.result {
             *until = if is_finished { now } else { now + PARTLY_READ_PROTECTION };
-            entry.is_unread = false;
+            (entry.is_unread, entry.is_finished) = (false, is_finished);
         }
         self.insert(key, entry);
     }
 
     pub fn drop_idle(&mut self, now: Instant) {
-        while self.evict_first(|until| until + MAX_IDLE <= now) {}
+        let idle = expired(&self.finished, MAX_IDLE, now).chain(expired(&self.unfinished, MAX_IDLE, now));
+        for key in Vec::from_iter(idle) {
+            self.remove(key);
+        }
     }
 
     /// A batch that is larger than the cache must still be readable.
@@ -128,24 +148,31 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
     /// Evicts nothing unless that frees enough. Otherwise waiting fetches would keep downloading their manifests.
     fn make_space(&mut self, size: usize, now: Instant) -> bool {
         let mut missing = (self.used_bytes + size).saturating_sub(self.capacity);
-        let mut unprotected = self.evictable.iter().take_while(|(until, _)| *until <= now);
-        while missing > 0 {
-            let Some((_, key)) = unprotected.next() else { return false };
-            missing = missing.saturating_sub(self.entries[key].size);
+        let mut victims = BTreeSet::new();
+        let order =
+            [(&self.unfinished, ABANDONED_AFTER), (&self.finished, Duration::ZERO), (&self.unfinished, Duration::ZERO)];
+        for key in order.into_iter().flat_map(|(entries, idle)| expired(entries, idle, now)) {
+            if missing == 0 {
+                break;
+            }
+            if victims.insert(key) {
+                missing = missing.saturating_sub(self.entries[&key].size);
+            }
         }
-        while self.capacity < self.used_bytes + size && self.evict_first(|_| true) {}
-        true
+        if missing == 0 {
+            victims.into_iter().for_each(|key| _ = self.remove(key));
+        }
+        missing == 0
     }
 
-    fn evict_first(&mut self, is_due: impl FnOnce(Instant) -> bool) -> bool {
-        let first = self.evictable.first().copied().filter(|(until, _)| is_due(*until));
-        first.and_then(|(_, key)| self.remove(key)).is_some()
+    const fn queue_of(&mut self, entry: &Entry<V, E>) -> &mut BTreeSet<(Instant, K)> {
+        if entry.is_finished { &mut self.finished } else { &mut self.unfinished }
     }
 
     fn insert(&mut self, key: K, entry: Entry<V, E>) {
         self.used_bytes += entry.size;
         self.unread_bytes += if entry.is_unread { entry.size } else { 0 };
-        self.evictable.extend(entry.result.as_ref().map(|(_, until)| (*until, key)));
+        self.queue_of(&entry).extend(entry.result.as_ref().map(|(_, until)| (*until, key)));
         self.entries.insert(key, entry);
     }
 
@@ -154,10 +181,15 @@ impl<K: Copy + Ord, V: Clone, E: Clone> Cache<K, V, E> {
         self.used_bytes -= entry.size;
         self.unread_bytes -= if entry.is_unread { entry.size } else { 0 };
         if let Some((_, until)) = &entry.result {
-            self.evictable.remove(&(*until, key));
+            self.queue_of(&entry).remove(&(*until, key));
         }
         Some(entry)
     }
+}
+
+/// The entries whose protection ended at least `idle` ago, oldest first.
+fn expired<K: Copy>(entries: &BTreeSet<(Instant, K)>, idle: Duration, now: Instant) -> impl Iterator<Item = K> {
+    entries.iter().take_while(move |(until, _)| *until + idle <= now).map(|(_, key)| *key)
 }
 
 #[cfg(test)]

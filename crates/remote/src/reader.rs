@@ -25,7 +25,10 @@ use crate::status::Job;
 use crate::store::{Store, StoreError, first_intact, retry_if_corrupt};
 use crate::{document, sweeper};
 
-const READ_AHEAD_BLOCKS: usize = 8;
+const MAX_READ_AHEAD_BLOCKS: usize = 8;
+
+/// The read-ahead grows by this many blocks each time that a reader finishes one before the next has arrived.
+const READ_AHEAD_STEP: usize = 2;
 const CONCURRENT_DOWNLOADS: usize = 32;
 
 pub struct Reader {
@@ -135,39 +138,58 @@ impl Reader {
         let Some(bytes) = self.block(&segment, *block, Need::Now)? else { return Ok(None) };
         let (records, next_offset) = select(&bytes, offset, limits);
         if !records.is_empty() {
-            self.on_read(&segment, Some(*block), next_offset.value() == block.end_offset);
+            let is_finished = next_offset.value() == block.end_offset;
+            self.on_read(&segment, Some(*block), is_finished);
             let local_start = partition.local_log_start_offset();
-            self.read_ahead(&segment, later, segments.take_while(|next| next.id.base_offset < local_start));
+            self.read_ahead(
+                &segment,
+                later,
+                segments.take_while(|next| next.id.base_offset < local_start),
+                is_finished,
+            );
         }
         Ok(Some(RemoteRead { records, aborted: manifest.aborted_within(offset..next_offset) }))
     }
 
     fn find(&self, segment: &Segment, block: Option<Block>, need: Need) -> Cached<Content> {
-        let size = block.map_or(0, |block| block.size as usize);
-        match self.cache.lock().find(segment.key(block), size, need, Instant::now()) {
-            Found::Ready(result) => return result.map(Some),
-            Found::Reserved => {
-                self.downloads.send((segment.clone(), block)).map_err(|_| ErrorCode::KafkaStorageError)?
-            }
-            Found::Downloading | Found::NoSpace => {}
+        match self.request(segment, block, need) {
+            Found::Ready(result) => result.map(Some),
+            Found::Reserved | Found::Downloading | Found::NoSpace => Ok(None),
         }
-        Ok(None)
     }
 
-    /// An error is reported when a fetch needs the block.
-    fn read_ahead(&self, current: &Segment, blocks: &[Block], mut later: impl Iterator<Item = Segment>) {
-        let request = |segment: &Segment, blocks: &[Block], most: usize| {
-            blocks.iter().take(most).for_each(|block| drop(self.block(segment, *block, Need::Soon)));
-            most.saturating_sub(blocks.len())
+    /// Starts the download if the cache has reserved its space.
+    fn request(&self, segment: &Segment, block: Option<Block>, need: Need) -> Found<Content, ErrorCode> {
+        let size = block.map_or(0, |block| block.size as usize);
+        let found = self.cache.lock().find(segment.key(block), size, need, Instant::now());
+        if matches!(found, Found::Reserved) && self.downloads.send((segment.clone(), block)).is_err() {
+            return Found::Ready(Err(ErrorCode::KafkaStorageError));
+        }
+        found
+    }
+
+    /// A finished block is replaced by one more download. An error is reported when a fetch needs the block.
+    fn read_ahead(&self, current: &Segment, blocks: &[Block], later: impl Iterator<Item = Segment>, is_finished: bool) {
+        let first = |segment: &Segment, blocks: &[Block]| {
+            Vec::from_iter(blocks.iter().take(MAX_READ_AHEAD_BLOCKS).map(|block| Some((segment.clone(), *block))))
         };
-        let mut left = request(current, blocks, READ_AHEAD_BLOCKS);
-        while left > 0
-            && let Some(segment) = later.next()
-        {
-            left = match self.manifest(&segment, Need::Soon) {
-                Ok(Some(manifest)) => request(&segment, &manifest.blocks, left),
-                Ok(None) | Err(_) => left - 1,
-            };
+        // A segment counts as one block until its manifest has arrived.
+        let later = later.flat_map(|segment| match self.manifest(&segment, Need::Soon) {
+            Ok(Some(manifest)) => first(&segment, &manifest.blocks),
+            Ok(None) | Err(_) => vec![None],
+        });
+        let window =
+            first(current, blocks).into_iter().chain(later).take(if is_finished { MAX_READ_AHEAD_BLOCKS } else { 1 });
+        let mut downloads_left = 1;
+        for (index, next) in window.enumerate() {
+            let found = next.map(|(segment, block)| self.request(&segment, Some(block), Need::Soon));
+            if index == 0 && !matches!(found, Some(Found::Ready(_))) {
+                downloads_left += READ_AHEAD_STEP;
+            }
+            downloads_left -= usize::from(matches!(found, Some(Found::Reserved)));
+            if downloads_left == 0 {
+                break;
+            }
         }
     }
 

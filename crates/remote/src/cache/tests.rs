@@ -29,6 +29,19 @@ fn an_entry_is_protected_until_it_is_read_or_abandoned() {
 }
 
 #[test]
+fn a_fast_reader_evicts_its_own_blocks_before_those_of_a_slow_one() {
+    for (pause, is_kept) in [(UNREAD_PROTECTION, true), (UNREAD_PROTECTION + ABANDONED_AFTER, false)] {
+        let (mut cache, start) = cache(&[1]);
+        for key in 2..20 {
+            assert_eq!(cache.find(key, SIZE, Need::Now, start + pause), Found::Reserved);
+            cache.complete(key, Ok(key), SIZE, start + pause);
+            cache.on_read(key, true, start + pause);
+        }
+        assert_eq!(cache.entries.contains_key(&1), is_kept);
+    }
+}
+
+#[test]
 fn read_ahead_leaves_half_of_the_cache_to_fetches() {
     let (mut cache, now) = cache(&[1]);
     assert_eq!(cache.find(2, SIZE, Need::Soon, now), Found::Reserved);
