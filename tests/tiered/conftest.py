@@ -48,7 +48,7 @@ def files(tmp_path):
     shutil.rmtree(tmp_path / "object store", ignore_errors=True)
 
 
-@pytest.fixture(params=["s3", "files"])
+@pytest.fixture(params=["s3", pytest.param("files", marks=pytest.mark.long)])
 def store(request):
     return request.getfixturevalue(request.param)
 

@@ -117,6 +117,7 @@ def test_an_original_that_loses_the_directory_keeps_its_history(start, files):
     wait_finding(clone.cluster, "warning: no objects are deleted while .*")
     vltava(clone.cluster, "topics", "delete", clone.name)
     wait_renewed(files, 6)
+    wait_for("the deletion of its document", lambda: sum("/topic-" in key for key in files.objects()) == 1, 60)
     alter(original.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
     wait_logged(original, MOVED)
     wait_for("the sweep", lambda: len({key.split("/")[0] for key in clone.objects(files)}) == 1, 60)
@@ -140,6 +141,7 @@ def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, file
     alter(topic.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
     wait_finding(topic.cluster, "warning: history is still in .*\nwarning: cannot copy events-0 below offset 300: .*")
     topic.wait_offloaded(0)
+    wait_for("the release", lambda: not any("/hold-" in key for key in files.objects()), 60)
     topic.assert_readable(300)
     delete_records(topic, 300)
     wait_finding(topic.cluster, "")
@@ -173,3 +175,23 @@ def test_the_gap_in_a_backup_with_older_metadata_is_named(start, files):
         wait_finding(topic.cluster, "critical: consumers skip records of events-0: offsets 300-399 are in neither tier")
         topic.write(1)
         topic.wait_uploaded()
+
+
+@pytest.mark.long
+def test_a_new_replica_does_not_skip_unmoved_records(start, files):
+    cluster = start(files, 3, separate_controller=True, follower_fetch_last_tiered_offset_enable="true")
+    topic = Topic(cluster, local_retention_bytes=-2)
+    topic.write(500)
+    topic.wait_uploaded()
+    cluster.destroy()
+    (directory,) = {key.split("/")[0] for key in topic.objects(files)}
+    files.put(f"{directory}/claims/{10**9:020}-{0:016}", b"")
+    for broker in cluster.brokers:
+        broker.settings["remote.log.manager.copy.max.bytes.per.second"] = "1"
+    cluster.start().wait_in_sync(topic.name)
+    wait_finding(cluster, "warning: history is still in .*")
+    follower = cluster.others(cluster.leader(topic.name))[0]
+    follower.kill()
+    follower.wipe()
+    cluster.start().wait_in_sync(topic.name)
+    wait_for("all records", lambda: topic.local_bytes(follower) > 5_000_000)

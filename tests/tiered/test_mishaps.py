@@ -13,6 +13,7 @@ from harness.object_store import FileStore
 from harness.processes import wait_for
 
 
+@pytest.mark.long
 def test_nothing_is_uploaded_to_an_empty_mount_point(start, files):
     """The directory disappears between two checks of the store."""
     cluster = start(files, remote_log_manager_task_interval_ms=4000, remote_log_manager_copy_max_bytes_per_second=MIB)
@@ -42,8 +43,7 @@ def test_an_unused_store_can_be_exchanged(start, files, tmp_path):
     wait_renewed(files)
     cluster.destroy()
     cluster.broker(1).settings |= other.settings
-    cluster.start()
-    wait_renewed(other)
+    assert offloaded(cluster.start()).objects(other)
 
 
 @pytest.mark.parametrize("message", [pytest.param("does not hold", marks=pytest.mark.long), "is an outdated copy"])

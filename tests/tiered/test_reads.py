@@ -130,6 +130,7 @@ def test_segments_and_batches_may_exceed_objects_and_the_cache(start, store):
     topic.assert_readable()
 
 
+@pytest.mark.long
 def test_quotas_hold_back_transfers_until_they_are_raised(start, files):
     """KIP-956. The first transfer uses up the quota for hours."""
     cluster = start(files, remote_log_manager_copy_max_bytes_per_second=1,

@@ -75,6 +75,7 @@ def own_configs(topic):
     return {name: entry.value for name, entry in entries.items() if entry.source == 1}
 
 
+@pytest.mark.long
 def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
     s3.put("unrelated", b"x")  # A new server can delay a write by seconds, and then apply it after its retry.
     old = start(s3, 3, log_retention_ms="-1")

@@ -55,6 +55,7 @@ def test_a_damaged_object_is_never_served_and_can_be_repaired(start, store):
     topic.assert_readable()
 
 
+@pytest.mark.long
 def test_a_hung_store_stops_only_uploads_and_remote_reads(start, s3):
     topic = Topic(start(s3))
     broker = topic.cluster.broker(1)

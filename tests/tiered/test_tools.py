@@ -1,7 +1,6 @@
 """What the command line, the doctor, the metrics and Kafka's dump tool make of tiered topics."""
 
 import ctypes
-import json
 import os
 import re
 import subprocess
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 from tiering import EARLIEST_LOCAL, MIB, Topic, alter, findings, metric, rows, spawn, vltava, wait_finding
 
-from harness.processes import binary, wait_for
+from harness.processes import wait_for
 
 RECORDS = 400
 AT_FDCWD, RENAME_EXCHANGE = -100, 2

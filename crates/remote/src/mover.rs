@@ -1,7 +1,9 @@
 //! Copies the cluster's segments from the directories that it has lost to another cluster (ADR 19).
 //!
 //! Each leader copies its partitions from the end to the start, and records each copy like an upload. The newest segments
-//! are first because local retention waits for them. A hold in each former directory suspends the deletions there.
+//! are first because local retention waits for them.
+
+mod holds;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,52 +39,11 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
     while images.wait_for(|image| !image.remote.former_stores.is_empty()).await.is_ok() {
         let image = node.image();
         let store_id = image.remote.store_id.expect("a cluster with former directories has a current one");
-        futures::join!(mover.hold(store_id, &image.remote.former_stores), mover.copy_all(store_id));
+        futures::join!(mover.hold(store_id), mover.copy_all(store_id));
     }
 }
 
 impl Mover<'_> {
-    /// Places the holds, and ends the move.
-    async fn hold(&self, store_id: StoreId, former: &[StoreId]) {
-        let mut is_held = false;
-        while self.is_moving_to(store_id) {
-            let mut result = Ok(());
-            if self.node.access().is_some_and(|access| access.store_id == store_id && access.is_on_duty) {
-                if !self.node.image().remote.has_unmoved() {
-                    result = self.end(store_id, former).await;
-                } else if !is_held {
-                    result = self.place_holds(store_id, former).await;
-                    is_held = result.is_ok();
-                }
-            }
-            let problem = result.err().map(|error| format!("cannot change the hold on a former directory: {error}"));
-            self.node.problems.report(Job::Hold, problem);
-            self.pause().await;
-        }
-        self.node.problems.clear(Job::Hold);
-    }
-
-    async fn place_holds(&self, store_id: StoreId, former: &[StoreId]) -> Result<(), StoreError> {
-        for directory in former {
-            self.store.put(&layout::hold(*directory, store_id), vec![]).await?;
-        }
-        Ok(())
-    }
-
-    async fn end(&self, store_id: StoreId, former: &[StoreId]) -> Result<(), StoreError> {
-        for key in former.iter().map(|directory| layout::hold(*directory, store_id)) {
-            // A clone that may only read there has no hold to delete.
-            if !matches!(self.store.get(&key, None).await, Err(StoreError::NotFound(_))) {
-                self.store.delete(vec![key]).await?;
-            }
-        }
-        if self.node.change(RemoteChange::EndMove { store_id }).await.is_ok() {
-            let former = Vec::from_iter(former.iter().copied().map(layout::cluster_directory));
-            tracing::info!(?former, "this cluster no longer needs its former directories in the object store");
-        }
-        Ok(())
-    }
-
     /// The partitions take turns, one segment each.
     async fn copy_all(&self, store_id: StoreId) {
         let mut failed_at: BTreeMap<TopicPartition, Instant> = BTreeMap::new();
@@ -123,7 +84,10 @@ impl Mover<'_> {
                     Local::Found(upload) => (upload, memory),
                     Local::Unknown => return Err(format!("cannot copy {name} yet: {damage}")),
                     Local::StartsAt(offset) => {
-                        return Err(format!("cannot copy {name} below offset {offset}: {damage}"));
+                        return Err(format!(
+                            "cannot copy {name} below offset {offset}: {damage}; put it back, or give up all records below \
+                             that offset, intact ones too, with `vltava kafka-delete-records`"
+                        ));
                     }
                 }
             }

@@ -49,14 +49,17 @@ pub async fn run(node: &Node, store: &dyn Store) {
         sleep(node.task_interval()).await;
         let image = node.image();
         let Some(access) = node.access().filter(|it| image.remote.store_id == Some(it.store_id)) else { continue };
+        let interval = node.duration("vltava.remote.storage.sweep.interval.ms");
+        last.take_if(|(before, listed_at)| {
+            before.remote.store_id != image.remote.store_id || interval <= listed_at.elapsed()
+        });
         if !access.is_on_duty || mutation::is_off("remote-sweep") {
             node.problems.clear(Job::Sweep);
             node.problems.clear(Job::Catalog);
-            (last, topics) = Default::default();
+            topics = TopicCatalog::default();
             continue;
         }
         let store_id = access.store_id;
-        last.take_if(|(before, _)| before.remote.store_id != Some(store_id));
         let sweep = Sweep { node, store, store_id, image };
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
         // deletions, because a full store needs them.
@@ -66,12 +69,8 @@ pub async fn run(node: &Node, store: &dyn Store) {
             continue;
         }
         let swept = match &last {
-            Some((before, listed_at))
-                if listed_at.elapsed() < node.duration("vltava.remote.storage.sweep.interval.ms") =>
-            {
-                sweep.changes_since(before).await.map(|()| *listed_at)
-            }
-            _ => sweep.everything().await.map(|()| Instant::now()),
+            Some((before, listed_at)) => sweep.changes_since(before).await.map(|()| *listed_at),
+            None => sweep.everything().await.map(|()| Instant::now()),
         };
         match swept {
             Ok(listed_at) => {

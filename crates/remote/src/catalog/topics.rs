@@ -69,6 +69,13 @@ impl TopicCatalog {
         while let Some((generation, document)) = writes.next().await.transpose()? {
             self.0.insert((store_id, generation), (document, Instant::now()));
         }
+        before.retain(|(of, _), _| *of == store_id);
+        // A hold may keep the segments of a deleted topic, which a restore must not bring back.
+        for ((_, generation), (ended, _)) in before {
+            store
+                .delete(super::versions(store, &layout::topic_directory(store_id, &ended.name, generation)).await?)
+                .await?;
+        }
         Ok(())
     }
 }

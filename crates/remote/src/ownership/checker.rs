@@ -22,6 +22,7 @@ pub struct Checker<'a> {
     own: Holder,
     schedule: Schedule,
     initial_store: Option<StoreId>,
+    had_tiered_topics: bool,
     has_seen_marker: bool,
     /// The directory in which this broker has found an exclusive claim, and since when.
     claimed: Option<(StoreId, Instant)>,
@@ -40,7 +41,17 @@ impl<'a> Checker<'a> {
         let (image, own) =
             (node.image(), Holder { broker_id: node.config.node_id, interval_ms: interval.as_millis() as u64 });
         let (schedule, initial_store) = (Schedule::new(own, observation(&image)), image.remote.store_id);
-        Self { node, store, own, schedule, initial_store, has_seen_marker: false, claimed: None, proposal: None }
+        Self {
+            node,
+            store,
+            own,
+            schedule,
+            initial_store,
+            had_tiered_topics: !image.remote.topics.is_empty(),
+            has_seen_marker: false,
+            claimed: None,
+            proposal: None,
+        }
     }
 
     /// `None` while the directory is being created or claimed.
@@ -155,14 +166,21 @@ impl<'a> Checker<'a> {
 
     /// An unused store may be exchanged. A lost mount or one broker's wrong URL must not look like that.
     async fn replace_missing_directory(&mut self, image: &ClusterImage, store_id: StoreId) -> Result<(), StoreError> {
-        if image.remote.topics.is_empty() && !self.has_seen_marker && self.schedule.is_abandoned(Instant::now()) {
+        let is_unused = image.remote.topics.is_empty() || (!self.had_tiered_topics && image.remote.segment_count == 0);
+        let may_replace = is_unused && !self.has_seen_marker;
+        if may_replace && self.schedule.is_abandoned(Instant::now()) {
             return self.create_directory(image, None).await.map(drop);
         }
         let others = describe_others(self.store, store_id).await?;
         let others = others.map(|others| format!(", but the data of {others}")).unwrap_or_default();
+        let advice = if may_replace {
+            "a new directory is created within 90 s, unless other brokers still use another vltava.remote.storage.url"
+        } else {
+            "all brokers must have the same vltava.remote.storage.url as before, or a copy of that directory; only a cluster \
+             that starts without tiered topics accepts a new store"
+        };
         Err(StoreError::Failed(format!(
-            "the store does not hold this cluster's {}{others}; all brokers must have the same vltava.remote.storage.url as \
-             before, or a copy of that directory; only a cluster without tiered topics accepts a new store, after a restart",
+            "the store does not hold this cluster's {}{others}; {advice}",
             layout::marker(store_id)
         )))
     }

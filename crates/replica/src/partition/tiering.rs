@@ -268,7 +268,8 @@ impl Partition {
         let local_start = log.log_start_offset();
         let may_skip = state.config.followers_skip_uploaded
             && fetch_offset == Offset(0)
-            && remote.end_offset() <= leader.offsets().high_watermark;
+            // If the follower becomes the leader, all replicas delete what it has skipped.
+            && remote.end_offset() <= state.deletable_end(self.context.is_store_claimed.load(Ordering::Acquire));
         let offset = if may_skip { remote.end_offset().max(local_start) } else { local_start };
         // A follower that was truncated to this offset may keep producer state from a divergent history, or an open
         // transaction whose marker an unclean election lost. It has no record that it must keep.

@@ -47,8 +47,9 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
         findings.push(Finding::critical(Check::TieredStorage, format!("reads fail in {problem}"), fix));
     }
     if let Some(problem) = summary(&connected, |partition| partition.gap_problem.as_deref()) {
-        let fix = "This follows a start from a backup whose metadata is older than its logs. `vltava restore` in a new \
-                   cluster gets the records from the original's directory. This is reported until the log starts after them.";
+        let fix = "After a start from a backup, `vltava restore` in a new cluster finds them in the original's directory. \
+                   Otherwise a replica deleted them before the topic was tiered. `vltava kafka-delete-records` can start the \
+                   log after them.";
         findings.push(Finding::critical(Check::TieredStorage, format!("consumers skip records of {problem}"), fix));
     }
     if let Some(problem) = summary(&connected, |partition| partition.upload_problem.as_deref()) {
@@ -98,8 +99,8 @@ fn unfinished_move(brokers: &[&Status]) -> Vec<Finding> {
             format!("history is still in {}, which a cluster from the same disks has claimed", former.join(", "));
         Finding::warning(Check::TieredStorage, problem, "Keep that directory until the brokers have copied it.")
     });
-    let fix = "The leader retries. Put a missing or corrupt object back, or give up all records below the named offset with \
-               `vltava kafka-delete-records`.";
+    let fix = "The leader retries, and intact records stay readable. `vltava restore --skip-damaged` can rebuild a topic from \
+               all that the former directory has.";
     let partitions = brokers.iter().flat_map(|status| &status.partitions);
     let problems = BTreeSet::from_iter(partitions.filter_map(|partition| partition.move_problem.clone()));
     state.into_iter().chain(problems.into_iter().map(|it| Finding::warning(Check::TieredStorage, it, fix))).collect()
