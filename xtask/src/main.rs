@@ -447,6 +447,10 @@ fn run(command: &mut Command) -> anyhow::Result<()> {
     if !status.success() {
         bail!("{program} failed ({status})");
     }
+    // pytest keeps the brokers' data, which takes gigabytes for each suite.
+    if let Some(directory) = command.get_args().skip_while(|argument| *argument != "--basetemp").nth(1) {
+        let _ = std::fs::remove_dir_all(directory);
+    }
     Ok(())
 }
 
