@@ -306,7 +306,9 @@ impl ActiveController {
         let has_entry = !records.is_empty();
         let outcome = self.propose_if_any(term, records).await;
         let is_answered = has_entry && outcome.is_ok();
-        for (reply, response) in answers {
+        let committed_at = self.images.borrow().offset;
+        for (reply, mut response) in answers {
+            response.set_committed_at(committed_at);
             let _ = reply.send(is_answered.then_some(response));
         }
         outcome
@@ -505,9 +507,11 @@ mod tests {
     use tokio::time::{Instant, advance, sleep, timeout};
     use vltava_host::task;
     use vltava_metadata::ConfigResource;
+    use vltava_metadata::controller::remote::RemoteChange;
     use vltava_metadata::controller::{
-        AlterConfigs, ConfigOperation, Controller, ControllerConfig, ControllerRequest, Heartbeat,
+        AlterConfigs, ConfigOperation, Controller, ControllerConfig, ControllerRequest, ControllerResponse, Heartbeat,
     };
+    use vltava_metadata::remote::{Claim, Holder, StoreId};
     use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
     use super::{ActiveController, Event, LeaderContact, REFUSED_BACKOFF, Request, Work, next_work, ticks};
@@ -628,6 +632,17 @@ mod tests {
             assert!(altered.try_recv().is_err(), "the entry cannot be on disk");
             drop(free);
             assert!(altered.await.expect("an answer").is_some());
+
+            // The repetition has no records, and rests on those of the first request.
+            let claim = ControllerRequest::ChangeRemote(RemoteChange::ClaimStore {
+                store_id: StoreId(1),
+                claim: Claim { sequence: 1, nonce: 1 },
+                holder: Holder { broker_id: BrokerId(1), interval_ms: 1 },
+                moves_segments: false,
+            });
+            let (first, repeated) = tokio::join!(ask(&claim), ask(&claim));
+            assert!(matches!(first, Ok(Some(ControllerResponse::ChangeRemote(Ok(_))))), "{first:?}");
+            assert_eq!(first, repeated, "both responses have the entry's offset");
             raft.shutdown().await.expect("raft shuts down");
         });
     }

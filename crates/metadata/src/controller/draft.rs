@@ -33,7 +33,7 @@ impl<'a> Draft<'a> {
         self.records
     }
 
-    /// The last offset of the metadata log once this decision is committed. A decision takes at most one entry.
+    /// The lowest offset at which this decision can be committed. The quorum puts the actual one into the response.
     pub(super) fn decided(&self) -> MetadataOffset {
         MetadataOffset(self.image.offset.0 + i64::from(!self.records.is_empty()))
     }

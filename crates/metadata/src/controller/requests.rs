@@ -74,6 +74,19 @@ pub enum ControllerResponse {
     ChangeRemote(Result<MetadataOffset, ControllerError>),
 }
 
+impl ControllerResponse {
+    /// Replaces the predicted offset of the decision's entry. Raft may have put a change of the voters before it, and a
+    /// decision without records may rest on an earlier one in the same entry.
+    pub const fn set_committed_at(&mut self, offset: MetadataOffset) {
+        if let Self::Heartbeat(Ok(HeartbeatReply { decided, .. }))
+        | Self::ChangeMirror(Ok(MirrorChanged { decided, .. }))
+        | Self::ChangeRemote(Ok(decided)) = self
+        {
+            *decided = offset;
+        }
+    }
+}
+
 /// A response with the offset of the image that it was decided on, or the error that failed the whole request. An older
 /// image may match the response by chance, and then change again.
 pub type Decided<T> = Result<(MetadataOffset, T), ControllerError>;

@@ -163,7 +163,8 @@ fn a_deletion_of_uploaded_records_waits_for_an_isolated_follower() {
         create(world, "t", &[]).await;
         assign(world, "t", &[3, 2, 4]).await;
         Writer::new(world, "t").await.write().await;
-        eventually("the records leave the disk", async || world.ledger("t").local_starts[&4] > Offset(0)).await;
+        eventually("the records leave the disk", async || world.ledger("t").local_starts.get(&4) > Some(&Offset(0)))
+            .await;
         sleep(2 * SECOND).await;
         world.isolated.set(Some(4));
         world.ledger("t").deletable_end = Offset(1);
