@@ -46,6 +46,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod set_aside;
 mod tail;
 mod transaction_index;
 mod truncation;
@@ -77,6 +78,7 @@ pub use relocation::{Copied, DuplicateLog, FutureLog, is_newer};
 pub use retention::{DeletedFile, DeletedSegments};
 pub use scrub::SegmentScrub;
 pub use segment::SegmentInfo;
+pub use set_aside::{SetAsideReason, set_aside, set_aside_bytes};
 pub use tail::RecentRecords;
 pub use transaction_index::AbortedTransaction;
 

@@ -25,12 +25,13 @@ use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
 use crate::error::AtPath;
 use crate::log::check_is_free;
 use crate::{
-    Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, meta_properties,
+    Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, PartitionName, SetAsideReason, StorageError,
+    meta_properties,
 };
 
 pub use creation::UnsyncedLog;
 pub use entries::is_log_file;
-pub(crate) use entries::{Entry, parse_unique_name, split_log_file, unique_name};
+pub(crate) use entries::{Entry, name_of, name_with_id, parse_unique_name, split_log_file, unique_name};
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use lock::Lock;
 pub use removal::Removal;
@@ -228,9 +229,14 @@ impl LogDir {
     /// Renames a directory whose log cannot be opened to `<topic>-<partition>.<uuid>-stray`. The broker then ignores
     /// it, and an operator may recover its contents. Durable on return.
     pub fn set_aside(&self, directory: &Path) -> Result<PathBuf, StorageError> {
+        self.set_aside_directory(directory, SetAsideReason::Unreadable)
+    }
+
+    /// [`LogDir::set_aside`] with a reason.
+    pub fn set_aside_directory(&self, directory: &Path, reason: SetAsideReason) -> Result<PathBuf, StorageError> {
         // The recovery point stays, so the log counts as lost until another one takes its name.
         let mut removal = self.begin_removal([])?;
-        let renamed = removal.rename(directory, STRAY_SUFFIX)?;
+        let renamed = removal.set_aside_directory(directory, reason)?;
         removal.finish().map(|()| renamed)
     }
 

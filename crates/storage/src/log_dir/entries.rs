@@ -103,8 +103,17 @@ pub(crate) fn split_log_file(path: &Path) -> Option<(&str, &str)> {
 
 /// `<topic>-<partition>.<32 hexadecimal digits><suffix>`, as in Kafka. A long topic name is shortened to fit.
 pub(crate) fn unique_name(name: &str, suffix: &str) -> String {
+    name_with_id(name, u128::from_be_bytes(Uuid::from_random(random::bytes()).0), suffix)
+}
+
+/// [`unique_name`] with a given id.
+pub(crate) fn name_with_id(name: &str, id: u128, suffix: &str) -> String {
     let name = name.parse().map_or_else(|_| name.to_owned(), |name: PartitionName| name.shortened().to_string());
-    format!("{name}.{:032x}{suffix}", u128::from_be_bytes(Uuid::from_random(random::bytes()).0))
+    format!("{name}.{id:032x}{suffix}")
+}
+
+pub(crate) fn name_of(directory: &Path) -> &str {
+    directory.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 /// The partition in a name made by [`unique_name`].

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::TimestampMs;
 
-use super::{DELETE_SUFFIX, LogDir, STRAY_SUFFIX, unique_name};
+use super::{DELETE_SUFFIX, LogDir, STRAY_SUFFIX, name_of, unique_name};
 use crate::error::AtPath;
 use crate::segment::Segment;
-use crate::{Log, PartitionName, StorageError};
+use crate::{Log, PartitionName, SetAsideReason, StorageError, set_aside};
 
 /// A batch of logs that leave a log directory. Nothing is durable, and no log may take one of their names, until
 /// [`Removal::finish`] has returned.
@@ -27,6 +27,8 @@ pub struct Removal<'a> {
     has_renamed: bool,
     /// The renamed directories of deleted logs, with the time of their deletion.
     deleted: Vec<(TimestampMs, PathBuf)>,
+    /// The renamed directories of the logs that are set aside.
+    kept: Vec<(PathBuf, SetAsideReason)>,
     /// The partitions whose checkpoint entries are to be removed.
     partitions: BTreeSet<PartitionName>,
     /// The deleted logs whose journal entries could not be cancelled, because the disk is full.
@@ -49,6 +51,7 @@ impl LogDir {
             log_dir: self,
             has_renamed: false,
             deleted: Vec::new(),
+            kept: Vec::new(),
             partitions: BTreeSet::new(),
             still_journaled: Vec::new(),
         })
@@ -67,9 +70,14 @@ impl Removal<'_> {
     /// Adds a log as [`LogDir::set_aside`] renames it, and returns the new path. Its checkpoint entries are removed
     /// too, so that the next start does not report it as lost.
     pub fn set_aside(&mut self, log: &Log) -> Result<PathBuf, StorageError> {
+        self.set_aside_as(log, SetAsideReason::UnknownTopicId)
+    }
+
+    /// [`Removal::set_aside`] with a reason.
+    pub fn set_aside_as(&mut self, log: &Log, reason: SetAsideReason) -> Result<PathBuf, StorageError> {
         log.active_segment().files().into_iter().try_for_each(|file| file.write_tail())?;
         log.segments[0].indexes().iter().for_each(|index| index.cancel_creation());
-        let renamed = self.rename(&log.directory, STRAY_SUFFIX)?;
+        let renamed = self.set_aside_directory(&log.directory, reason)?;
         self.partitions.extend(name_of(&log.directory).parse().ok());
         Ok(renamed)
     }
@@ -83,6 +91,7 @@ impl Removal<'_> {
         self.log_dir.sync()?;
         self.still_journaled.iter().for_each(|log| self.log_dir.journal.forget_deleted(log));
         self.log_dir.deleted.lock().extend(self.deleted);
+        self.kept.iter().try_for_each(|(item, reason)| set_aside::label(item, *reason))?;
         match self.log_dir.forget_all(&self.partitions) {
             Err(error) if error.is_full() => Ok(()),
             outcome => outcome,
@@ -96,7 +105,17 @@ impl Removal<'_> {
         Ok(())
     }
 
-    pub(super) fn rename(&mut self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
+    pub(super) fn set_aside_directory(
+        &mut self,
+        directory: &Path,
+        reason: SetAsideReason,
+    ) -> Result<PathBuf, StorageError> {
+        let renamed = self.rename(directory, STRAY_SUFFIX)?;
+        self.kept.push((renamed.clone(), reason));
+        Ok(renamed)
+    }
+
+    fn rename(&mut self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
         let renamed = self.log_dir.path.join(unique_name(name_of(directory), suffix));
         let is_still_journaled = match self.log_dir.release_from_journal(directory) {
             // The deletion must go on, since it may be what frees the disk.
@@ -108,8 +127,4 @@ impl Removal<'_> {
         self.has_renamed = true;
         Ok(renamed)
     }
-}
-
-fn name_of(directory: &Path) -> &str {
-    directory.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
