@@ -101,7 +101,7 @@ spec:
               value: /var/lib/vltava/data
             - name: KAFKA_VLTAVA_HTTP_LISTENER
               value: 0.0.0.0:9644
-            # Remove this for an image of 0.1.2 or older.
+            # Remove this for an image of 0.1.1 or older.
             - name: KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER
               value: 0.0.0.0:8081
           # Live from the first second, recovery included: a broker that reads its logs again after a crash is not

@@ -4,15 +4,13 @@ import os
 import shlex
 import socket
 import subprocess
-import tarfile
 import time
-from pathlib import Path
 
 from confluent_kafka import Producer
 from harness import certificates
 from harness.processes import Cluster, binary, wait_for
 from harness.secure import SecureCluster, key_store
-from upgrade import fixture
+from upgrade import archives, fixture
 
 from shell import DEADLINE, Shell, running
 
@@ -188,9 +186,7 @@ def test_certificates_and_permissions(tmp_path):
 
 
 def test_an_upgrade_that_is_not_finalized(tmp_path):
-    with tarfile.open(Path(fixture.__file__).with_name("d515edb.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
+    archives.unpack("d515edb", tmp_path)
     with running(fixture.single_broker(tmp_path / "stopped")) as cluster:
         shell = Shell(cluster.bootstrap)
         follow(find(shell, "an upgrade is not finalized"))

@@ -1,8 +1,6 @@
 """Data of each release opens whole, and feature levels change only when every node supports them."""
 
 import json
-import tarfile
-from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, ShareConsumer, TopicPartition
@@ -10,7 +8,8 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from harness.history import read_all
 from harness.processes import wait_for
 from harness.startup import command, formation_id
-from upgrade import fixture
+from upgrade import archives, fixture
+from upgrade.levels import finalize_and_restart, finalized
 
 
 @pytest.fixture
@@ -20,17 +19,15 @@ def release():
 
 @pytest.fixture(params=["stopped", "killed", "longest-topic-deleted"])
 def upgraded(request, tmp_path, release):
-    with tarfile.open(Path(fixture.__file__).with_name(f"{release}.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
+    archives.unpack(release, tmp_path)
     cluster = fixture.single_broker(tmp_path / request.param)
     yield cluster.start()
     cluster.destroy()
 
 
 def levels(broker):
-    finalized = {row["feature"]: row["finalized"] for row in json.loads(command(broker, "features", "-o", "json"))}
-    return finalized["group.version"], finalized["transaction.version"]
+    found = finalized(broker)
+    return found["group.version"], found["transaction.version"]
 
 
 def recorded(node):
@@ -92,6 +89,22 @@ def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
     broker.kill()
     assert_whole(upgraded.start())
     assert formation_id(broker) == gained
+
+
+@pytest.mark.parametrize("release", ["b2f62a8"])
+def test_data_of_the_third_release_is_whole_and_keeps_its_formation_id(upgraded, release, tmp_path):
+    (broker,) = upgraded.brokers
+    archives.unpack(release, tmp_path / "released")
+    (released,) = fixture.single_broker(tmp_path / "released" / upgraded.directory.name).brokers
+    assert_whole(upgraded)
+    assert finalized(broker)["controller.version"] == 2
+    assert set(recorded(released)) <= set(recorded(broker)), "the release must still accept the directory"
+    assert formation_id(broker) == formation_id(released) is not None
+
+    finalize_and_restart(upgraded)
+    assert_whole(upgraded)
+    assert formation_id(broker) == formation_id(released)
+    assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
 
 
 def test_levels_change_only_while_every_node_reports_support(make_cluster):

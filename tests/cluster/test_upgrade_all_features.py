@@ -1,6 +1,5 @@
-"""The broker and the Connect worker continue from the data of release 0.1.1 (865f5ab) after a power loss."""
+"""The broker and the Connect worker continue from the data of an earlier release after a power loss."""
 
-import json
 import re
 import struct
 
@@ -11,30 +10,34 @@ from confluent_kafka.admin import AdminClient
 from harness import wire
 from harness.processes import wait_for
 from harness.secure import Access
-from harness.startup import command
+from harness.startup import rows
 from upgrade import all_features
-from upgrade.all_features import LINES, ORDERS, Installation
+from upgrade.all_features import LINES, ORDERS, RELEASES, Installation
+from upgrade.levels import finalize_and_restart
 
 END_TXN = 26
 
+pytestmark = pytest.mark.parametrize("release, stage", scope="module", argvalues=[
+    *((release, "unfinalized") for release in RELEASES), (RELEASES[-1], "finalized"),
+])
+
 
 @pytest.fixture(scope="module")
-def upgraded(tmp_path_factory):
+def upgraded(release, stage, tmp_path_factory):
     """The tests share one broker, and each changes only its own topics."""
-    installation = Installation.unpack(tmp_path_factory.mktemp("upgraded"))
+    installation = Installation.unpack(release, tmp_path_factory.mktemp("upgraded"))
     try:
-        installation.cluster.start().wait_in_sync("orders", "payments")
+        installation.cluster.start()
+        if stage == "finalized":
+            finalize_and_restart(installation.cluster)
+        installation.cluster.wait_in_sync("orders", "payments")
         yield installation
     finally:
         installation.cluster.destroy()
 
 
-def report(upgraded, *words):
-    return json.loads(command(upgraded.broker, *words, "-o", "json"))
-
-
-def test_the_journal_restores_records_that_no_segment_holds(upgraded, tmp_path):
-    segments = list(Installation.unpack(tmp_path).broker.data.glob("orders-0/*.log"))
+def test_the_journal_restores_records_that_no_segment_holds(upgraded, release, tmp_path):
+    segments = list(Installation.unpack(release, tmp_path).broker.data.glob("orders-0/*.log"))
     assert segments and not any(ORDERS[-1] in segment.read_bytes() for segment in segments)
     assert upgraded.values("orders") == ORDERS
 
@@ -44,7 +47,7 @@ def test_aborted_transactions_stay_hidden_and_open_ones_can_end_either_way(upgra
     assert upgraded.values("payments", "read_uncommitted") == written
     assert upgraded.values("payments") == [b"committed"]
 
-    [transaction] = report(upgraded, "transactions", "describe", "open")
+    [transaction] = rows(upgraded.broker, "transactions", "describe", "open")
     assert transaction["state"] == "Ongoing"
     commit = wire.string("open") + struct.pack(">qh?", transaction["producer_id"], transaction["producer_epoch"], True)
     with upgraded.broker.connect() as connection:
@@ -86,7 +89,7 @@ def test_scram_users_log_in_and_acls_apply(upgraded, mechanism, user, expected):
 
 def test_quotas_are_kept(upgraded):
     quota = {"user": "alice", "client_id": None, "quota": "producer_byte_rate", "limit": 1048576}
-    assert report(upgraded, "quotas", "list") == [quota]
+    assert rows(upgraded.broker, "quotas", "list") == [quota]
 
 
 def test_a_source_and_a_sink_resume_without_repeating_a_line(upgraded):

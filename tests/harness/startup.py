@@ -1,9 +1,11 @@
 """Helpers for tests of what a node does with its directories and settings when it starts."""
 
 import hashlib
+import json
 import re
 import subprocess
 from pathlib import Path
+from typing import Any
 
 from .processes import Broker, binary
 
@@ -39,3 +41,8 @@ def command(broker: Broker, *words: str, code: int = 0) -> str:
     done = subprocess.run(line, capture_output=True, text=True, timeout=90, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stderr if code else done.stdout
+
+
+def rows(broker: Broker, *words: str) -> list[dict[str, Any]]:
+    """The report of a `vltava` command."""
+    return json.loads(command(broker, *words, "-o", "json"))

@@ -5,7 +5,6 @@ import os
 import re
 import socket
 import subprocess
-import tarfile
 import urllib.request
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from harness.startup import command
 from schemas.rest import Registry, record
 from schemas.tools import attempt, failure, vltava
 from schemas.topics import configure, read
-from upgrade import fixture
+from upgrade import archives, fixture
 
 
 def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
@@ -113,9 +112,7 @@ def test_an_older_topic_that_lost_records_is_reported_and_their_ids_stay_taken(m
 
 
 def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
-    with tarfile.open(Path(fixture.__file__).with_name("865f5ab.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
+    archives.unpack("865f5ab", tmp_path)
     cluster = fixture.single_broker(tmp_path / "stopped")
     (broker,) = cluster.brokers
     broker.settings["vltava.schema.registry.listener"] = "127.0.0.1:0"

@@ -1,4 +1,4 @@
-"""The library continues the word count of release 0.1.1 (865f5ab), from its local store and from its changelog."""
+"""The library continues the word count of an earlier release, from its local store and from its changelog."""
 
 import shutil
 
@@ -7,7 +7,7 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from harness.startup import command
-from upgrade.all_features import CHANGELOG, COUNTS, WORDS, Installation
+from upgrade.all_features import CHANGELOG, COUNTS, RELEASES, WORDS, Installation
 
 
 def delete_the_local_store(upgraded):
@@ -21,9 +21,10 @@ def empty_the_changelog(upgraded):
     assert deletion.result(30).low_watermark > 0
 
 
+@pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("remove_one_copy", [delete_the_local_store, empty_the_changelog])
-def test_either_copy_of_the_released_state_continues_the_counts(tmp_path, remove_one_copy):
-    upgraded = Installation.unpack(tmp_path)
+def test_either_copy_of_the_released_state_continues_the_counts(tmp_path, release, remove_one_copy):
+    upgraded = Installation.unpack(release, tmp_path)
     try:
         upgraded.cluster.start().wait_in_sync(WORDS, COUNTS, CHANGELOG)
         remove_one_copy(upgraded)

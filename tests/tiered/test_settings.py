@@ -1,9 +1,7 @@
 """What a broker says about wrong settings. Every case keeps a loopback endpoint and a static key."""
 
-import tarfile
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from pathlib import Path
 
 import pytest
 from confluent_kafka import KafkaException
@@ -12,7 +10,7 @@ from tiering import Topic, alter, vltava
 
 from harness.object_store import KEY_ID, SECRET, FileStore
 from harness.processes import Cluster, free_ports, wait_for
-from upgrade import fixture
+from upgrade import archives, fixture
 
 URL, ENDPOINT, REGION, ID_SETTING, SECRET_SETTING = (
     f"vltava.remote.storage.{name}" for name in ("url", "endpoint", "region", "access.key.id", "secret.access.key"))
@@ -108,9 +106,7 @@ def test_a_tiered_topic_needs_the_broker_setting_and_no_compaction(start, files)
 
 
 def test_an_upgraded_cluster_uses_the_store_once_it_is_finalized(tmp_path, files):
-    with tarfile.open(Path(fixture.__file__).with_name("865f5ab.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
+    archives.unpack("865f5ab", tmp_path)
     cluster = fixture.single_broker(tmp_path / "stopped")
     cluster.broker(1).settings = QUICK | files.settings | cluster.broker(1).settings
     with running(cluster):

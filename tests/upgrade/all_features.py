@@ -7,7 +7,6 @@ It needs Debian's libfaketime. From `tests/`:
 """
 
 import argparse
-import tarfile
 import tempfile
 import time
 from pathlib import Path
@@ -21,10 +20,10 @@ from harness.processes import LOOPBACK, free_ports, wait_for
 from harness.secure import AUTHORIZER, password
 from harness.startup import command
 
-from . import fixture
+from . import archives, fixture
 from .power_loss import drop_unsynced_tails
 
-ARCHIVE = Path(__file__).with_name("865f5ab-all-features.tar.gz")
+RELEASES = ["865f5ab"]
 
 FAKE_CLOCK = ("env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", "FAKETIME_DONT_FAKE_MONOTONIC=1")
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a
@@ -66,10 +65,8 @@ class Installation:
         }
 
     @classmethod
-    def unpack(cls, directory: Path) -> "Installation":
-        with tarfile.open(ARCHIVE) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(directory)
+    def unpack(cls, release: str, directory: Path) -> "Installation":
+        archives.unpack(f"{release}-all-features", directory)
         return cls(directory)
 
     def write(self, topic: str, *values: bytes, age_seconds: float = 0) -> None:
@@ -196,12 +193,6 @@ def fill(old: Installation) -> None:
     write_transactions(old)
 
 
-def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-    entry.uid = entry.gid = 0
-    entry.uname = entry.gname = ""
-    return entry
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("archive", type=Path)
@@ -215,9 +206,8 @@ def main() -> None:
         finally:
             old.cluster.destroy()
         drop_unsynced_tails(old.broker.data)
-        with tarfile.open(destination, "w:gz") as archive:
-            for name in ("broker-1/data", "connect/input.txt", "connect/output.txt", "connect/offsets", "streams"):
-                archive.add(Path(root, name), name, filter=without_owner)
+        names = ["broker-1/data", "connect/input.txt", "connect/output.txt", "connect/offsets", "streams"]
+        archives.pack(destination, Path(root), names)
 
 
 if __name__ == "__main__":

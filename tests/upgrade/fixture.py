@@ -4,7 +4,6 @@ From `tests/`: VLTAVA_BINARY=<the released binary> python -m upgrade.fixture upg
 """
 
 import argparse
-import tarfile
 import tempfile
 from pathlib import Path
 
@@ -14,6 +13,8 @@ from harness import wire
 from harness.history import read_all
 from harness.processes import Broker, Cluster, wait_for
 from harness.startup import command
+
+from . import archives
 
 GROUP, COMMITTED_OFFSET = "readers", 7
 PRODUCER_ID, EVENTS = 1_000_000, 10
@@ -81,8 +82,9 @@ def delete_longest_topic(cluster: Cluster) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("archive", type=Path)
+    destination = parser.parse_args().archive
     endings = {"stopped": Cluster.stop, "killed": Cluster.destroy, "longest-topic-deleted": delete_longest_topic}
-    with tempfile.TemporaryDirectory() as root, tarfile.open(parser.parse_args().archive, "w:gz") as archive:
+    with tempfile.TemporaryDirectory() as root:
         for name, end in endings.items():
             cluster = single_broker(Path(root, name))
             broker = cluster.broker(1)
@@ -92,7 +94,7 @@ def main() -> None:
                 end(cluster)
             finally:
                 cluster.destroy()
-            archive.add(broker.data, broker.data.relative_to(root))
+        archives.pack(destination, Path(root), [f"{name}/broker-1/data" for name in endings])
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Rolls three brokers from an earlier release to a new binary, back, and forward again under acks=all load.
 
-Then finalizes the upgrade, and checks that the old binary can no longer run in the cluster.
+If the new binary has higher feature levels, then finalizes them and checks that the old one can no longer run.
 From `tests/`: python -m upgrade.rolling OLD_BINARY NEW_BINARY
 """
 
@@ -20,10 +20,9 @@ from harness.log_files import assert_replicas_identical
 from harness.processes import Broker, Cluster, wait_for
 from harness.startup import command, fingerprint, formation_id, refusal
 
-TOPIC, PARTITIONS = "rolling", 3
+from .levels import pending
 
-#: No earlier release supports it.
-NEWEST_LEVEL = "controller.version=2"
+TOPIC, PARTITIONS = "rolling", 3
 
 
 @contextmanager
@@ -52,10 +51,12 @@ def finalize(cluster: Cluster, old: Path) -> None:
     broker = cluster.broker(3)
     properties = broker.data / "meta.properties"
     unfinalized = properties.read_text()
+    formed = formation_id(broker)
     print(command(broker, "features", "upgrade"))
     wait_for("the recorded levels", lambda: properties.read_text() != unfinalized)
     wait_for("the formation id", lambda: all(formation_id(node) for node in cluster.brokers))
     assert len({formation_id(node) for node in cluster.brokers}) == 1
+    assert formed in (None, formation_id(broker)), "the formation id changed"
     broker.stop()
     with using(old):
         before = fingerprint(broker.data)
@@ -79,15 +80,22 @@ def run(cluster: Cluster, old: Path) -> None:
     producer = RunningProducer(cluster.bootstrap, TOPIC, per_second=200).start()
     consumer = RunningConsumer(cluster.bootstrap, TOPIC, "readers").start()
     wait_for_writes(producer)
-    for broker in cluster.brokers:
-        refused = command(cluster.broker(1), "features", "upgrade", NEWEST_LEVEL, code=1)
-        assert re.search("does not support|only supports", refused), refused
+    first, *others = cluster.brokers
+    roll(cluster, [first], producer)
+    new_levels = pending(first)
+    for broker in others:
+        for feature, level in new_levels.items():
+            refused = command(first, "features", "upgrade", f"{feature}={level}", code=1)
+            assert re.search("does not support|only supports", refused), refused
         roll(cluster, [broker], producer)
     with using(old):
         roll(cluster, cluster.brokers, producer)
     roll(cluster, cluster.brokers, producer)
-    finalize(cluster, old)
-    roll(cluster, [cluster.broker(3)], producer)
+    if new_levels:
+        finalize(cluster, old)
+        roll(cluster, [cluster.broker(3)], producer)
+    else:
+        print("both binaries have the same feature levels, so there is nothing to finalize")
 
     producer.stop()
     log = read_all(cluster.bootstrap, TOPIC, PARTITIONS)

@@ -6,8 +6,8 @@ use std::process::Command;
 use crate::cluster::build_release;
 use crate::{cargo, install, root, run, target};
 
-/// The commit of release 0.1.1.
-pub const LAST_RELEASE: &str = "865f5ab";
+/// The commit of release 0.1.2.
+pub const LAST_RELEASE: &str = "b2f62a8";
 
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {

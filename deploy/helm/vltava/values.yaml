@@ -56,10 +56,10 @@ console:
   hosts: []
 
 schemaRegistry:
-  # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image newer than 0.1.2.
+  # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image of 0.1.2 or later.
   enabled: true
 
-# See docs/tiered-storage.md. Needs an image newer than 0.1.2.
+# See docs/tiered-storage.md. Needs an image of 0.1.2 or later.
 tieredStorage:
   # s3://BUCKET/PREFIX. It lets topics set remote.storage.enable=true.
   url: ""

@@ -1,0 +1,105 @@
+"""A share group, schemas, a mirror and a tiered topic continue from the data of release 0.1.2 (b2f62a8)."""
+
+import pytest
+from confluent_kafka import AcknowledgeType, KafkaError, Producer
+
+from harness.processes import wait_for
+from harness.startup import command, rows
+from schemas.rest import framed, record
+from upgrade import archives, services
+from upgrade.all_features import Installation
+from upgrade.levels import finalize_and_restart
+from upgrade.services import MIRRORED, ONLY_LOCAL, ONLY_REMOTE, SCHEMAS, Services, commit, committed
+
+
+def unpack(directory):
+    archives.unpack("b2f62a8-services", directory)
+    return Services(directory)
+
+
+@pytest.fixture(scope="module", params=["unfinalized", "finalized"])
+def upgraded(request, tmp_path_factory):
+    """The tests share one broker, and each changes only its own topics."""
+    installation = unpack(tmp_path_factory.mktemp("upgraded"))
+    try:
+        installation.start()
+        if request.param == "finalized":
+            finalize_and_restart(installation.cluster)
+        installation.cluster.wait_in_sync("jobs", "dlq.workers", "people", "mirrored", "history")
+        yield installation
+    finally:
+        installation.destroy()
+
+
+def produce_error(upgraded, topic, value):
+    producer, errors = Producer(upgraded.client), []
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error and error.code()))
+    assert producer.flush(30) == 0
+    return errors[0]
+
+
+def test_a_share_group_delivers_only_its_unfinished_records(upgraded):
+    delivered = []
+    with upgraded.queue_member() as member:
+        while (b"waiting", 1) not in delivered:
+            for job in wait_for("jobs", lambda: list(member.poll(0.2))):
+                delivered.append((job.value(), job.delivery_count()))
+                member.acknowledge(job, AcknowledgeType["REJECT" if job.value() == b"released" else "ACCEPT"])
+        assert list(member.commit_sync().values()) == [None]
+    # A lock is not stored, so the delivery that was in flight does not count.
+    assert delivered == [(b"in flight", 1), (b"released", 2), (b"waiting", 1)]
+    upgraded.wait_queue(waiting=0, in_flight=0, dead=2, discarded=0)
+    assert upgraded.values("dlq.workers") == [b"rejected", b"released"]
+    [redriven] = rows(upgraded.broker, "queues", "redrive", "workers", "--dry-run")
+    assert (redriven["topic"], redriven["sent"]) == ("jobs", 2)
+
+
+def test_schemas_keep_their_ids_and_rules(upgraded):
+    registry = upgraded.registry
+    assert registry.get("/subjects") == ["address", "json", "people-value", "protobuf"]
+    for schema_id, (subject, schema) in enumerate(SCHEMAS, 1):
+        assert registry.call("POST", f"/subjects/{subject}?deleted=true", schema)["id"] == schema_id
+    assert registry.get("/subjects/address/versions/2/referencedby") == [3]
+    assert "level FULL" in registry.refusal("POST", "/subjects/address/versions", record("Address")).message
+    assert registry.register("new", record("New")) == len(SCHEMAS) + 1
+    assert produce_error(upgraded, "people", framed(3)) is None
+    assert produce_error(upgraded, "people", framed(1)) == KafkaError.INVALID_RECORD
+
+
+def test_a_mirror_resumes_by_itself_and_can_be_promoted(upgraded):
+    assert committed(upgraded, "mirrored") == services.MIRRORED_POSITION
+    assert produce_error(upgraded, "mirrored", b"refused") == KafkaError.POLICY_VIOLATION
+    upgraded.source.write("mirrored", b"resumed")
+    commit(upgraded.source, "mirrored", len(MIRRORED) + 1)
+    wait_for("the copy", lambda: upgraded.values("mirrored") == [*MIRRORED, b"resumed"], 60)
+    command(upgraded.broker, "mirror", "promote", "migration", "--yes", "--quiet-period", "0")
+    upgraded.write("mirrored", b"promoted")
+    found = [(message.offset(), message.value()) for message in upgraded.read("mirrored")]
+    assert found == list(enumerate([*MIRRORED, b"resumed", b"promoted"]))
+    assert committed(upgraded, "mirrored") == len(MIRRORED) + 1
+
+
+def test_a_tiered_topic_is_whole_and_its_uploads_continue(upgraded, tmp_path):
+    released = unpack(tmp_path)
+    disk = b"".join(file.read_bytes() for file in released.broker.data.rglob("*") if file.is_file())
+    assert not any(value in disk for value in ONLY_REMOTE)
+    assert not any(map(released.is_uploaded, ONLY_LOCAL))
+
+    assert upgraded.values("history") == ONLY_REMOTE + ONLY_LOCAL
+    upgraded.write("history", b"after the upgrade")
+    upgraded.wait_offloaded(b"after the upgrade")
+    expected = [b"aborted", *ONLY_REMOTE, *ONLY_LOCAL, b"after the upgrade"]
+    assert upgraded.values("history", "read_uncommitted") == expected
+    assert len(list(upgraded.store.directory.glob("cluster-*"))) == 1, "the cluster must keep its directory"
+
+
+def test_a_new_cluster_is_restored_from_the_released_bucket(tmp_path):
+    new = Installation(tmp_path / "new")
+    new.broker.settings |= unpack(tmp_path).store.settings | services.QUICK_UPLOADS
+    try:
+        new.cluster.start()
+        command(new.broker, "restore")
+        assert new.values("history") == ONLY_REMOTE
+        assert committed(new, "history") == services.TIERED_POSITION
+    finally:
+        new.cluster.destroy()

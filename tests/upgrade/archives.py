@@ -1,0 +1,27 @@
+"""The archives in this directory. Each is named after the commit of the release that wrote it."""
+
+import tarfile
+from collections.abc import Iterable
+from pathlib import Path
+
+
+def unpack(name: str, directory: Path) -> None:
+    with tarfile.open(Path(__file__).with_name(f"{name}.tar.gz")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
+
+
+def pack(destination: Path, root: Path, names: Iterable[str]) -> None:
+    """Archives the named files and directories of `root`. None may contain that path, which differs in a test."""
+    def portable(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        entry.uid = entry.gid = 0
+        entry.uname = entry.gname = ""
+        if entry.name.endswith("/vltava-write-reserve"):
+            entry.size = 0  # It holds 64 MiB of space and no data.
+        elif entry.isfile():
+            assert bytes(root) not in (root / entry.name).read_bytes(), f"{entry.name} contains the path {root}"
+        return entry
+
+    with tarfile.open(destination, "w:gz") as archive:
+        for name in names:
+            archive.add(root / name, name, filter=portable)
