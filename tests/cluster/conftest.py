@@ -7,6 +7,14 @@ from harness.history import EAGER
 from harness.processes import Cluster
 
 
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true", help="run the long tests instead of the others")
+
+
+def pytest_collection_modifyitems(config, items):
+    items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     report = (yield).get_result()

@@ -232,7 +232,7 @@ def produce(connection: Connection, topic: str, partition: int, batch: bytes | N
 
 def record_batch(values: list[bytes], **damage: int) -> bytes:
     """A batch of version 2 without compression; `damage` replaces header fields after, or the CRC before, its check."""
-    now = int(time.time() * 1000)
+    now = damage.get("timestamp", int(time.time() * 1000))
     records = b""
     for index, value in enumerate(values):
         body = b"\0" + varint(0) + varint(index) + varint(-1) + varint(len(value)) + value + varint(0)

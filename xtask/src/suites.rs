@@ -90,6 +90,10 @@ pub enum Suite {
     LongMirror,
     /// Tiered storage with more kills, large objects and a slow link, and beside Apache Kafka's.
     LongTiered,
+    /// The long tests of the suite `cluster`, such as more kinds of damage to one broker's disk.
+    LongCluster,
+    /// Power cuts on ext4, XFS and btrfs, on loop devices. Needs root.
+    PowerCuts,
 }
 
 impl Suite {
@@ -137,6 +141,8 @@ impl Suite {
         Self::LongSchemas,
         Self::LongMirror,
         Self::LongTiered,
+        Self::LongCluster,
+        Self::PowerCuts,
     ];
 
     /// Whether the suite depends on no real clock, and so can run at the lowest priority.
@@ -175,6 +181,8 @@ impl Suite {
             Self::Workspace => "Workspace",
             Self::Sim => "Simulator",
             Self::Cluster => "Faults on real broker processes",
+            Self::LongCluster => "More faults on real broker processes",
+            Self::PowerCuts => "Power cuts on real file systems",
             Self::Chaos => "Chaos with a checked history",
             Self::Cli => "Command line beside Kafka's tools 4.3.1",
             Self::Security => "Security: TLS, SASL, ACLs and quotas",
@@ -227,6 +235,8 @@ impl Suite {
                 .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))
             .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
+            Self::LongCluster => run(process_tests("cluster")?.arg("--long")),
+            Self::PowerCuts => run(&mut process_tests("power")?),
             Self::Security => {
                 install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
                 install::kafkajs()?;

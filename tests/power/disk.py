@@ -1,0 +1,83 @@
+"""A disk that can lose power. Needs root.
+
+The disk is a loop device whose image is on a second loop file system. That file system's page cache acts as the disk's
+write cache: shutting it down drops every write that the disk was not told to flush.
+"""
+
+import fcntl
+import os
+import shutil
+import struct
+import subprocess
+from pathlib import Path
+
+from harness.processes import wait_for
+
+FS_IOC_SHUTDOWN, WITHOUT_LOG_FLUSH = 0x8004587D, 2
+LOOP_MAJOR = 7
+#: The images are sparse. A smaller disk would have no write reserve, and so no buffered appends.
+DISK_BYTES = 3 << 30
+MKFS_OPTIONS = {"ext4": ["-e", "remount-ro", "-E", "lazy_journal_init=1"], "xfs": [], "btrfs": []}
+
+
+def is_available(file_system: str) -> bool:
+    return bool(shutil.which(f"mkfs.{file_system}")) and file_system in Path("/proc/filesystems").read_text().split()
+
+
+class Volume:
+    """A new, mounted file system in an image."""
+
+    def __init__(self, image: Path, mount_point: Path, file_system: str, size: int) -> None:
+        self.image, self.mount_point = image, mount_point
+        self.options = "loop,noinit_itable" if file_system == "ext4" else "loop"
+        mount_point.mkdir(parents=True)
+        with image.open("xb") as file:
+            file.truncate(size)
+        mkfs = [f"mkfs.{file_system}", "-q", *MKFS_OPTIONS[file_system], str(image)]
+        subprocess.run(mkfs, stdout=subprocess.DEVNULL, check=True)
+        self.mount()
+
+    def mount(self) -> None:
+        subprocess.run(["mount", "-o", self.options, self.image, self.mount_point], check=True)
+
+    def unmount(self) -> None:
+        def is_unmounted() -> bool:
+            subprocess.run(["umount", self.mount_point], capture_output=True, check=False)
+            return not self.mount_point.is_mount()
+
+        # The kernel releases a loop device's image a little after its file system is unmounted.
+        wait_for(f"{self.mount_point} to be unused", is_unmounted)
+
+    def shut_down(self) -> None:
+        descriptor = os.open(self.mount_point, os.O_RDONLY)
+        try:
+            # On an ordinary directory, this would shut down the machine's own file system.
+            if not self.mount_point.is_mount() or os.major(os.fstat(descriptor).st_dev) != LOOP_MAJOR:
+                raise RuntimeError(f"{self.mount_point} is not the mount point of a loop device")
+            fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", WITHOUT_LOG_FLUSH))
+        finally:
+            os.close(descriptor)
+
+
+class Disk:
+    """A file system at `mount_point`. Its images are beside that directory."""
+
+    def __init__(self, mount_point: Path, file_system: str) -> None:
+        self.outer = Volume(mount_point.with_name("outer.img"), mount_point.with_name("outer"), "ext4", 2 * DISK_BYTES)
+        self.inner = Volume(self.outer.mount_point / "disk.img", mount_point, file_system, DISK_BYTES)
+        subprocess.run(["sync", "--file-system", mount_point, self.outer.mount_point], check=True)
+
+    def cut_power(self) -> None:
+        self.outer.shut_down()
+
+    def restore_power(self) -> None:
+        """Recovers the file system. The processes that used it must have ended."""
+        self.inner.unmount()
+        self.outer.unmount()
+        self.outer.mount()
+        self.inner.mount()
+
+    def close(self) -> None:
+        self.inner.unmount()
+        self.outer.unmount()
+        self.outer.image.unlink()

@@ -1,0 +1,137 @@
+"""Acknowledged records and committed transactions survive power cuts on real file systems."""
+
+import random
+import signal
+from contextlib import ExitStack, closing
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+
+from harness.history import EAGER, RunningProducer, check, read_all
+from harness.log_files import assert_replicas_identical
+from harness.processes import Cluster, wait_for
+from harness.startup import command
+from power.disk import MKFS_OPTIONS, Disk, is_available
+
+PARTITIONS = 6
+#: Small appends go through the journal, and large ones flush their segment.
+VALUE_SIZES = [100, 100, 100, 10_000, 600_000]
+
+
+class PoweredCluster(Cluster):
+    """Each broker has its own disk."""
+
+    def __init__(self, directory, brokers, file_system, stack):
+        super().__init__(directory, brokers, log_cleaner_backoff_ms="200", log_roll_ms="1000",
+                         offsets_topic_num_partitions="1", transaction_state_log_num_partitions="1")
+        self.disks = {broker: stack.enter_context(closing(Disk(broker.data, file_system))) for broker in self.brokers}
+        self.client = {"bootstrap.servers": self.bootstrap, "log_level": 0, **EAGER}
+        stack.callback(self.destroy)
+
+    def power_cycle(self, brokers):
+        # A machine without power cannot react to the errors of its disk.
+        for broker in brokers:
+            broker.signal(signal.SIGSTOP)
+        for broker in brokers:
+            self.disks[broker].cut_power()
+        for broker in brokers:
+            broker.kill()
+            self.disks[broker].restore_power()
+        self.start()
+
+    def create(self, topic, *configs):
+        options = [f"--config={config}" for config in configs]
+        command(self.broker(1), "topics", "create", topic, f"--partitions={PARTITIONS}", *options)
+        self.wait_in_sync(topic)
+
+
+@pytest.fixture(params=MKFS_OPTIONS)
+def start(request, tmp_path):
+    if request.param != "ext4" and not is_available(request.param):
+        pytest.skip(f"needs mkfs.{request.param} and the loaded kernel module")
+    with ExitStack() as stack:
+        yield lambda brokers: PoweredCluster(tmp_path, brokers, request.param, stack).start()
+
+
+class Transactions:
+    """Writes transactions with unique keys, so that compaction must keep every committed record."""
+
+    def __init__(self, cluster):
+        self.cluster, self.committed = cluster, {}
+        self.restart()
+
+    def restart(self):
+        """Aborts the open transaction, if there is one."""
+        self.producer = Producer({**self.cluster.client, "transactional.id": "writer"})
+        self.producer.init_transactions(120)
+
+    def begin(self, topic):
+        records = {random.randbytes(16): random.randbytes(size) for size in random.sample(VALUE_SIZES, 2)}
+        self.producer.list_topics(topic, 60)
+        self.producer.begin_transaction()
+        for key, value in records.items():
+            self.producer.produce(topic, value, key)
+        assert self.producer.flush(60) == 0
+        return records
+
+    def commit(self, topic):
+        self.committed |= self.begin(topic)
+        self.producer.commit_transaction(60)
+
+    def assert_only_committed_records(self, topics):
+        settings = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
+                    "fetch.wait.max.ms": 50}
+        unread, found = {(topic, index) for topic in topics for index in range(PARTITIONS)}, []
+        with closing(Consumer(self.cluster.client | settings)) as consumer:
+            consumer.assign([TopicPartition(*partition, 0) for partition in unread])
+            while unread:
+                record = consumer.poll(60)
+                assert record is not None, f"{unread} cannot be read"
+                if record.error():
+                    assert record.error().code() == KafkaError._PARTITION_EOF
+                    unread.discard((record.topic(), record.partition()))
+                else:
+                    found.append((record.key(), record.value()))
+        assert sorted(key for key, _ in found) == sorted(self.committed)
+        assert not [key for key, value in found if value != self.committed[key]]
+
+
+@pytest.mark.parametrize("brokers, victims", [(1, 1), (3, 1), (3, 3)], ids=["single", "one-of-three", "all-three"])
+def test_nothing_acknowledged_is_lost(start, request, brokers, victims):
+    cluster = start(brokers)
+    cluster.create("events")
+    producer = RunningProducer(cluster.bootstrap, "events", per_second=500, log_level=0).start()
+    request.addfinalizer(producer.stopping.set)
+    transactions, tables = Transactions(cluster), []
+    for cut in range(request.config.getoption("--cuts")):
+        # A new topic has directories and files that the file system has not yet written back.
+        tables.append(f"table-{cut}")
+        cluster.create(tables[-1], "cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
+        for _ in range(random.randint(5, 60)):
+            transactions.commit(random.choice(tables[-2:]))
+        transactions.begin(tables[-1])
+        before = len(producer.acknowledged)
+        wait_for("writes", lambda before=before: len(producer.acknowledged) > before)
+        cluster.power_cycle(random.sample(cluster.brokers, victims))
+        cluster.wait_in_sync("events", *tables)
+        transactions.restart()
+        transactions.assert_only_committed_records(tables)
+    producer.stop()
+    print(check(producer, read_all(cluster.bootstrap, "events", PARTITIONS), []))
+    print(f"{len(transactions.committed)} records in committed transactions, {len(tables)} power cuts")
+    cluster.wait_in_sync("events")
+    cluster.stop()
+    assert_replicas_identical(cluster, "events", PARTITIONS)
+
+
+def test_a_cut_loses_records_that_were_not_flushed(start):
+    """Shows that the cuts are real: `page-cache` mode loses nothing when only the process is killed."""
+    cluster = start(1)
+    cluster.create("events", "vltava.durability=page-cache", "segment.ms=3600000")
+    producer = RunningProducer(cluster.bootstrap, "events", log_level=0).start()
+    wait_for("writes", lambda: len(producer.acknowledged) > 1000)
+    producer.stop()
+    cluster.power_cycle(cluster.brokers)
+    cluster.wait_in_sync("events")
+    with pytest.raises(AssertionError, match="acknowledged records are lost"):
+        check(producer, read_all(cluster.bootstrap, "events", PARTITIONS), [])
