@@ -58,6 +58,11 @@ pub trait RaftHandler: Send + Sync + 'static {
 
     fn describe(&self) -> impl Future<Output = DescribeResponse> + Send;
 
+    /// The last committed entry that this node has on disk, if known.
+    fn durable_commit(&self, _envelope: &Envelope) -> Result<Option<LogId>, CallError> {
+        Ok(None)
+    }
+
     fn status(&self) -> impl Future<Output = StatusResponse> + Send;
 
     fn join(&self, request: JoinRequest) -> impl Future<Output = Result<JoinResponse, CallError>> + Send;
@@ -138,6 +143,12 @@ impl RaftClient {
         let mut client = self.client.clone();
         let request = messages::DescribeRequest {};
         unary(deadline, request, |request| async move { client.describe(request).await }).await
+    }
+
+    /// See [`RaftHandler::durable_commit`].
+    pub async fn durable_commit(&self, envelope: Envelope, deadline: Duration) -> Result<Option<LogId>, CallError> {
+        let mut client = self.client.clone();
+        Ok(unary(deadline, envelope, |request| async move { client.durable_commit(request).await }).await?.log_id)
     }
 
     pub async fn status(&self, deadline: Duration) -> Result<StatusResponse, CallError> {
@@ -223,6 +234,13 @@ impl<H: RaftHandler> messages::raft_server::Raft for Service<H> {
         _request: Request<messages::DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
         Ok(Response::new(self.handler.describe().await))
+    }
+
+    async fn durable_commit(
+        &self,
+        request: Request<Envelope>,
+    ) -> Result<Response<messages::DurableCommitResponse>, Status> {
+        answer(self.handler.durable_commit(request.get_ref()).map(|log_id| messages::DurableCommitResponse { log_id }))
     }
 
     async fn status(&self, _request: Request<messages::StatusRequest>) -> Result<Response<StatusResponse>, Status> {

@@ -17,7 +17,7 @@ use crate::identity::Identity;
 use crate::membership::leads_with_current_image;
 use crate::metrics;
 use crate::state_machine::Raft;
-use crate::types::TypeConfig;
+use crate::types::{SnapshotMeta, TypeConfig, Vote};
 
 /// Limits the error log, because a refused leader retries many times a second.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -60,6 +60,18 @@ impl Admission {
         envelope: &Envelope,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), CallError> {
+        self.check_history(envelope, request)?;
+        self.admit(Some(envelope)).await
+    }
+
+    /// A snapshot replaces this node's log, so its last entry is checked like the previous entry of an append.
+    pub fn check_snapshot(&self, envelope: &Envelope, vote: Vote, meta: &SnapshotMeta) -> Result<(), CallError> {
+        let request =
+            AppendEntriesRequest { vote, prev_log_id: meta.last_log_id, entries: vec![], leader_commit: None };
+        self.check_history(envelope, &request)
+    }
+
+    fn check_history(&self, envelope: &Envelope, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), CallError> {
         // A deposed leader may hold entries that were never committed. Let it through, so that Raft returns the newer
         // term.
         let term = request.vote.leader_id.term;
@@ -77,7 +89,7 @@ impl Admission {
             }
             refused.take_if(|refused| refused.node_id == node_id);
         }
-        self.admit(Some(envelope)).await
+        Ok(())
     }
 
     /// Checks the envelope of a leader's request, and reports a leader of another formation that expects this node.

@@ -24,6 +24,7 @@ use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 use crate::active_controller::{ActiveController, LeaderContact, MAX_QUEUED_REQUESTS, Request};
 use crate::activity::Activity;
 use crate::admission::Admission;
+use crate::damage;
 use crate::features::FeatureService;
 use crate::formation;
 use crate::identity::Identity;
@@ -42,6 +43,7 @@ use crate::state_machine::{Raft, StateMachine};
 use crate::status::{self, QuorumStatus};
 use crate::types::broker_id;
 use crate::voters::{self, Voters};
+use crate::witness;
 
 /// Threads of the quorum's own runtime.
 const THREADS: usize = 2;
@@ -338,7 +340,14 @@ impl Handle {
     /// Shuts down gracefully: transfers the leadership if this node has it, then stops.
     pub async fn shutdown(&self) {
         self.hand_over().await;
-        match timeout(RAFT_SHUTDOWN_TIMEOUT, self.inner.raft.shutdown()).await {
+        let stopping = async {
+            witness::update(&self.inner.identity).await;
+            let stopped = self.inner.raft.shutdown().await;
+            // A failure loses no more than a crash does.
+            let _ = self.inner.identity.log_store.save_state().await;
+            stopped
+        };
+        match timeout(RAFT_SHUTDOWN_TIMEOUT, stopping).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "raft did not shut down cleanly"),
             Err(_) => tracing::warn!("raft did not shut down in time: its disk is unresponsive or full"),
@@ -476,7 +485,12 @@ async fn run(
 ) {
     // Aborts all tasks when dropped.
     let mut tasks = JoinSet::new();
-    let result = start(config, controller, has_data, &mut tasks).await;
+    let result = tokio::select! {
+        biased;
+        result = start(config, controller, has_data, &mut tasks) => result,
+        // The caller has given up, as while a damaged log waits for a leader.
+        _ = stopped.changed() => return,
+    };
     let raft = result.as_ref().ok().map(|parts| parts.raft.clone());
     let (Some(raft), Ok(())) = (raft, started.send(result)) else { return };
     // The tasks end when Raft stops. If one ends first, stop Raft too, which [`Handle::failed`] reports.
@@ -500,8 +514,7 @@ async fn start(
     tasks: &mut JoinSet<()>,
 ) -> Result<Parts, StartError> {
     let node_id = node_id(config.node_id)?;
-    let log_store =
-        LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await?.with_partition_data(has_data);
+    let log_store = damage::open_or_replace(&config, node_id).await?.with_partition_data(has_data);
     let identity = Arc::new(identity(&config, node_id, &log_store)?);
     let (image_sender, images) = watch::channel(Arc::new(ClusterImage::default()));
     identity.set_images(images.clone());
@@ -560,6 +573,7 @@ async fn start(
     tasks.spawn(critical("active controller", active_controller.run()));
     tasks.spawn(critical("connections", peers::keep_connected(identity.clone())));
     tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
+    tasks.spawn(critical("witness", witness::run(identity.clone(), images.clone())));
     tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));
     tasks.spawn(critical("role state", metrics::publish_role_state(raft.clone(), role_state_sender, leader_sender)));
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));

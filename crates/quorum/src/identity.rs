@@ -32,6 +32,7 @@ use crate::metrics;
 use crate::peers::Peers;
 use crate::state_machine::Raft;
 use crate::types::StoredMembership;
+use crate::witness::VoterLogs;
 
 /// This node's identity and settings, shared by all tasks that talk to other nodes.
 pub(crate) struct Identity {
@@ -49,6 +50,7 @@ pub(crate) struct Identity {
     pub log_store: LogStore,
     pub refused_leader: Mutex<Option<RefusedLeader>>,
     pub commits: Mutex<Commits>,
+    pub voter_logs: Mutex<VoterLogs>,
     /// `cluster.id`.
     configured_cluster_id: Option<String>,
     raft: OnceLock<Raft>,
@@ -76,6 +78,7 @@ impl Identity {
             log_store,
             refused_leader: Mutex::new(None),
             commits: Mutex::default(),
+            voter_logs: Mutex::default(),
             configured_cluster_id,
             raft,
             images: OnceLock::new(),

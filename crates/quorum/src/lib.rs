@@ -24,6 +24,7 @@
 mod active_controller;
 mod activity;
 mod admission;
+mod damage;
 mod discovery;
 mod encoding;
 mod features;
@@ -60,8 +61,10 @@ mod testing;
 mod types;
 mod voters;
 mod wire;
+mod witness;
 
 pub use activity::Activity;
+pub use damage::metadata_log_owner;
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
 pub use standalone::SeparateCluster;
 pub use status::{QuorumStatus, ReplicaStatus};

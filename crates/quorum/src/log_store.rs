@@ -19,7 +19,7 @@
 //!   its term, so recovery can check the last entry's term, which no CRC covers, against it.
 //! - **Purge.** The state file records it before any segment is deleted, and the next start completes it.
 //! - **Commit index.** It is written up to a second late, and never beyond the end of the log. A log that ends before
-//!   it has lost committed entries, and the node refuses to start.
+//!   it has lost committed entries, and does not open ([`crate::damage`]).
 //! - **Creation.** The log is created before the state file. A directory without a state file is created again if it
 //!   holds no entries, and is an error otherwise.
 //!
@@ -48,6 +48,7 @@ use crate::history::{EntryDigest, FormationId, LogSummary};
 use crate::reserve::{ALLOCATE_INTERVAL, FULL_DISK_BACKOFF, Reserve, is_full};
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
+use crate::witness::Witnessed;
 
 /// The directory of the metadata log within `metadata.log.dir`.
 pub(crate) const LOG_DIRECTORY: &str = "__cluster_metadata-0";
@@ -73,6 +74,7 @@ pub(crate) struct LogStore {
     shared: Arc<Mutex<Shared>>,
     writes: mpsc::Sender<Write>,
     reserve: Arc<Reserve>,
+    durable_commit: Arc<Mutex<Option<LogId>>>,
     has_partition_data: bool,
 }
 
@@ -124,12 +126,13 @@ impl LogStore {
         let directory = metadata_log_dir.join(LOG_DIRECTORY);
         let (disk, entries) = task::blocking(move || Disk::open(directory, node_id, reserve_bytes)).await?;
         let reserve = Arc::clone(&disk.reserve);
+        let durable_commit = Arc::clone(&disk.durable_commit);
         let shared = Arc::new(Mutex::new(Shared::new(entries, disk.state.clone())));
         #[cfg(vltava_sim)]
         crate::observer::register(&shared);
         let (writes, queue) = mpsc::channel(MAX_QUEUED_WRITES);
         task::spawn(task::critical("metadata log", write_in_order(disk, queue)));
-        Ok(Self { shared, writes, reserve, has_partition_data: false })
+        Ok(Self { shared, writes, reserve, durable_commit, has_partition_data: false })
     }
 
     /// A node with partition logs has been in a cluster, so it is not pristine even if this log is empty.
@@ -224,6 +227,22 @@ impl LogStore {
             slot.send(Write::Cluster { cluster_id: state.cluster_id.clone(), formation_id: state.formation_id, done });
         }
         durable.await.map_err(|_| writer_closed())?
+    }
+
+    /// The last entry that is both committed and on this node's disk.
+    pub fn durable_commit(&self) -> Option<LogId> {
+        *self.durable_commit.lock()
+    }
+
+    /// Stores what the other voters are known to hold, within a second.
+    pub async fn save_witnessed(&self, witnessed: Witnessed) -> io::Result<()> {
+        self.shared.lock().state.witnessed.clone_from(&witnessed);
+        self.writes.send(Write::Witnessed { witnessed }).await.map_err(|_| writer_closed())
+    }
+
+    /// Makes the lazily written parts of the state file durable now.
+    pub async fn save_state(&self) -> io::Result<()> {
+        self.write(|done| Write::State { done }).await
     }
 
     /// Queues a write and waits until it is durable.
@@ -337,6 +356,8 @@ enum Write {
     Purge { log_id: LogId, done: oneshot::Sender<io::Result<()>> },
     Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
     Committed { committed: Option<LogId> },
+    Witnessed { witnessed: Witnessed },
+    State { done: oneshot::Sender<io::Result<()>> },
     Cluster { cluster_id: String, formation_id: Option<FormationId>, done: oneshot::Sender<io::Result<()>> },
 }
 
@@ -348,8 +369,9 @@ impl Write {
             Self::Truncate { done, .. }
             | Self::Purge { done, .. }
             | Self::Vote { done, .. }
+            | Self::State { done }
             | Self::Cluster { done, .. } => drop(done.send(result)),
-            Self::Committed { .. } => {}
+            Self::Committed { .. } | Self::Witnessed { .. } => {}
         }
     }
 }
@@ -392,6 +414,8 @@ struct Disk {
     unflushed: Vec<IOFlushed<TypeConfig>>,
     committed: Option<LogId>,
     committed_written_at: Instant,
+    durable_commit: Arc<Mutex<Option<LogId>>>,
+    has_unwritten_witnessed: bool,
     /// The oldest pending write, or the flush before it, is waiting for free space.
     waits_for_space: bool,
     failure: Option<(io::ErrorKind, String)>,
@@ -425,6 +449,8 @@ impl Disk {
             log,
             reserve,
             committed: state.committed,
+            durable_commit: Arc::new(Mutex::new(state.committed)),
+            has_unwritten_witnessed: false,
             state,
             unflushed: Vec::new(),
             committed_written_at: Instant::now(),
@@ -483,15 +509,15 @@ impl Disk {
         }
     }
 
-    /// Fails if the log ends before the stored commit index. A node that lost acknowledged entries must not act as if
-    /// it still had them.
+    /// Fails if the log ends before the stored commit index, or after the term of the stored vote. A node that lost
+    /// entries or votes must not act as if it still had them.
     fn check_complete(&self, entries: &BTreeMap<u64, Entry>) -> io::Result<()> {
         let last = entries.values().next_back().map(|entry| entry.log_id).or(self.state.purged);
         if self.state.committed > last {
-            return Err(invalid_data(
-                "the metadata log lacks entries that were committed; \
-                 remove the whole directory to have this node rejoin the quorum with an empty one",
-            ));
+            return Err(invalid_data("the metadata log lacks entries that were committed"));
+        }
+        if self.state.vote.zip(last).is_some_and(|(vote, last)| vote.leader_id.term < term_of(&last)) {
+            return Err(invalid_data("quorum-state is older than the metadata log"));
         }
         Ok(())
     }
@@ -520,7 +546,10 @@ impl Disk {
                 tracing::info!(%directory, "the metadata log can be written again");
             }
         }
-        if self.is_committed_behind() && self.committed_written_at.elapsed() >= COMMITTED_WRITE_INTERVAL {
+        if !waits && self.failure.is_none() && self.holds_committed() {
+            *self.durable_commit.lock() = self.committed;
+        }
+        if self.is_state_behind() && self.committed_written_at.elapsed() >= COMMITTED_WRITE_INTERVAL {
             // A failure is stored, and the next write reports it.
             let _ = self.attempt(Self::write_state);
         }
@@ -532,14 +561,15 @@ impl Disk {
         // Space for the reserve may have become free.
         let reserve = self.reserve.is_wanted().then_some(ALLOCATE_INTERVAL);
         let committed = self
-            .is_committed_behind()
+            .is_state_behind()
             .then(|| COMMITTED_WRITE_INTERVAL.saturating_sub(self.committed_written_at.elapsed()));
         reserve.into_iter().chain(committed).min()
     }
 
-    /// Whether the commit index in the state file is out of date. The loss of entries beyond it would go undetected.
-    fn is_committed_behind(&self) -> bool {
-        self.failure.is_none() && self.committed > self.state.committed && self.holds_committed()
+    /// Whether the state file is out of date. The loss of entries beyond its commit index would go undetected.
+    fn is_state_behind(&self) -> bool {
+        self.failure.is_none()
+            && (self.has_unwritten_witnessed || (self.committed > self.state.committed && self.holds_committed()))
     }
 
     fn holds_committed(&self) -> bool {
@@ -547,7 +577,7 @@ impl Disk {
     }
 
     fn change(&mut self, write: &Write) -> io::Result<()> {
-        if !matches!(write, Write::Append { .. } | Write::Committed { .. }) {
+        if !matches!(write, Write::Append { .. } | Write::Committed { .. } | Write::Witnessed { .. }) {
             self.flush()?;
         }
         match write {
@@ -569,6 +599,13 @@ impl Disk {
                 self.committed = *committed;
                 Ok(())
             }
+            Write::Witnessed { witnessed } => {
+                self.state.witnessed.clone_from(witnessed);
+                self.has_unwritten_witnessed = true;
+                Ok(())
+            }
+            Write::State { .. } if self.is_state_behind() => self.attempt(Self::write_state),
+            Write::State { .. } => Ok(()),
             Write::Cluster { cluster_id, formation_id, .. } => self.attempt(|disk| {
                 disk.state.cluster_id.clone_from(cluster_id);
                 disk.state.formation_id = *formation_id;
@@ -648,7 +685,9 @@ impl Disk {
             self.state.committed = self.committed;
         }
         self.committed_written_at = Instant::now();
-        self.state.write(&self.directory).inspect_err(|_| self.state.committed = written)
+        self.state.write(&self.directory).inspect_err(|_| self.state.committed = written)?;
+        self.has_unwritten_witnessed = false;
+        Ok(())
     }
 
     /// Performs a change, unless an earlier one failed. A change that only lacks space has no effect: it is retried
@@ -754,7 +793,7 @@ fn is_empty(range: &impl RangeBounds<u64>) -> bool {
     }
 }
 
-fn invalid_data(message: &'static str) -> io::Error {
+pub(crate) fn invalid_data(message: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 

@@ -24,8 +24,8 @@ use crate::active_controller::LeaderContact;
 use crate::encoding::encode_snapshot_meta;
 use crate::identity::Identity;
 use crate::pre_vote::{Candidacy, PreVoteLock};
-use crate::types::{Member, Snapshot, TypeConfig, Vote};
-use crate::wire;
+use crate::types::{LogId, Member, Snapshot, TypeConfig, Vote};
+use crate::{wire, witness};
 
 /// A follower responds to an append after its flush, which may take longer than a heartbeat interval.
 const MIN_APPEND_DEADLINE: Duration = Duration::from_millis(1000);
@@ -79,6 +79,12 @@ impl PeerConnection {
         self.identity.envelope(self.target, self.member.directory_id)
     }
 
+    /// Withdraws the grant of a voter that has lost committed entries ([`crate::witness`]).
+    fn check_voter(&self, mut response: VoteResponse<TypeConfig>, own_last: Option<LogId>) -> VoteResponse<TypeConfig> {
+        response.vote_granted &= witness::counts(&self.identity, self.target, response.last_log_id, own_last);
+        response
+    }
+
     /// Enforces the second rule of [`crate::identity`]: only a recorded voter asks for votes.
     async fn check_candidate(&self) -> Result<(), RPCError<TypeConfig>> {
         if self.identity.wait_until_electable(MEMBERSHIP_WAIT).await {
@@ -109,10 +115,11 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_candidate().await?;
+        let own_last = request.last_log_id;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().vote(request, option.hard_ttl()).await.map_err(unreachable)?;
         self.leader_contact.record_silence(response.leader_id, Duration::from_millis(response.leader_silence_ms));
-        wire::voted_from_wire(response).map_err(unreachable)
+        Ok(self.check_voter(wire::voted_from_wire(response).map_err(unreachable)?, own_last))
     }
 
     async fn pre_vote(
@@ -124,9 +131,10 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if !self.pre_vote_lock.lock().try_grant(Candidacy::of(&request), Instant::now()) {
             return Err(unreachable("this node has granted its pre-vote to another candidate"));
         }
+        let own_last = request.last_log_id;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().pre_vote(request, option.hard_ttl()).await.map_err(unreachable)?;
-        wire::voted_from_wire(response).map_err(unreachable)
+        Ok(self.check_voter(wire::voted_from_wire(response).map_err(unreachable)?, own_last))
     }
 
     async fn full_snapshot(

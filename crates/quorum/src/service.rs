@@ -12,9 +12,9 @@ use vltava_metadata::{Endpoint, codec};
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerCall, ControllerHandler, ControllerReply};
 use vltava_peer::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Envelope, JoinRequest, JoinResponse, RaftHandler,
-    SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Envelope, JoinRequest, JoinResponse, LogId,
+    RaftHandler, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use vltava_types::BrokerId;
 
@@ -84,8 +84,8 @@ impl RaftHandler for Service {
     }
 
     fn check_snapshot(&self, header: &SnapshotHeader) -> Result<(), CallError> {
-        self.admission.check_leader(header.envelope.as_ref())?;
-        snapshot_meta(header).map(|_| ())
+        let envelope = self.admission.check_leader(header.envelope.as_ref())?;
+        self.admission.check_snapshot(envelope, wire::vote_from_wire(header.vote)?, &snapshot_meta(header)?)
     }
 
     async fn install_snapshot(&self, header: SnapshotHeader, snapshot: Bytes) -> Result<SnapshotResponse, CallError> {
@@ -115,6 +115,11 @@ impl RaftHandler for Service {
             may_be_first_voter: self.identity.is_bootstrap_server()
                 || self.identity.voters.contains_key(&self.identity.node_id),
         }
+    }
+
+    fn durable_commit(&self, envelope: &Envelope) -> Result<Option<LogId>, CallError> {
+        self.identity.check(Some(envelope))?;
+        Ok(self.identity.log_store.durable_commit().as_ref().map(wire::log_id_to_wire))
     }
 
     async fn status(&self) -> StatusResponse {

@@ -13,6 +13,7 @@ use vltava_types::DirectoryId;
 
 use crate::history::FormationId;
 use crate::types::{LogId, Vote, log_id, term_of};
+use crate::witness::Witnessed;
 
 /// The file's name within the log's directory, as in Kafka.
 pub(crate) const STATE_FILE: &str = "quorum-state";
@@ -38,30 +39,37 @@ pub(crate) struct StateFile {
     pub committed: Option<LogId>,
     /// Everything up to this, inclusive, has been removed from the log.
     pub purged: Option<LogId>,
+    /// Written as lazily as the commit index. Earlier releases ignore it.
+    pub witnessed: Witnessed,
 }
 
 impl StateFile {
     /// Reads the directory's state file. If there is none, creates one with a new directory id, durably.
     pub fn open_or_create(directory: &Path, node_id: u64) -> io::Result<Self> {
-        let text = match fs::read_to_string(path(directory)) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let state = Self {
-                    node_id,
-                    directory_id: DirectoryId::from_random(random::bytes()),
-                    cluster_id: String::new(),
-                    formation_id: None,
-                    vote: None,
-                    committed: None,
-                    purged: None,
-                };
-                state.write(directory)?;
-                return Ok(state);
-            }
-            Err(error) => return Err(error),
+        if let Some(state) = Self::read_if_present(directory)? {
+            return Ok(state);
+        }
+        let state = Self {
+            node_id,
+            directory_id: DirectoryId::from_random(random::bytes()),
+            cluster_id: String::new(),
+            formation_id: None,
+            vote: None,
+            committed: None,
+            purged: None,
+            witnessed: Witnessed::new(),
         };
-        Self::parse(&text).ok_or_else(|| {
-            let file = path(directory);
+        state.write(directory)?;
+        Ok(state)
+    }
+
+    pub fn read_if_present(directory: &Path) -> io::Result<Option<Self>> {
+        let file = path(directory);
+        let bytes = match fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        std::str::from_utf8(&bytes).ok().and_then(Self::parse).map(Some).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{} is not a quorum-state file", file.display()))
         })
     }
@@ -86,6 +94,9 @@ impl StateFile {
             if let Some(log_id) = log_id {
                 let _ = writeln!(text, "{name}={},{}", term_of(log_id), log_id.index);
             }
+        }
+        for (directory_id, log_id) in &self.witnessed {
+            let _ = writeln!(text, "witnessed={directory_id},{},{}", term_of(log_id), log_id.index);
         }
         format!("version={VERSION}{CRC}{}\n{text}", crc32c::crc32c(text.as_bytes()))
     }
@@ -117,6 +128,10 @@ impl StateFile {
                 Some(if parse(committed)? { Vote::new_committed(term, node_id) } else { Vote::new(term, node_id) })
             }
         };
+        let witnessed = text.lines().filter_map(|line| line.strip_prefix("witnessed=")).map(|value| {
+            let [directory_id, term, index] = fields(value)?;
+            Some((DirectoryId(parse(directory_id)?), log_id(parse(term)?, parse(index)?)))
+        });
         let log_id = |name| match get(name) {
             None => Some(None),
             Some(value) => {
@@ -132,6 +147,7 @@ impl StateFile {
             vote,
             committed: log_id("committed")?,
             purged: log_id("purged")?,
+            witnessed: witnessed.collect::<Option<_>>()?,
         })
     }
 }
@@ -176,12 +192,14 @@ mod tests {
             vote: None,
             committed: None,
             purged: None,
+            witnessed: Witnessed::new(),
         };
         let used = StateFile {
             formation_id: Some(FormationId::from_random([9; 16])),
             vote: Some(Vote::new_committed(7, 2)),
             committed: Some(log_id(7, 100)),
             purged: Some(log_id(3, 12)),
+            witnessed: [(DirectoryId::from_random([8; 16]), log_id(7, 99))].into(),
             ..new.clone()
         };
         for state in [new, used] {

@@ -162,6 +162,12 @@ impl LogDir {
         Ok(())
     }
 
+    /// Sets aside the `meta.properties` that keeps this directory from opening. Fails if a process uses the directory.
+    pub fn set_aside_meta_properties(path: &Path) -> Result<PathBuf, StorageError> {
+        let _lock = Lock::take(path)?;
+        crate::set_aside(&path.join(MetaProperties::FILE_NAME), crate::SetAsideReason::Metadata)
+    }
+
     /// Records in `meta.properties`, which must exist, that the data may depend on these feature levels. A recorded
     /// level is never lowered. Durable on return.
     pub fn require_features(&self, levels: &BTreeMap<String, i16>) -> Result<(), StorageError> {

@@ -20,7 +20,8 @@ pub struct MetaProperties {
 }
 
 impl MetaProperties {
-    pub(crate) const FILE_NAME: &'static str = "meta.properties";
+    /// The file's name within its directory.
+    pub const FILE_NAME: &'static str = "meta.properties";
 
     pub(crate) fn print(&self) -> String {
         self.print_with(&BTreeMap::new())
@@ -59,6 +60,11 @@ impl MetaProperties {
             directory_id: DirectoryId(directory_id),
         })
     }
+}
+
+/// Whether the text begins with a version that this release does not know yet.
+pub(crate) fn is_later_version(text: &str) -> bool {
+    text.lines().next().and_then(|line| line.strip_prefix("version=")?.parse::<u32>().ok()) > Some(2)
 }
 
 /// The feature levels in the file's text.

@@ -8,6 +8,7 @@
 //! then, the next start must not mistake an empty replacement for the original.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use vltava_host::fs;
 use vltava_types::DirectoryId;
@@ -22,12 +23,7 @@ pub(super) const SIBLINGS_FILE: &str = "vltava-log-directories";
 impl LogDir {
     /// The directories that may hold the broker's logs, according to this one. Empty if this directory is new.
     pub(crate) fn siblings(&self) -> BTreeSet<DirectoryId> {
-        // An unreadable file or line yields the zero id, which means that any directory may be missing.
-        match fs::read_to_string(self.path.join(SIBLINGS_FILE)) {
-            Ok(text) => text.lines().map(|line| line.parse().map_or(DirectoryId::ZERO, DirectoryId)).collect(),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeSet::new(),
-            Err(_) => BTreeSet::from([DirectoryId::ZERO]),
-        }
+        read(&self.path)
     }
 
     /// Records that exactly these directories may hold the broker's logs. Durable on return.
@@ -38,5 +34,14 @@ impl LogDir {
         let path = self.path.join(SIBLINGS_FILE);
         let text: String = siblings.iter().map(|id| format!("{id}\n")).collect();
         fs::write_atomically(&path, text.as_bytes()).at_or_full(&path)
+    }
+}
+
+pub(super) fn read(directory: &Path) -> BTreeSet<DirectoryId> {
+    // An unreadable file or line yields the zero id, which means that any directory may be missing.
+    match fs::read_to_string(directory.join(SIBLINGS_FILE)) {
+        Ok(text) => text.lines().map(|line| line.parse().map_or(DirectoryId::ZERO, DirectoryId)).collect(),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeSet::new(),
+        Err(_) => BTreeSet::from([DirectoryId::ZERO]),
     }
 }

@@ -1,10 +1,11 @@
 //! Examines a directory without writing to it, so that a node can refuse it before it changes anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
 use vltava_host::fs;
+use vltava_types::DirectoryId;
 
 use super::Entry;
 use crate::error::AtPath;
@@ -20,6 +21,12 @@ pub struct Survey {
     pub has_partitions: bool,
     /// The feature levels that a release must support to use the directory.
     pub required_features: BTreeMap<String, i16>,
+    /// `None` if `meta.properties` is missing or malformed.
+    pub meta_properties: Option<MetaProperties>,
+    /// `meta.properties` exists, and neither parses nor states a later version.
+    pub has_malformed_meta_properties: bool,
+    /// The ids of the directories that belonged to the same broker at its last start.
+    pub siblings: BTreeSet<DirectoryId>,
 }
 
 impl Survey {
@@ -44,7 +51,19 @@ impl Survey {
             None => properties.starts_with('#') || properties.contains("broker.id=") || exists("bootstrap.checkpoint"),
         };
         let required_features = meta_properties::parse_features(&properties);
-        Ok(Self { is_apache_kafka, has_metadata_log: quorum_state.is_some(), has_partitions, required_features })
+        let meta_properties = MetaProperties::parse(&properties).ok();
+        let has_malformed_meta_properties = meta_properties.is_none()
+            && exists(MetaProperties::FILE_NAME)
+            && !meta_properties::is_later_version(&properties);
+        Ok(Self {
+            is_apache_kafka,
+            has_metadata_log: quorum_state.is_some(),
+            has_partitions,
+            required_features,
+            meta_properties,
+            has_malformed_meta_properties,
+            siblings: super::siblings::read(directory),
+        })
     }
 }
 

@@ -1,12 +1,15 @@
 //! A node's directories: locked against other processes, and marked with the node id and the cluster id.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::{random, task};
-use vltava_storage::{LoadProgress, LogDir, LogManager, MetaProperties};
+use vltava_storage::{LoadProgress, LogDir, LogManager, MetaProperties, Survey};
 use vltava_types::DirectoryId;
+
+use super::preflight::is_only_voter;
 
 /// The locked directories of one node.
 pub struct Directories {
@@ -20,6 +23,7 @@ impl Directories {
     /// another one works. A full directory or a failed metadata directory is an error.
     pub async fn open(config: Arc<BrokerConfig>, progress: LoadProgress) -> anyhow::Result<Self> {
         task::blocking(move || {
+            set_aside_malformed_identities(&config)?;
             let paths = if config.roles.broker { config.log_dirs.as_slice() } else { &[] };
             let (logs, failed) = LogManager::open_observed(paths, &progress);
             for (path, error) in &failed {
@@ -75,13 +79,14 @@ impl Directories {
                 };
                 ensure!(
                     found.node_id == config.node_id,
-                    "{path} holds the data of node {}, and this is node {}",
+                    "{path} holds the data of node {}, and this is node {}; check node.id, and the directory's meta.properties",
                     found.node_id,
                     config.node_id
                 );
                 ensure!(
                     found.cluster_id == cluster_id,
-                    "{path} holds the data of cluster {}, and this node belongs to cluster {cluster_id}",
+                    "{path} holds the data of cluster {}, and this node belongs to cluster {cluster_id}; \
+                     check log.dirs, and the directory's meta.properties",
                     found.cluster_id
                 );
             }
@@ -89,4 +94,26 @@ impl Directories {
         })
         .await
     }
+}
+
+/// Sets aside each malformed `meta.properties` whose directory is known to be this node's: it holds this node's metadata
+/// log, or was last used together with another of its directories. [`Directories::claim`] then writes a new file.
+fn set_aside_malformed_identities(config: &BrokerConfig) -> anyhow::Result<()> {
+    let paths = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    let surveys: BTreeMap<_, _> = paths.filter_map(|path| Some((path, Survey::of(path).ok()?))).collect();
+    let intact = surveys.values().filter_map(|survey| survey.meta_properties.as_ref());
+    let own: BTreeSet<_> =
+        intact.filter(|found| found.node_id == config.node_id).map(|found| found.directory_id).collect();
+    for (path, survey) in surveys.iter().filter(|(_, survey)| survey.has_malformed_meta_properties) {
+        let file = path.join(MetaProperties::FILE_NAME);
+        let is_own =
+            vltava_quorum::metadata_log_owner(path) == Some(config.node_id) || !survey.siblings.is_disjoint(&own);
+        if is_own && !is_only_voter(config) {
+            LogDir::set_aside_meta_properties(path)
+                .with_context(|| format!("{} is malformed, and cannot be set aside", file.display()))?;
+        } else {
+            tracing::error!("{} is malformed; if its directory belongs to this node, remove the file", file.display());
+        }
+    }
+    Ok(())
 }

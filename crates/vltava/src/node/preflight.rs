@@ -56,9 +56,9 @@ fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
         "{path} belongs to Apache Kafka, whose metadata Vltava cannot read; nothing was changed. Use an empty \
          directory, which needs no formatting, and copy topics with a client such as MirrorMaker"
     );
-    SupportedFeatures::current()
-        .check_all(&survey.required_features)
-        .with_context(|| format!("{path} needs a newer release of Vltava; nothing was changed"))
+    SupportedFeatures::current().check_all(&survey.required_features).with_context(|| {
+        format!("{path} needs a newer release of Vltava according to its meta.properties; nothing was changed")
+    })
 }
 
 /// `found` are the directories that hold a metadata log.
@@ -87,6 +87,6 @@ fn choose_metadata_log<'a>(config: &'a BrokerConfig, found: &[&'a Path]) -> anyh
     }
 }
 
-fn is_only_voter(config: &BrokerConfig) -> bool {
+pub fn is_only_voter(config: &BrokerConfig) -> bool {
     config.quorum.voters.keys().eq([&config.node_id])
 }

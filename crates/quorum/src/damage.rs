@@ -1,0 +1,158 @@
+//! Opens the metadata log, and replaces a damaged one by the quorum's.
+//!
+//! A node that has lost a part of its log, snapshot or state file must not act under its old directory id. It sets the
+//! whole directory aside and joins as a wiped node does ([`crate::identity`]). It does so only once another node leads
+//! its cluster, because until then the damaged log may be the best copy.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use vltava_host::{fs, task};
+use vltava_metadata::Endpoint;
+use vltava_protocol::batch::batches;
+use vltava_storage::{SetAsideReason, StorageError, Survey};
+use vltava_types::BrokerId;
+
+use crate::discovery::Answer;
+use crate::handle::QuorumConfig;
+use crate::history::{self, FormationId};
+use crate::log_store::{LOG_DIRECTORY, LogStore, invalid_data};
+use crate::peers::{describe, dial};
+use crate::snapshot::Snapshots;
+use crate::state_file::StateFile;
+use crate::types::{broker_id, term_of};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A waiting node logs once in this many polls.
+const POLLS_PER_REPORT: u32 = 20;
+
+/// The node and cluster that a metadata log belongs to.
+struct Owner {
+    node_id: BrokerId,
+    cluster_id: String,
+    formation_id: Option<FormationId>,
+}
+
+/// The node that the metadata log below this directory belongs to, if its `quorum-state` file is intact.
+#[must_use]
+pub fn metadata_log_owner(metadata_log_dir: &Path) -> Option<BrokerId> {
+    Some(broker_id(StateFile::read_if_present(&metadata_log_dir.join(LOG_DIRECTORY)).ok()??.node_id))
+}
+
+/// Opens the log. If it is damaged, waits without limit for a leader among the other configured nodes.
+pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::Result<LogStore> {
+    let directory = config.metadata_log_dir.join(LOG_DIRECTORY);
+    let problem = match open(config, node_id, directory.clone()).await {
+        Err(error) if is_damage(&error) => format!("{} is damaged: {error}", directory.display()),
+        opened => return opened,
+    };
+    let refuse = |advice| Err(io::Error::new(io::ErrorKind::InvalidData, format!("{problem}; {advice}")));
+    let voters = config.voters.iter().filter(|(id, _)| **id != config.node_id).map(|(_, endpoint)| endpoint);
+    let servers = config.bootstrap_servers.iter().filter(|server| **server != config.peer);
+    let others: Vec<Endpoint> = voters.chain(servers).cloned().collect();
+    if others.is_empty() || config.voters.keys().eq([&config.node_id]) {
+        return refuse("it may be the only copy, so delete nothing and see `vltava quorum recover`");
+    }
+    let parent = config.metadata_log_dir.clone();
+    let owner = task::blocking(move || read_owner(&parent)).await;
+    let Some(owner) = owner.filter(|owner| owner.node_id == config.node_id) else {
+        return refuse(
+            "neither quorum-state nor meta.properties names this node. If the directory is this node's, \
+                       run `vltava quorum rejoin`",
+        );
+    };
+    let mut polls = 0u32;
+    while !has_other_leader(&owner, node_id, &others).await {
+        if polls.is_multiple_of(POLLS_PER_REPORT) {
+            tracing::error!(
+                "{problem}; this node waits to copy the metadata from a leader of cluster {}. Start the other voters; \
+                 if they cannot form a majority, see `vltava quorum recover`",
+                owner.cluster_id
+            );
+        }
+        polls += 1;
+        sleep(POLL_INTERVAL).await;
+    }
+    tracing::warn!("{problem}; this node sets it aside, keeps its partitions and joins the quorum again");
+    let set_aside = move || vltava_storage::set_aside(&directory, SetAsideReason::Metadata);
+    task::blocking(set_aside).await.map_err(io::Error::other)?;
+    LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await
+}
+
+async fn open(config: &QuorumConfig, node_id: u64, directory: PathBuf) -> io::Result<LogStore> {
+    task::blocking(move || check_files(&directory)).await?;
+    LogStore::open(&config.metadata_log_dir, node_id, config.reserve_bytes).await
+}
+
+/// Checks that the state file, the snapshot and the log fit together. It only reads, because recovery would truncate
+/// the intact entries that follow a corrupt one.
+fn check_files(directory: &Path) -> io::Result<()> {
+    let Some(state) = StateFile::read_if_present(directory)? else { return Ok(()) };
+    let snapshot = Snapshots::new(directory.to_owned()).read_newest()?.and_then(|snapshot| snapshot.meta.last_log_id);
+    if snapshot < state.purged {
+        return Err(invalid_data("no snapshot holds the entries that were purged from the metadata log"));
+    }
+    let end = intact_end(directory, state.purged.map_or(0, |purged| purged.index + 1))?;
+    if state.committed.is_some_and(|committed| end <= committed.index) {
+        return Err(invalid_data("the metadata log lacks entries that were committed"));
+    }
+    // Only a founder's first entry precedes the first vote.
+    let term = state.vote.map(|vote| vote.leader_id.term);
+    if term < snapshot.as_ref().map(term_of) || (term.is_none() && end > 1) {
+        return Err(invalid_data("quorum-state is older than the metadata log"));
+    }
+    Ok(())
+}
+
+/// The end of the consecutive entries from index `start` on that have a valid CRC.
+fn intact_end(directory: &Path, start: u64) -> io::Result<u64> {
+    let mut paths = fs::read_dir(directory)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.sort();
+    let mut end = start;
+    for path in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+        for batch in batches(&fs::read(path)?).map_while(Result::ok).take_while(|batch| batch.verify_crc().is_ok()) {
+            end += u64::from(u64::try_from(batch.header.base_offset.value()) == Ok(end));
+        }
+    }
+    Ok(end)
+}
+
+/// False for a failed or full disk, which a new directory would not cure.
+fn is_damage(error: &io::Error) -> bool {
+    match error.get_ref().and_then(|source| source.downcast_ref::<StorageError>()) {
+        Some(error) => !error.is_io() && !error.is_full(),
+        None => error.kind() == io::ErrorKind::InvalidData,
+    }
+}
+
+fn read_owner(metadata_log_dir: &Path) -> Option<Owner> {
+    let state = StateFile::read_if_present(&metadata_log_dir.join(LOG_DIRECTORY)).ok().flatten();
+    if let Some(state) = state.filter(|state| !state.cluster_id.is_empty()) {
+        let StateFile { node_id, cluster_id, formation_id, .. } = state;
+        return Some(Owner { node_id: broker_id(node_id), cluster_id, formation_id });
+    }
+    let properties = Survey::of(metadata_log_dir).ok()?.meta_properties?;
+    Some(Owner { node_id: properties.node_id, cluster_id: properties.cluster_id, formation_id: None })
+}
+
+/// Only the leader's own answer counts, because a follower remembers its last leader across a restart.
+async fn has_other_leader(owner: &Owner, node_id: u64, others: &[Endpoint]) -> bool {
+    let clients: Vec<_> = others.iter().map(dial).collect();
+    let mut answers = describe(clients).await;
+    let dial_leader = |Answer { endpoint, description }: &Answer| {
+        description.leader_id.filter(|leader| ![node_id, description.node_id].contains(leader))?;
+        let port = u16::try_from(description.leader_port).ok()?;
+        Some(dial(&Endpoint { host: description.leader_host.clone(), port, ..endpoint.clone() }))
+    };
+    let leaders: Vec<_> = answers.iter().filter_map(dial_leader).collect();
+    answers.extend(describe(leaders).await);
+    answers.iter().map(|answer| &answer.description).any(|other| {
+        other.leader_id == Some(other.node_id)
+            && other.node_id != node_id
+            && other.cluster_id == owner.cluster_id
+            && history::may_join(owner.formation_id, history::id_from_wire(&other.formation_id))
+    })
+}

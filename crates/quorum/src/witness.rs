@@ -1,0 +1,116 @@
+//! Detects a voter whose directory was rolled back, as by a restore from a disk snapshot.
+//!
+//! Such a voter keeps its directory id and cannot notice the loss itself. With a lagging voter it would form a majority
+//! that lacks committed entries, and it might vote twice in a term. Each voter therefore records the last committed
+//! entry that it has seen each other voter hold on disk. A candidate does not count the vote of a node whose log ends
+//! before that entry. A rolled-back candidate needs no rule: the witness holds the entry too, so Raft denies its vote.
+//!
+//! The vote does count if every voter has answered and none has a more up-to-date log than the candidate. Waiting
+//! could then gain nothing, and voters that were all restored from copies of different ages would wait forever.
+//!
+//! A voter knows nothing of the time when it was down. [`crate::history`] protects the committed entries of that time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use vltava_metadata::ClusterImage;
+use vltava_types::{DirectoryId, mutation};
+
+use crate::identity::Identity;
+use crate::types::LogId;
+use crate::wire;
+
+/// The shortest time between two rounds of requests.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Short, because a shutdown waits for one round.
+const DEADLINE: Duration = Duration::from_millis(250);
+
+/// How long a vote response stands for the voter's log. It spans several election attempts.
+const RESPONSE_LIFETIME: Duration = Duration::from_secs(10);
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// For each other voter's directory, a committed entry that both it and this node have held on disk.
+pub(crate) type Witnessed = BTreeMap<DirectoryId, LogId>;
+
+/// The last entry of each voter, from its latest response to this candidate.
+#[derive(Default)]
+pub(crate) struct VoterLogs {
+    responses: BTreeMap<u64, (Option<LogId>, Instant)>,
+    reported_at: Option<Instant>,
+}
+
+impl VoterLogs {
+    fn is_at_most(&self, voter: u64, candidate_last: Option<LogId>, now: Instant) -> bool {
+        self.responses.get(&voter).is_some_and(|(last, at)| *last <= candidate_last && now < *at + RESPONSE_LIFETIME)
+    }
+}
+
+/// Records a voter's response to this node's vote or pre-vote request, and returns whether a grant may count.
+pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candidate_last: Option<LogId>) -> bool {
+    let (voters, now) = (other_voters(identity), Instant::now());
+    let witnessed = voters.get(&voter).and_then(|id| identity.log_store.state().witnessed.remove(id));
+    let mut logs = identity.voter_logs.lock();
+    logs.responses.insert(voter, (last, now));
+    let counts = witnessed <= last
+        || voters.keys().all(|other| logs.is_at_most(*other, candidate_last, now))
+        || mutation::is_off("witnessed-commits");
+    if !counts && logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
+        logs.reported_at = Some(now);
+        tracing::warn!(
+            "voter {voter} has lost committed metadata, as after a restore from a backup, so its vote does not count \
+             until it has caught up. Start the other voters; if they are lost, see `vltava quorum recover`"
+        );
+    }
+    counts
+}
+
+/// Keeps the record up to date. Sends nothing while the metadata is idle and all voters have caught up.
+pub(crate) async fn run(identity: Arc<Identity>, mut images: watch::Receiver<Arc<ClusterImage>>) {
+    loop {
+        sleep(INTERVAL).await;
+        if update(&identity).await && images.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Asks the voters that are not known to hold this node's last committed entry. Returns whether all now are.
+pub(crate) async fn update(identity: &Identity) -> bool {
+    if !identity.may_start_election() {
+        return true;
+    }
+    let state = &identity.log_store.state();
+    let ask = |(voter, directory_id): (u64, DirectoryId)| async move {
+        let known = state.witnessed.get(&directory_id).copied();
+        let reported = if known < state.committed { durable_commit(identity, voter, directory_id).await } else { None };
+        Some((directory_id, known.max(reported.min(identity.log_store.durable_commit()))?))
+    };
+    let requests: Vec<_> = other_voters(identity).into_iter().map(ask).collect();
+    let found = join_all(requests).await;
+    let is_current = found.iter().all(|entry| state.committed <= entry.map(|(_, log_id)| log_id));
+    let witnessed: Witnessed = found.into_iter().flatten().collect();
+    if witnessed != state.witnessed {
+        // If the writer has failed, Raft stops the node.
+        let _ = identity.log_store.save_witnessed(witnessed).await;
+    }
+    is_current
+}
+
+/// `None` from a node that is down, and from an earlier release.
+async fn durable_commit(identity: &Identity, voter: u64, directory_id: DirectoryId) -> Option<LogId> {
+    let client = identity.peers.known(voter)?;
+    let reported = client.durable_commit(identity.envelope(voter, directory_id), DEADLINE).await.ok()?;
+    wire::log_id_from_wire(reported.as_ref()).ok()?
+}
+
+fn other_voters(identity: &Identity) -> BTreeMap<u64, DirectoryId> {
+    let Some(membership) = identity.membership() else { return BTreeMap::new() };
+    let others = membership.voter_ids().filter(|id| *id != identity.node_id);
+    others.filter_map(|id| Some((id, membership.get_node(&id)?.directory_id))).collect()
+}
