@@ -23,7 +23,7 @@ from harness.startup import command
 from . import archives, fixture
 from .power_loss import drop_unsynced_tails
 
-RELEASES = ["865f5ab"]
+RELEASES = ["865f5ab", "b2f62a8"]
 
 FAKE_CLOCK = ("env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", "FAKETIME_DONT_FAKE_MONOTONIC=1")
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a
