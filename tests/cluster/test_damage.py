@@ -20,6 +20,8 @@ from harness.processes import wait_for
 TOPIC, PARTITIONS = "kept", 3
 SEGMENT_MS = 3_600_000
 RECORDS_PER_ROUND = 10
+#: Longer than restarted voters wait for a missing one before they elect a controller.
+SECONDS_WITHOUT_THE_THIRD = 9
 
 PATHS = {
     "disk": "data",
@@ -127,7 +129,7 @@ def test_no_record_is_lost_and_the_replicas_become_equal(make_cluster, tmp_path,
     first_to_end.start()
     # These two may elect a leader, or wait for the third broker. Both are correct if no acknowledged record is lost.
     with suppress(AssertionError):
-        writer.write(timeout=5)
+        writer.write(timeout=SECONDS_WITHOUT_THE_THIRD)
     cluster.start().wait_in_sync(TOPIC)
     writer.write()
 
