@@ -56,6 +56,7 @@ fn small_cluster(controller: &mut Controller) -> ClusterImage {
             log_dirs: vec![DirectoryId::ZERO],
             is_broker: true,
             previous_broker_epoch: BrokerEpoch::NONE,
+            last_broker_epoch: BrokerEpoch::NONE,
         });
         image.replay_all(&controller.handle(&image, &register, 0).records);
         let heartbeat = ControllerRequest::Heartbeat(Heartbeat {
@@ -67,6 +68,7 @@ fn small_cluster(controller: &mut Controller) -> ClusterImage {
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends: vec![],
+            evidence: Default::default(),
             sequence: 0,
         });
         image.replay_all(&controller.handle(&image, &heartbeat, 0).records);

@@ -24,7 +24,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::controller::{
-    ControllerError, ControllerRequest, ControllerResponse, Heartbeat, HeartbeatReply, LogEnd, RegisterBroker,
+    ControllerError, ControllerRequest, ControllerResponse, Heartbeat, HeartbeatReply, LogEnd, LogEvidence,
+    RegisterBroker,
 };
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, TopicPartition};
@@ -83,6 +84,7 @@ impl Lifecycle {
             log_dirs: working_log_dirs(replicas),
             is_broker: true,
             previous_broker_epoch: replicas.previous_broker_epoch(),
+            last_broker_epoch: replicas.last_broker_epoch(),
         };
         let mut lifecycle =
             Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration);
@@ -164,8 +166,8 @@ trait Replicas: Send + Sync + 'static {
     fn offline_partitions(&self) -> Vec<TopicPartition>;
     /// Called when the controller has acknowledged a heartbeat that reported `partitions` as offline.
     fn on_offline_known(&self, partitions: &[TopicPartition], decided: MetadataOffset);
-    /// The log ends that pending elections need.
-    fn log_ends(&self) -> Vec<LogEnd>;
+    /// The log ends and the evidence that elections need.
+    fn report_logs(&self) -> (Vec<LogEnd>, LogEvidence);
 }
 
 impl Replicas for Arc<ReplicaManager> {
@@ -205,8 +207,8 @@ impl Replicas for Arc<ReplicaManager> {
         ReplicaManager::on_offline_known(self, partitions, decided);
     }
 
-    fn log_ends(&self) -> Vec<LogEnd> {
-        ReplicaManager::log_ends(self)
+    fn report_logs(&self) -> (Vec<LogEnd>, LogEvidence) {
+        ReplicaManager::report_logs(self)
     }
 }
 
@@ -361,6 +363,7 @@ impl<R: Replicas> Session<R> {
             tracing::warn!("a data thread is blocked, probably by a log directory's disk; asking to be fenced");
         }
         self.heartbeats += 1;
+        let (log_ends, evidence) = self.replicas.report_logs();
         Heartbeat {
             broker_id,
             broker_epoch,
@@ -369,7 +372,8 @@ impl<R: Replicas> Session<R> {
             want_shutdown,
             offline_log_dirs: self.replicas.offline_log_dirs(),
             offline_partitions: self.replicas.offline_partitions(),
-            log_ends: self.replicas.log_ends(),
+            log_ends,
+            evidence,
             sequence: self.heartbeats,
         }
     }

@@ -193,6 +193,7 @@ fn register(controller: &LocalController, id: i32, directory: DirectoryId) -> Br
         log_dirs: vec![directory],
         is_broker: true,
         previous_broker_epoch: BrokerEpoch::NONE,
+        last_broker_epoch: BrokerEpoch::NONE,
     };
     let ControllerResponse::RegisterBroker(Ok(broker_epoch)) =
         controller.decide(&ControllerRequest::RegisterBroker(registration))
@@ -208,6 +209,7 @@ fn register(controller: &LocalController, id: i32, directory: DirectoryId) -> Br
         offline_log_dirs: vec![],
         offline_partitions: vec![],
         log_ends: vec![],
+        evidence: Default::default(),
         sequence: 0,
     };
     controller.decide(&ControllerRequest::Heartbeat(heartbeat));
@@ -666,6 +668,7 @@ async fn the_cluster_is_described_as_clients_reach_it() {
         offline_log_dirs: vec![],
         offline_partitions: vec![],
         log_ends: vec![],
+        evidence: Default::default(),
         sequence: 0,
     }));
     for version in ApiKey::DescribeCluster.accepted_versions() {

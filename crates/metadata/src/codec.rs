@@ -16,14 +16,15 @@ mod remote;
 mod security;
 mod wire;
 
-use vltava_types::{ErrorCode, MetadataOffset, TopicPartition};
+use vltava_types::{BrokerEpoch, ErrorCode, MetadataOffset, TopicPartition};
 
 use crate::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, ConfigOperation, ControllerError,
     ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic,
-    CreatedTopicDetail, ElectionType, FullReplica, FullReplicas, Heartbeat, HeartbeatReply, LogEnd, ProducerIdBlock,
-    Reassignment, RegisterBroker, TopicSelector, VoterChange,
+    CreatedTopicDetail, ElectionType, FullReplica, FullReplicas, Heartbeat, HeartbeatReply, LogEnd, LogEvidence,
+    LogHistory, ProducerIdBlock, Reassignment, RegisterBroker, TopicSelector, VoterChange,
 };
+use crate::elections::ElectionState;
 use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use wire::{Reader, Wire, wire_enum, wire_frames, wire_struct};
@@ -130,13 +131,14 @@ wire_frames! {
         20 => Voters { voters },
         21 => Mirror { 0: record },
         22 => Remote { 0: record },
+        23 => ElectionState { partition, state },
     }
 }
 
 wire_frames! {
     ControllerRequest {
-        1 => RegisterBroker { 0: request },
-        2 version 3 => Heartbeat { 0: request },
+        1 version 2 => RegisterBroker { 0: request },
+        2 version 4 => Heartbeat { 0: request },
         3 => AlterPartitions { 0: request },
         4 => CreateTopics { 0: request },
         5 => DeleteTopics { topics },
@@ -208,6 +210,7 @@ wire_struct! {
         last_known_eligible_replicas = Some(vec![]),
     }
 }
+wire_struct! { ElectionState { unverified_epoch, missing_below, overruled, damaged, sole_copy } }
 wire_enum! {
     ConfigResource {
         0 => Topic { 0: topic_id },
@@ -222,13 +225,18 @@ wire_struct! { ControllerError { code, message } }
 wire_struct! {
     RegisterBroker {
         broker_id, cluster_id, incarnation_id, listeners, peer, rack, log_dirs, is_broker, previous_broker_epoch,
+    } since 2 {
+        last_broker_epoch = BrokerEpoch::NONE,
     }
 }
 wire_struct! {
     Heartbeat { broker_id, broker_epoch, applied, want_fence, want_shutdown, offline_log_dirs, offline_partitions }
     since 2 { log_ends = vec![] }
     since 3 { sequence = 0 }
+    since 4 { evidence = LogEvidence::default() }
 }
+wire_struct! { LogEvidence { histories, refusals, lost, sole_copies } }
+wire_struct! { LogHistory { epochs, committed, missing_below, is_original, has_refused } }
 wire_struct! { LogEnd { partition, leader_epoch, last_epoch, log_end_offset, is_whole } }
 wire_struct! {
     HeartbeatReply { is_caught_up, is_fenced, should_shut_down }
@@ -396,12 +404,13 @@ mod tests {
                 offline_log_dirs: vec![],
                 offline_partitions: vec![],
                 log_ends: vec![],
+                evidence: Default::default(),
                 sequence,
             })
         };
         let mut bytes = encode_request(&heartbeat(7));
         // The frame header has 7 bytes: type, version and body length.
-        let length = bytes.len() - 7 - size_of::<u64>();
+        let length = bytes.len() - 7 - size_of::<u64>() - encode(&LogEvidence::default()).len();
         bytes.truncate(7 + length);
         bytes[2] = 2;
         bytes[3..7].copy_from_slice(&u32::try_from(length).expect("the body is short").to_be_bytes());

@@ -17,6 +17,8 @@ mod full_disks;
 mod growth;
 mod heartbeats;
 mod isr;
+mod log_comparison;
+mod log_evidence;
 mod metric_names;
 pub mod mirrors;
 mod partition_update;
@@ -44,6 +46,7 @@ pub use crate::error::ControllerError;
 pub use configs::check_topic_operations;
 pub use election::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
+pub use log_evidence::{LogEvidence, LogHistory};
 pub use requests::{
     AlterConfigs, AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, ControllerRequest,
     ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail, Decided,
@@ -292,6 +295,7 @@ mod tests {
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends: vec![],
+            evidence: Default::default(),
             sequence: 0,
         }
     }
@@ -312,6 +316,7 @@ mod tests {
                 log_dirs: vec![DirectoryId::ZERO],
                 is_broker: true,
                 previous_broker_epoch: BrokerEpoch::NONE,
+                last_broker_epoch: BrokerEpoch::NONE,
             });
             image.replay_all(&controller.handle(&image, &register, 0).records);
             let heartbeat = ControllerRequest::Heartbeat(heartbeat(&image, id));

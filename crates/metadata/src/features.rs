@@ -23,8 +23,9 @@ pub struct Feature {
 }
 
 /// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories. Level 2 gives
-/// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id.
-pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 2 };
+/// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records
+/// each partition's [`crate::ElectionState`].
+pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 3 };
 
 /// Eligible leader replicas (KIP-966). Every cluster has them.
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =

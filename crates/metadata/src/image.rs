@@ -9,6 +9,7 @@ use vltava_types::{
     TopicPartition,
 };
 
+use crate::elections::ElectionState;
 use crate::map::ImageMap;
 use crate::mirrors::MirrorsImage;
 use crate::quotas::ClientQuotas;
@@ -41,6 +42,7 @@ pub struct ClusterImage {
     pub voters: Arc<BTreeSet<BrokerId>>,
     pub mirrors: Arc<MirrorsImage>,
     pub remote: Arc<RemoteImage>,
+    pub elections: Arc<ImageMap<TopicPartition, ElectionState>>,
 }
 
 /// A registered node.
@@ -132,6 +134,12 @@ impl ClusterImage {
             }
             MetadataRecord::Mirror(record) => Arc::make_mut(&mut self.mirrors).replay(record),
             MetadataRecord::Remote(record) => Arc::make_mut(&mut self.remote).replay(record),
+            MetadataRecord::ElectionState { partition, state } if *state == ElectionState::default() => {
+                Arc::make_mut(&mut self.elections).remove(partition);
+            }
+            MetadataRecord::ElectionState { partition, state } => {
+                Arc::make_mut(&mut self.elections).insert(*partition, state.clone());
+            }
         }
     }
 
@@ -195,6 +203,9 @@ impl ClusterImage {
         }
         records.extend(self.mirrors.to_records().into_iter().map(MetadataRecord::Mirror));
         records.extend(self.remote.to_records().into_iter().map(MetadataRecord::Remote));
+        for (partition, state) in self.elections.iter() {
+            records.push(MetadataRecord::ElectionState { partition: *partition, state: state.clone() });
+        }
         records
     }
 
@@ -305,6 +316,9 @@ impl ClusterImage {
     fn remove_topic(&mut self, topic_id: TopicId) {
         let topic = Arc::make_mut(&mut self.topics).remove(&topic_id).expect("a removed topic exists");
         Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+        for (partition, _) in topic.indexed_partitions() {
+            Arc::make_mut(&mut self.elections).remove(&TopicPartition { topic_id, partition });
+        }
         let resource = ConfigResource::Topic(topic_id);
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
@@ -418,6 +432,12 @@ impl PartitionImage {
             || self.eligible_leader_replicas.contains(&broker_id)
             || self.last_known_eligible_replicas.contains(&broker_id)
             || self.leader == Some(broker_id)
+    }
+
+    /// Whether the broker is a leader candidate, and no other broker is.
+    #[must_use]
+    pub fn is_sole_candidate(&self, broker_id: BrokerId) -> bool {
+        self.replicas.iter().filter(|replica| self.is_leader_candidate(**replica)).eq([&broker_id])
     }
 
     /// Whether the replicas should report their log ends, because the next election may depend on them.

@@ -8,6 +8,7 @@ pub mod codec;
 mod compat;
 pub mod configs;
 pub mod controller;
+mod elections;
 mod error;
 pub mod features;
 mod image;
@@ -18,6 +19,7 @@ mod record;
 pub mod remote;
 pub mod scram;
 
+pub use elections::ElectionState;
 pub use image::{BrokerImage, ClusterImage, ConfigImage, PartitionImage, TopicImage};
 pub use map::{ImageMap, MapChange, MapIter, MapRange};
 pub use record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use vltava_acl::AclBinding;
 use vltava_types::{
-    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId,
+    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId,
+    TopicId, TopicPartition,
 };
 
+use crate::elections::ElectionState;
 use crate::mirrors::MirrorRecord;
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::remote::RemoteRecord;
@@ -63,6 +65,8 @@ pub enum MetadataRecord {
     Mirror(MirrorRecord),
     /// A change to what is in the object store. Needs `remote.storage.version` 1.
     Remote(RemoteRecord),
+    /// Replaces a partition's election state. Needs `controller.version` 3.
+    ElectionState { partition: TopicPartition, state: ElectionState },
 }
 
 /// A node as it registered with the controller.

@@ -611,6 +611,7 @@ mod tests {
                 offline_log_dirs: vec![],
                 offline_partitions: vec![],
                 log_ends: vec![],
+                evidence: Default::default(),
                 sequence: 1,
             });
             while ask(&heartbeat).await.expect("an answer").is_none() {

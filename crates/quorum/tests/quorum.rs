@@ -196,6 +196,7 @@ async fn try_to_register(
         log_dirs: vec![],
         is_broker: true,
         previous_broker_epoch: BrokerEpoch::NONE,
+        last_broker_epoch: BrokerEpoch::NONE,
     });
     match call(handle, request).await {
         ControllerResponse::RegisterBroker(answer) => answer.map_err(|error| error.code),
@@ -214,6 +215,7 @@ fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> ControllerRequest {
         offline_log_dirs: vec![],
         offline_partitions: vec![],
         log_ends: vec![],
+        evidence: Default::default(),
         sequence: 0,
     })
 }

@@ -8,6 +8,7 @@
 //! - `tiering` joins the local log to the records in the object store.
 //! - `status` decides whether the replica is online and serves clients.
 //! - `corruption` decides when a corrupt log is reset and when it is kept.
+//! - `evidence` reports the log to elections, and guards its records against a leader that lacks them.
 //! - `maintenance`, `cleaning` and `relocation` do retention, checkpoints and flushes; compaction; and moves between
 //!   disks.
 
@@ -15,6 +16,7 @@ mod append;
 mod cleaning;
 mod context;
 mod corruption;
+mod evidence;
 mod follower;
 #[cfg(vltava_sim)]
 mod inspection;
@@ -36,10 +38,11 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 use vltava_host::clock;
-use vltava_metadata::controller::LogEnd;
-use vltava_replication::{Completeness, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate};
+use vltava_replication::{
+    Completeness, DiscardPolicy, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate,
+};
 use vltava_storage::{Log, PartitionName};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, TopicPartition};
 
 use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
@@ -137,6 +140,11 @@ struct State {
     end_of_data: Option<((LeaderEpoch, Offset), Offset)>,
     /// On a follower: the subscription to the leader, which carries acknowledgements.
     upstream: Option<StreamWaker>,
+    discard_policy: DiscardPolicy,
+    /// The last leader epoch in which this replica refused to truncate.
+    refused_in: Option<LeaderEpoch>,
+    /// The last partition epoch in which this replica committed records alone.
+    sole_copy_in: Option<PartitionEpoch>,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
@@ -194,6 +202,8 @@ impl Partition {
         let is_unflushed = log.begin_flush().is_some();
         let role = Role::Follower(FollowerState::new(context.node_id, None, LeaderEpoch::NONE, offsets));
         let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
+        let mut completeness = Completeness::default();
+        completeness.on_cleaning(disk.log_dir.cleaned_up_to(&name).unwrap_or_default());
         let state = State {
             log: Some(log),
             role,
@@ -205,11 +215,14 @@ impl Partition {
             waiters: BTreeMap::new(),
             next_waiter: 0,
             streams: BTreeMap::new(),
-            completeness: Completeness::default(),
+            completeness,
             sequence_gaps: SequenceGapTracker::default(),
             transactions: TransactionGate::default(),
             end_of_data: None,
             upstream: None,
+            discard_policy: DiscardPolicy::default(),
+            refused_in: None,
+            sole_copy_in: None,
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|weak_self| Self {
@@ -314,21 +327,6 @@ impl Partition {
         self.state.lock().role.offsets().log_end_offset
     }
 
-    /// The log end that heartbeats report for an election. `None` if the replica is offline or locked, because
-    /// heartbeats cannot wait.
-    pub(crate) fn log_end(&self, leader_epoch: LeaderEpoch) -> Option<LogEnd> {
-        if !self.is_online() {
-            return None;
-        }
-        let state = self.state.try_lock()?;
-        let log = state.log.as_ref()?;
-        // Read under the partition lock. A reset sets the mark under that lock before it empties the log.
-        let is_whole = !self.disk.read().log_dir.is_possibly_incomplete(&self.name);
-        // Not the latest epoch in the cache, whose leader may have written nothing.
-        let last_epoch = log.epochs().epoch_of(log.log_end_offset().plus(-1)).unwrap_or(LeaderEpoch::NONE);
-        Some(LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset: log.log_end_offset(), is_whole })
-    }
-
     /// Removes the directory's flushed marker if `config` acknowledges records from the page cache. Call this before
     /// `config` takes effect.
     pub(super) fn remove_flushed_marker_in_page_cache_mode(config: &PartitionConfig, disk: &Disk) {
@@ -409,9 +407,13 @@ impl Partition {
     }
 
     /// Accepts the log's actual start, although its first records may be [missing](Log::missing_from). Called when no
-    /// leader can supply them.
+    /// other replica can supply them.
     fn accept_log_start(&self, state: &mut State) {
         if state.log.as_mut().is_some_and(Log::accept_start) {
+            if let Role::Leader(leader) = &mut state.role {
+                leader.accept_log_start();
+            }
+            self.wake_all(state);
             self.checkpoint_log_start_if_moved(state);
         }
     }

@@ -421,7 +421,9 @@ impl<'a> Stream<'a> {
         let Some(Following { partition, leader_epoch }) = self.subscriptions.get(&update.id) else {
             return ControlFlow::Continue(());
         };
-        if !matches!(update.news, UpdateKind::Refused(_)) && partition.reset_if_stale(*leader_epoch) {
+        if !matches!(update.news, UpdateKind::Refused(_))
+            && partition.reset_if_stale(*leader_epoch, update.high_watermark)
+        {
             self.outgoing.unsubscribe.push(update.id);
             let following = self.remove_subscription(update.id).expect("it was found above");
             return ControlFlow::Break((following, Duration::ZERO));
@@ -440,9 +442,16 @@ impl<'a> Stream<'a> {
                 }
                 (outcome, false, Duration::ZERO)
             }
-            UpdateKind::Diverging(end) => (partition.on_leader_diverging(*leader_epoch, *end), true, Duration::ZERO),
+            UpdateKind::Diverging(end) => {
+                (partition.on_leader_diverging(*leader_epoch, *end, update.high_watermark), true, Duration::ZERO)
+            }
             UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
-                let outcome = partition.on_leader_out_of_range(*leader_epoch, *log_start_offset, *log_end_offset);
+                let outcome = partition.on_leader_out_of_range(
+                    *leader_epoch,
+                    *log_start_offset,
+                    *log_end_offset,
+                    update.high_watermark,
+                );
                 (outcome, true, Duration::ZERO)
             }
             UpdateKind::MovedToRemote { offset, producers } => {

@@ -49,7 +49,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Duration, Instant};
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
-use vltava_metadata::controller::{FullReplica, LogEnd};
+use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
@@ -90,6 +90,7 @@ use crate::replica_fetcher::Fetchers;
 pub struct ReplicaManager {
     broker: Arc<LocalBroker>,
     previous_broker_epoch: BrokerEpoch,
+    last_broker_epoch: BrokerEpoch,
     flush_durations: FlushDurations,
     context: Arc<PartitionContext>,
     log_dirs: Arc<LogDirs>,
@@ -135,7 +136,7 @@ impl ReplicaManager {
         logs: LogManager,
         loaded: loading::Loaded,
     ) -> Self {
-        let loading::Loaded { found, absent, offline, previous_broker_epoch } = loaded;
+        let loading::Loaded { found, absent, offline, previous_broker_epoch, last_broker_epoch } = loaded;
         let flush_durations = FlushDurations::new_with_constructor(duration_histogram);
         let log_dirs = LogDirs::new(&broker.config, logs, &flush_durations);
         let partitions = Arc::<HostedPartitions>::default();
@@ -145,7 +146,7 @@ impl ReplicaManager {
         let (applied_sender, applied) = watch::channel(Arc::default());
         let config = DynamicConfig::new(&broker.config, &applied);
 
-        let log_ends = LogEndReporter::new(&broker, &context, &partitions);
+        let log_ends = LogEndReporter::new(&broker, &context, &log_dirs, &partitions);
         let mover = LogMover::new(&config, &log_dirs, &partitions, &tasks);
         let remover = LogRemover::new(&log_dirs);
         let opener = LogOpener::new(&broker, &context, &log_dirs, &partitions, &remover, found, absent);
@@ -167,6 +168,7 @@ impl ReplicaManager {
             peer_requests: PeerRequests::new(&broker, &config, &partitions),
             broker,
             previous_broker_epoch,
+            last_broker_epoch,
             flush_durations,
             context,
             log_dirs,
@@ -187,6 +189,13 @@ impl ReplicaManager {
         self.previous_broker_epoch
     }
 
+    /// The epoch of the last run according to the log directories, however that run ended. The controller takes any other
+    /// than that of its last registration as a sign of damage.
+    #[must_use]
+    pub const fn last_broker_epoch(&self) -> BrokerEpoch {
+        self.last_broker_epoch
+    }
+
     /// Records that the broker has registered with this epoch.
     ///
     /// The first call starts the background tasks. They skip the images that precede the registration, because those
@@ -197,6 +206,8 @@ impl ReplicaManager {
         } else {
             self.fetchers.on_registered();
         }
+        let recording = Arc::clone(&self.log_dirs).record_broker_epoch(Arc::clone(&self.broker));
+        self.tasks.extend(vec![vltava_host::task::spawn(recording)]);
     }
 
     /// The epoch of this broker's registration, or [`BrokerEpoch::NONE`] before the first one.
@@ -298,6 +309,12 @@ impl ReplicaManager {
     /// The log ends of leaderless partitions, for the next heartbeat. Those that do not fit follow in later heartbeats.
     #[must_use]
     pub fn log_ends(&self) -> Vec<LogEnd> {
+        self.report_logs().0
+    }
+
+    /// [`ReplicaManager::log_ends`] with the rest of what a heartbeat says about the logs.
+    #[must_use]
+    pub fn report_logs(&self) -> (Vec<LogEnd>, LogEvidence) {
         self.log_ends.next_report()
     }
 

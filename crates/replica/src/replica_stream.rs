@@ -288,8 +288,11 @@ impl FollowerStream {
 
     /// Ends a subscription and tells the follower why.
     fn end(&self, id: SubscriptionId, kind: UpdateKind) {
+        // A follower that must truncate needs to know whether other records are committed in place of its own.
+        let partition = self.subscriptions.lock().get(&id).map(|subscribed| Arc::clone(&subscribed.partition));
+        let high_watermark = partition.map_or(Offset(0), |partition| partition.high_watermark());
         self.remove_subscription(id);
-        let update = last_update(id, kind);
+        let update = Update { high_watermark, ..last_update(id, kind) };
         self.ends.lock().push(update);
         self.dirty.wake();
     }

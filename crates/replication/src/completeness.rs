@@ -20,7 +20,8 @@ pub enum Incomplete {
     LacksDeletions(Offset),
 }
 
-/// The compaction history that a leader checks subscriptions against. It survives leader epochs, but not restarts.
+/// The compaction history that a leader checks subscriptions against. It survives leader epochs. After a restart it
+/// starts from the offset up to which the log is compacted.
 #[derive(Clone, Debug, Default)]
 pub struct Completeness {
     /// Compaction may have removed tombstones below this offset.

@@ -44,7 +44,7 @@ pub enum LeaderMessageError {
 /// A follower's state of one partition, for one leader epoch. Owns no file, socket or clock.
 ///
 /// Invariants: `log_start_offset <= high_watermark <= log_end_offset`; `durable_offset <= log_end_offset`. A truncation
-/// goes below the high watermark only after an unclean election.
+/// goes below the high watermark only as [`crate::DiscardPolicy`] allows.
 #[derive(Clone, Debug)]
 pub struct FollowerState {
     broker_id: BrokerId,
@@ -223,7 +223,7 @@ impl FollowerState {
         self.offsets.durable_offset = self.offsets.durable_offset.max(durable_offset.min(self.offsets.log_end_offset));
     }
 
-    /// Records a truncation. Returns whether it removed committed records, which only an unclean election can cause.
+    /// Records a truncation. Returns whether it removed committed records.
     pub fn on_truncated(&mut self, log_end_offset: Offset) -> bool {
         let lost_committed = log_end_offset < self.offsets.high_watermark;
         self.offsets.log_end_offset = log_end_offset;

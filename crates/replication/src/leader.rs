@@ -19,11 +19,15 @@
 //! if the ISR becomes empty. The controller maintains the ELR. The leader's part is to hold back the high watermark,
 //! and to make DeleteRecords wait for ELR members.
 
+mod lost_start;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use vltava_types::Durability;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, mutation};
 
+pub use self::lost_start::FirstRecords;
+use self::lost_start::LostStart;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
 use crate::isolated::IsolatedBroker;
@@ -238,6 +242,7 @@ pub struct LeaderState {
     brokers: BTreeMap<BrokerId, BrokerStatus>,
     /// All replicas except this one.
     followers: BTreeMap<BrokerId, FollowerProgress>,
+    lost_start: Option<Box<LostStart>>,
 }
 
 /// What the leader knows of one follower in this leader epoch.
@@ -286,6 +291,7 @@ impl LeaderState {
             proposed: None,
             brokers,
             followers: BTreeMap::new(),
+            lost_start: None,
             assignment,
         };
         state.followers = state.initial_followers(now_ms);
@@ -383,6 +389,15 @@ impl LeaderState {
         !self.followers.is_empty()
     }
 
+    /// Whether a record of this epoch is committed although no follower has it.
+    #[must_use]
+    pub fn has_committed_alone(&self) -> bool {
+        let copied = self.followers.values().filter_map(|follower| Some(follower.stored?.log_end_offset));
+        self.isr.len() == 1
+            && self.has_followers()
+            && copied.fold(self.leader_epoch_start_offset, Offset::max) < self.offsets.high_watermark
+    }
+
     /// The lag in offsets of each follower that has subscribed in this leader epoch.
     pub fn follower_lags(&self) -> impl Iterator<Item = (BrokerId, i64)> + '_ {
         self.followers.iter().filter_map(|(id, follower)| {
@@ -432,6 +447,7 @@ impl LeaderState {
 
     /// Records that retention or DeleteRecords raised the log start offset. It must not exceed the high watermark.
     pub fn on_log_start_advanced(&mut self, log_start_offset: Offset) {
+        self.accept_log_start();
         self.offsets.log_start_offset = self.offsets.log_start_offset.max(log_start_offset);
         self.check_invariants();
     }
@@ -489,6 +505,7 @@ impl LeaderState {
             durable_offset,
             log_start_offset: subscription.log_start_offset,
         });
+        self.note_first_records(subscription);
         Ok((position, self.on_progress(subscription.follower, now_ms)))
     }
 
@@ -634,7 +651,7 @@ impl LeaderState {
                 (!self.is_isr_eligible(*id) || removing.contains(id)) && !self.is_stopping_and_unaware(*id, follower)
             }
         };
-        self.proposed.is_none() && self.followers.iter().all(is_idle)
+        self.proposed.is_none() && self.lost_start.is_none() && self.followers.iter().all(is_idle)
     }
 
     /// Handles the failure of the proposal that was based on `partition_epoch`. The caller pauses before it sends a
@@ -789,7 +806,7 @@ impl LeaderState {
             let has_committed_records = self.offsets.high_watermark.max(self.leader_epoch_start_offset) <= acknowledged
                 || mutation::is_off("isr-join");
             // The follower may have been down during a DeleteRecords. As leader it would serve the deleted records.
-            let has_reached_log_start = self.offsets.log_start_offset <= follower.stored?.log_start_offset;
+            let has_reached_log_start = self.deleted_below() <= follower.stored?.log_start_offset;
             let is_alive =
                 reporter == Some(*id) || follower.is_caught_up(&self.config, self.offsets.log_end_offset, now_ms);
             let is_complete = has_committed_records && has_reached_log_start;

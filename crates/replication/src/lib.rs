@@ -13,6 +13,7 @@
 
 mod compat;
 mod completeness;
+mod discard;
 mod epoch_cache;
 mod fencing;
 mod follower;
@@ -26,13 +27,15 @@ mod transaction_gate;
 #[allow(deprecated)]
 pub use compat::{CutOff, MAX_SIGHTING_AGE_MS, Resumption, Sighting, Sign};
 pub use completeness::{Completeness, Incomplete};
+pub use discard::{Discard, DiscardPolicy};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};
 pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
-    AckState, BrokerStatus, Durability, FetchPosition, FollowerError, FollowerSubscription, IsrProposal, IsrRejection,
-    LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment, ReplicationConfig, fetch_position,
+    AckState, BrokerStatus, Durability, FetchPosition, FirstRecords, FollowerError, FollowerSubscription, IsrProposal,
+    IsrRejection, LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment, ReplicationConfig,
+    fetch_position,
 };
 pub use min_isr::NotEnoughReplicas;
 pub use producer_states::{

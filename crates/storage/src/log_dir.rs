@@ -4,6 +4,7 @@ mod checkpoints;
 mod creation;
 mod entries;
 mod incomplete_logs;
+mod last_epoch;
 mod loading;
 mod lock;
 mod removal;

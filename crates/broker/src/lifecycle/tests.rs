@@ -145,8 +145,8 @@ impl Replicas for Logged {
 
     fn on_offline_known(&self, _partitions: &[TopicPartition], _decided: MetadataOffset) {}
 
-    fn log_ends(&self) -> Vec<LogEnd> {
-        vec![]
+    fn report_logs(&self) -> (Vec<LogEnd>, super::LogEvidence) {
+        Default::default()
     }
 }
 
@@ -198,6 +198,7 @@ async fn run_under(
         log_dirs: vec![],
         is_broker: true,
         previous_broker_epoch: BrokerEpoch::NONE,
+        last_broker_epoch: BrokerEpoch::NONE,
     };
     let lifecycle = Lifecycle::start_with(settings, Arc::new(controller), replicas, registration);
     sleep(Duration::from_millis(run_ms)).await;

@@ -162,6 +162,7 @@ impl TestBroker {
             log_dirs: vec![directory_id],
             is_broker: true,
             previous_broker_epoch: BrokerEpoch::NONE,
+            last_broker_epoch: BrokerEpoch::NONE,
         });
         // The session of an earlier run has to end first.
         let deadline = Instant::now() + Duration::from_secs(30);
@@ -184,6 +185,7 @@ impl TestBroker {
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends: vec![],
+            evidence: Default::default(),
             sequence: 0,
         }));
         assert!(controller.images.borrow().is_live(NODE), "{unfenced:?}");

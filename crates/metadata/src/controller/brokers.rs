@@ -2,7 +2,8 @@
 //!
 //! Registration also decides whether a restarted broker's logs are still eligible (KIP-966):
 //! - After a clean shutdown, with all its log directories, it keeps its ELR memberships.
-//! - After an unclean shutdown, or with a directory missing, it moves to the last known ELR.
+//! - After an unclean shutdown, or with a directory missing, it moves to the last known ELR. If it cannot show
+//!   that its disks are those of its last run, its logs also count as damaged.
 //! - If all its directories were replaced, its logs are lost and it leaves both sets.
 
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, MetadataOffset, TopicPartition};
@@ -50,7 +51,10 @@ impl Controller {
             Some(existing)
                 if request.previous_broker_epoch == existing.broker_epoch && has_all_directories(existing, request) => {
             }
-            _ => handle_unclean_shutdown(&mut draft, request.broker_id),
+            _ => {
+                let is_damaged = existing.is_some_and(|existing| !has_disks_of_last_run(existing, request));
+                handle_unclean_shutdown(&mut draft, request.broker_id, is_damaged);
+            }
         }
         let decision = draft.decide(Ok(broker_epoch));
         // The records are committed in the next entry at the earliest.
@@ -202,10 +206,11 @@ pub(super) fn remove_from_isrs(draft: &mut Draft<'_>, broker_id: BrokerId) {
 }
 
 /// After an unclean shutdown, a broker may have lost records that it acknowledged from its page cache.
-fn handle_unclean_shutdown(draft: &mut Draft<'_>, broker_id: BrokerId) {
+fn handle_unclean_shutdown(draft: &mut Draft<'_>, broker_id: BrokerId, is_damaged: bool) {
     for partition in partitions_relying_on(draft, broker_id) {
         let mut update = draft.update(partition);
         update.on_unclean_shutdown(broker_id);
+        update.state.damaged.extend(is_damaged.then_some(broker_id));
         draft.apply(update);
     }
 }
@@ -236,6 +241,11 @@ fn hosted(
 
 fn has_lost_all_directories(existing: &BrokerRegistration, request: &RegisterBroker) -> bool {
     !existing.log_dirs.is_empty() && !existing.log_dirs.iter().any(|directory| request.log_dirs.contains(directory))
+}
+
+/// For a broker without a valid clean-shutdown marker. If it was seen to shut down, its disks are from before that.
+fn has_disks_of_last_run(existing: &BrokerRegistration, request: &RegisterBroker) -> bool {
+    request.last_broker_epoch == existing.broker_epoch && !existing.in_controlled_shutdown
 }
 
 /// A clean shutdown says nothing about the logs in a directory that is now missing.

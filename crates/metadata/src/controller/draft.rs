@@ -2,9 +2,11 @@
 
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
+use super::log_evidence::ReportedLog;
 use super::partition_update::PartitionUpdate;
 use super::sessions::Sessions;
-use super::{ControllerConfig, ControllerError, Decision, LogEnd};
+use super::{ControllerConfig, ControllerError, Decision};
+use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -45,14 +47,15 @@ impl<'a> Draft<'a> {
     /// Starts a change of an existing partition.
     pub(super) fn update(&self, partition: TopicPartition) -> PartitionUpdate {
         let before = self.image.partition(partition.topic_id, partition.partition).expect("the partition exists");
-        PartitionUpdate::new(partition, before)
+        PartitionUpdate::new(partition, before, ElectionState::of(&self.image, partition))
     }
 
-    /// Resolves the change and adds its record. Returns false if the partition is unchanged.
+    /// Resolves the change and adds its records. Returns false if the partition is unchanged.
     pub(super) fn apply(&mut self, update: PartitionUpdate) -> bool {
-        let Some(change) = update.resolve(self) else { return false };
-        self.push(MetadataRecord::PartitionChange(change));
-        true
+        let records = update.resolve(self);
+        let has_changed = !records.is_empty();
+        records.into_iter().for_each(|record| self.push(record));
+        has_changed
     }
 
     /// Whether the broker may lead the partition or be in its ISR: it is active, and its log has not failed.
@@ -76,20 +79,16 @@ impl<'a> Draft<'a> {
         self.image.is_live(broker_id) && !self.image.is_active(broker_id)
     }
 
-    /// The log end that the broker has reported in this leader epoch.
-    ///
-    /// A last epoch above `leader_epoch` was never assigned. It is corruption, which goes unnoticed because no CRC
-    /// covers a batch's epoch, and is treated as no epoch.
-    pub(super) fn log_end(
+    /// The log that the broker has reported in this leader epoch.
+    pub(super) fn reported_log(
         &self,
         broker_id: BrokerId,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
-    ) -> Option<LogEnd> {
+    ) -> Option<&ReportedLog> {
         let broker_epoch = self.image.broker(broker_id)?.broker_epoch;
-        let reported = self.sessions.get(broker_id, broker_epoch)?.log_ends.get(&partition)?;
-        let last_epoch = if reported.last_epoch <= leader_epoch { reported.last_epoch } else { LeaderEpoch::NONE };
-        (reported.leader_epoch == leader_epoch).then_some(LogEnd { last_epoch, ..*reported })
+        let reported = self.sessions.get(broker_id, broker_epoch)?.log_ends.get(&partition);
+        reported.filter(|log| log.end.leader_epoch == leader_epoch)
     }
 
     /// Whether the broker is fenced or unregistered, and has been silent for [`MAX_ABSENCE_MS`]. It may never return.
@@ -99,9 +98,9 @@ impl<'a> Draft<'a> {
         !self.image.is_unfenced(broker_id) && self.sessions.silent_ms(session) >= MAX_ABSENCE_MS
     }
 
-    /// Whether an election by log end may skip this replica: its broker may never return, or its log has failed.
-    pub(super) fn is_skippable(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
-        self.is_long_absent(broker_id) || self.sessions.is_offline(broker_id, partition)
+    /// Whether the broker has reported that its log has failed.
+    pub(super) fn is_offline(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.sessions.is_offline(broker_id, partition)
     }
 
     /// The topic's `min.insync.replicas`, capped at [`PartitionImage::filled_replicas`].

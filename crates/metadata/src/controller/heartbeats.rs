@@ -7,7 +7,9 @@ use vltava_types::{BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 
 use super::brokers::{check_broker_epoch, remove_from_isrs, set_fenced, set_unfenced};
 use super::draft::{Draft, error};
+use super::log_evidence::ReportedLog;
 use super::{Controller, ControllerError, Decision, Heartbeat, HeartbeatReply};
+use crate::elections::ElectionState;
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 
@@ -41,9 +43,14 @@ impl Controller {
         recovered.retain(|partition| !offline.contains(partition) && session.log_ends.contains_key(partition));
         session.offline = Some(offline);
         // Brokers repeat their log ends, so that a new controller learns them. Only a changed one triggers an election.
-        let awaited_ends = request.log_ends.iter().filter(|end| is_awaited(image, end.partition, broker_id));
-        let new_ends = awaited_ends.filter(|end| session.log_ends.insert(end.partition, **end) != Some(**end));
-        let new_ends: BTreeSet<TopicPartition> = new_ends.map(|end| end.partition).collect();
+        let mut new_ends = BTreeSet::new();
+        for (index, end) in request.log_ends.iter().enumerate() {
+            let log = ReportedLog::new(*end, request.evidence.histories.get(index));
+            if is_awaited(image, end.partition, broker_id) && session.log_ends.get(&end.partition) != Some(&log) {
+                session.log_ends.insert(end.partition, log);
+                new_ends.insert(end.partition);
+            }
+        }
         // Unfence a broker only after it has applied its own fencing. Until then it may act on its former leaderships.
         session.fenced_at = broker.fenced.then(|| session.fenced_at.unwrap_or(image.offset));
         let is_caught_up = session.applied >= session.registered_at.max(session.fenced_at.unwrap_or_default());
@@ -60,6 +67,7 @@ impl Controller {
             set_unfenced(&mut draft, broker_id);
         }
         handle_failed_logs(&mut draft, request);
+        handle_evidence(&mut draft, request);
         for &partition in new_ends.union(&recovered) {
             let update = draft.update(partition);
             draft.apply(update);
@@ -79,6 +87,7 @@ impl Controller {
     ) -> Decision<Result<HeartbeatReply, ControllerError>> {
         let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
         let mut draft = Draft::new(image, &self.config, &self.sessions);
+        handle_evidence(&mut draft, request);
         let broker = image.broker(broker_id).expect("the broker epoch was checked");
         if broker.fenced {
             let decided = draft.decided();
@@ -141,6 +150,38 @@ fn handle_failed_logs(draft: &mut Draft<'_>, request: &Heartbeat) {
         if image.is_leader_candidate(request.broker_id) {
             let mut update = draft.update(partition);
             update.on_log_failure(request.broker_id);
+            draft.apply(update);
+        }
+    }
+}
+
+/// Acts on the broker's sole copies, lost logs and refused truncations.
+fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
+    if !ElectionState::is_recorded(&draft.image) {
+        return;
+    }
+    let (broker_id, evidence) = (request.broker_id, &request.evidence);
+    let begin = |draft: &Draft<'_>, id: TopicPartition| {
+        let partition = draft.image.partition(id.topic_id, id.partition)?;
+        partition.replicas.contains(&broker_id).then(|| draft.update(id))
+    };
+    for &id in &evidence.sole_copies {
+        if let Some(mut update) = begin(draft, id).filter(|update| update.target.is_sole_candidate(broker_id)) {
+            update.state.sole_copy = Some(broker_id);
+            draft.apply(update);
+        }
+    }
+    for &id in &evidence.lost {
+        if let Some(mut update) = begin(draft, id).filter(|update| update.state.is_replaceable(&update.target)) {
+            update.on_log_lost(broker_id);
+            draft.apply(update);
+        }
+    }
+    for &(id, leader_epoch) in &evidence.refusals {
+        if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch)
+            && draft.may_lead(broker_id, id)
+        {
+            update.on_refused_truncation();
             draft.apply(update);
         }
     }

@@ -21,37 +21,20 @@
 //!
 //! 1. An available member of the ISR.
 //! 2. If the ISR is empty, an available member of the ELR.
-//! 3. If the ISR is empty, the winner of the election by log end (below), once it can be decided. Brokers report the
-//!    log ends of leaderless partitions in their heartbeats.
+//! 3. If the ISR is empty, the winner of the election by log end ([`super::log_comparison`]), once it can be decided.
+//!    Brokers report the log ends of leaderless partitions in their heartbeats.
 //! 4. Otherwise, if an unclean election is requested, or enabled and all available replicas have reported, the most
 //!    up-to-date available replica. It is marked as recovering, because it may lack committed records.
-//!
-//! # Election by log end
-//!
-//! After all brokers lose power at once, only the last known ELR is left. Any of its members may have lost its tail, so
-//! electing the first one to return could truncate committed records on the others. Instead:
-//!
-//! - The controller waits until all members have reported, and elects the most up-to-date log: the highest last leader
-//!   epoch, then the highest end offset, as in a Raft election. Each member holds a prefix of the committed records, so
-//!   if the winner lacks one, all members lack it.
-//! - A member whose log is complete ([`super::LogEnd::is_whole`]) has lost nothing that it acknowledged. It is elected
-//!   without waiting for the other members.
-//! - A sole member, as is usual with `min.insync.replicas=1`, is compared with all other replicas unless its log is
-//!   complete. They may have left the ISR only because they were fenced first, and may hold the tail that it lost. The
-//!   comparison skips failed logs and brokers that have been absent for a minute.
-//!
-//! The controller also waits for unavailable ELR members, because a disk that did not honour its flushes can make a log
-//! look complete. That is unlikely, and the member may never return. A complete log is therefore elected once all ELR
-//! members have been absent for a minute ([`Draft::is_long_absent`]). Without a complete log, the partition stays
-//! leaderless until an ELR member returns or an unclean election runs.
 
 use std::sync::Arc;
 
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::draft::Draft;
-use crate::image::PartitionImage;
-use crate::record::PartitionChange;
+use super::log_comparison::Comparison;
+use crate::elections::ElectionState;
+use crate::image::{ClusterImage, PartitionImage};
+use crate::record::{MetadataRecord, PartitionChange};
 
 /// The kind of election that a change runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,21 +48,11 @@ pub(super) enum Election {
     Unclean,
 }
 
-/// The possible leaders if no member of the ISR or ELR is available.
-#[derive(Clone, Copy, Default)]
-struct Fallbacks {
-    /// The winner of the election by log end, if it can be decided yet. Electing it is not an unclean election.
-    clean_leader: Option<BrokerId>,
-    /// The best available replica, for an unclean election. An unavailable replica may hold more.
-    unclean_leader: Option<BrokerId>,
-    /// Whether all available replicas have reported their log ends. A single one need not report.
-    have_all_reported: bool,
-}
-
 /// A pending change of one partition. The caller edits the replicas, the ISR and the reassignment in `target`.
 pub(super) struct PartitionUpdate {
     pub(super) target: PartitionImage,
     pub(super) election: Election,
+    pub(super) state: ElectionState,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
     shut_down_uncleanly: Vec<BrokerId>,
@@ -88,10 +61,11 @@ pub(super) struct PartitionUpdate {
 }
 
 impl PartitionUpdate {
-    pub(super) fn new(partition: TopicPartition, before: &Arc<PartitionImage>) -> Self {
+    pub(super) fn new(partition: TopicPartition, before: &Arc<PartitionImage>, state: ElectionState) -> Self {
         Self {
             target: PartitionImage::clone(before),
             election: Election::Online,
+            state,
             partition,
             before: Arc::clone(before),
             shut_down_uncleanly: vec![],
@@ -120,21 +94,29 @@ impl PartitionUpdate {
         self.lost.push(broker_id);
     }
 
-    /// Returns the change as a record, or `None` if the partition is unchanged.
-    pub(super) fn resolve(mut self, draft: &Draft<'_>) -> Option<PartitionChange> {
+    /// A follower has records that the leader lacks. No replica stays eligible, so that all logs are compared.
+    pub(super) fn on_refused_truncation(&mut self) {
+        self.target.isr.clear();
+        self.shut_down_uncleanly.clone_from(&self.target.replicas);
+    }
+
+    /// Returns the change as records. There are none if the partition is unchanged.
+    pub(super) fn resolve(mut self, draft: &Draft<'_>) -> Vec<MetadataRecord> {
         let partition = self.partition;
         let may_lead = |broker_id: BrokerId| draft.may_lead(broker_id, partition);
         let replicas = &self.target.replicas;
         self.target.isr.retain(|member| replicas.contains(member) && may_lead(*member));
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
-        let min_isr = |target: &PartitionImage| draft.min_insync_replicas(partition.topic_id, target);
-        self.update_elr(min_isr(&self.target));
-        let fallbacks = self.fallbacks(draft);
-        let may_be_unclean = self.election == Election::Unclean
-            || (draft.allows_unclean_election(partition.topic_id) && fallbacks.have_all_reported);
-        self.elect(may_lead, |broker_id| draft.is_full(broker_id, partition), fallbacks, min_isr, may_be_unclean);
+        self.update_elr(draft.min_insync_replicas(partition.topic_id, &self.target));
+        self.target.leader = self.eligible_leader(draft);
+        if self.target.isr.is_empty()
+            && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft))
+        {
+            self.start_isr(leader, draft);
+        }
         self.remember_last_leader();
-        self.into_change()
+        let election_record = self.election_record(&draft.image);
+        election_record.into_iter().chain(self.into_change().map(MetadataRecord::PartitionChange)).collect()
     }
 
     /// Completes a reassignment once enough target replicas are in the ISR and no removing replica is.
@@ -186,122 +168,73 @@ impl PartitionUpdate {
         }
     }
 
-    /// Runs the election by log end, and picks the replica for an unclean election.
-    fn fallbacks(&self, draft: &Draft<'_>) -> Fallbacks {
-        if !self.target.isr.is_empty() {
-            return Fallbacks::default();
-        }
-        let PartitionImage { last_known_eligible_replicas: last_known, eligible_leader_replicas, .. } = &self.target;
-        let is_last_known = |replica: &BrokerId| last_known.contains(replica);
-        let may_lead = |replica: &BrokerId| draft.may_lead(*replica, self.partition);
-        let log_end = |replica: &BrokerId| draft.log_end(*replica, self.partition, self.before.leader_epoch);
-        // Two exceptions to ranking logs by last epoch, then by end offset:
-        // - A higher epoch does not always mean more committed records, because a leader can commit older records
-        //   without appending any. The log of a last known ELR member is a prefix of the committed log, so a non-member
-        //   can hold more committed records only beyond its end. (A tail there that was never committed cannot be
-        //   recognized, unless its epoch is lower.)
-        // - An empty log has no last epoch, but retention may have emptied it. A member's empty log counts by its end
-        //   offset.
-        let is_outranked = |replica: &BrokerId, end: Offset| {
-            let mut known_ends = last_known.iter().copied().filter(may_lead).filter_map(|known| log_end(&known));
-            if is_last_known(replica) {
-                known_ends.any(|known| known.last_epoch == LeaderEpoch::NONE && end < known.log_end_offset)
-            } else {
-                known_ends.any(|known| end <= known.log_end_offset)
-            }
-        };
-        let rank = |replica: &BrokerId| {
-            log_end(replica).map(|end| (!is_outranked(replica, end.log_end_offset), end.last_epoch, end.log_end_offset))
-        };
-        let have_reported = |replicas: &[BrokerId]| replicas.len() <= 1 || replicas.iter().all(|id| rank(id).is_some());
-        // `max_by_key` returns the last of equal elements. Reversing makes a tie go to the preferred replica.
-        let in_reverse = || self.target.replicas.iter().rev().copied();
-
-        // A member with a complete log need not wait for the other members, but does wait for the ELR.
-        let complete = in_reverse().filter(|replica| {
-            is_last_known(replica) && may_lead(replica) && log_end(replica).is_some_and(|end| end.is_whole)
-        });
-        let is_elr_long_absent = eligible_leader_replicas.iter().all(|replica| draft.is_long_absent(*replica));
-        let complete = complete.max_by_key(rank).filter(|_| is_elr_long_absent);
-
-        // The comparison is decided once the ELR is empty and every compared replica is available and has reported.
-        let is_sole_member = last_known.len() == 1;
-        let is_compared = |replica: &BrokerId| {
-            is_last_known(replica) || (is_sole_member && !draft.is_skippable(*replica, self.partition))
-        };
-        let compared: Vec<BrokerId> = in_reverse().filter(is_compared).collect();
-        let can_decide = eligible_leader_replicas.is_empty()
-            && !last_known.is_empty()
-            && compared.iter().all(may_lead)
-            && have_reported(&compared);
-
-        let available: Vec<BrokerId> = in_reverse().filter(may_lead).collect();
-        let have_all_reported = have_reported(&available);
-        // While reports are missing, a last known ELR member is the most likely to hold the most records, and then the
-        // last leader (KIP-966). With all reports, these two only break ties.
-        let unclean_rank = |replica: &BrokerId| {
-            let prior = (is_last_known(replica), self.before.last_known_leader == Some(*replica));
-            (Some(prior).filter(|_| !have_all_reported), rank(replica), prior)
-        };
-        let most_up_to_date = compared.iter().copied().max_by_key(|replica| (rank(replica), is_last_known(replica)));
-        let winner = most_up_to_date.filter(|_| can_decide);
-        Fallbacks {
-            // A sole member with a complete log wins: the other replicas were not in sync, and can be better only than
-            // an incomplete log.
-            clean_leader: if is_sole_member { complete.or(winner) } else { winner.or(complete) },
-            unclean_leader: available.iter().copied().max_by_key(unclean_rank),
-            have_all_reported,
-        }
-    }
-
-    /// Sets the leader, by the order of election in the module comment.
-    fn elect(
-        &mut self,
-        may_lead: impl Fn(BrokerId) -> bool,
-        is_full: impl Fn(BrokerId) -> bool,
-        fallbacks: Fallbacks,
-        min_isr: impl Fn(&PartitionImage) -> usize,
-        may_be_unclean: bool,
-    ) {
-        let target = &mut self.target;
+    /// Steps 1 and 2 of the order of election.
+    fn eligible_leader(&self, draft: &Draft<'_>) -> Option<BrokerId> {
+        let target = &self.target;
         let leaving = target.removable_replicas();
         let is_clean = |candidate: &BrokerId| {
             let eligible = if target.isr.is_empty() { &target.eligible_leader_replicas } else { &target.isr };
             let is_staying = target.replicas.contains(candidate) && !leaving.contains(candidate);
-            is_staying && eligible.contains(candidate) && may_lead(*candidate)
+            is_staying && eligible.contains(candidate) && draft.may_lead(*candidate, self.partition)
         };
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);
         let mut clean =
             preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
         // A replica with a full disk is elected only if all candidates are full. In that case the leader stays.
-        let with_space = clean.clone().find(|candidate| !is_full(*candidate));
-        target.leader = with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next());
-        if target.isr.is_empty() {
-            target.leader = target.leader.or(fallbacks.clean_leader);
+        let with_space = clean.clone().find(|candidate| !draft.is_full(*candidate, self.partition));
+        with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next())
+    }
+
+    /// Steps 3 and 4 of the order of election.
+    fn elect_by_log_end(&mut self, draft: &Draft<'_>) -> Option<BrokerId> {
+        let (target, state) = (&mut self.target, &mut self.state);
+        let comparison = Comparison::new(draft, self.partition, target, state);
+        let leader_epoch = LeaderEpoch(target.leader_epoch.value() + 1);
+        if let Some(leader) = comparison.winner() {
+            comparison.record(leader, leader_epoch, state);
+            target.leader_recovering |= !comparison.has_members();
+            return Some(leader);
         }
-        if let Some(leader) = target.leader {
-            if target.isr.is_empty() {
-                target.isr.push(leader);
-                target.eligible_leader_replicas.retain(|replica| *replica != leader);
-                target.last_known_eligible_replicas.retain(|replica| *replica != leader);
-                if target.isr.len() >= min_isr(target) {
-                    target.eligible_leader_replicas.clear();
-                    target.last_known_eligible_replicas.clear();
-                }
-            }
-            return;
+        let may_be_unclean = self.election == Election::Unclean
+            || (draft.allows_unclean_election(self.partition.topic_id) && comparison.have_all_reported())
+            || mutation::is_off("clean-election");
+        let leader = comparison.best_available().filter(|_| may_be_unclean)?;
+        // The new leader may lack committed records, so the other replicas' eligibility ends.
+        comparison.record(leader, leader_epoch, state);
+        state.unverified_epoch = leader_epoch;
+        state.overruled.clone_from(&target.replicas);
+        target.eligible_leader_replicas.clear();
+        target.last_known_eligible_replicas.clear();
+        target.leader_recovering = true;
+        Some(leader)
+    }
+
+    /// Makes a leader from outside the ISR its only member.
+    fn start_isr(&mut self, leader: BrokerId, draft: &Draft<'_>) {
+        let target = &mut self.target;
+        target.leader = Some(leader);
+        target.isr.push(leader);
+        let can_commit = draft.min_insync_replicas(self.partition.topic_id, target) == 1;
+        target.eligible_leader_replicas.retain(|replica| *replica != leader && !can_commit);
+        target.last_known_eligible_replicas.retain(|replica| *replica != leader && !can_commit);
+    }
+
+    /// Drops what the new ISR has made obsolete. Returns the election state as a record if it has changed.
+    fn election_record(&mut self, image: &ClusterImage) -> Option<MetadataRecord> {
+        let (target, mut state) = (&self.target, std::mem::take(&mut self.state));
+        let out_of_sync = || target.replicas.iter().copied().filter(|replica| !target.isr.contains(replica));
+        state.overruled = out_of_sync().filter(|replica| state.overruled.contains(replica)).collect();
+        state.damaged = out_of_sync().filter(|replica| state.damaged.contains(replica)).collect();
+        state.sole_copy.take_if(|sole| target.isr.iter().any(|member| member != sole));
+        // The leader that lacked these records has handed over and fetched them.
+        if out_of_sync().next().is_none() && state.unverified_epoch < target.leader_epoch {
+            state.missing_below = Offset(0);
         }
-        // An unclean election. The new leader may lack committed records, so the other replicas' eligibility ends.
-        if !may_be_unclean && !mutation::is_off("clean-election") {
-            return;
+        if target.replicas.len() == 1 {
+            state = ElectionState::default();
         }
-        target.leader = fallbacks.unclean_leader;
-        if let Some(leader) = target.leader {
-            target.isr = vec![leader];
-            target.eligible_leader_replicas.clear();
-            target.last_known_eligible_replicas.clear();
-            target.leader_recovering = true;
-        }
+        let has_changed = ElectionState::is_recorded(image) && state != ElectionState::of(image, self.partition);
+        has_changed.then_some(MetadataRecord::ElectionState { partition: self.partition, state })
     }
 
     fn remember_last_leader(&mut self) {

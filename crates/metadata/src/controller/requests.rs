@@ -11,7 +11,7 @@ use vltava_types::{
 use super::mirrors::{MirrorChange, MirrorChanged};
 use super::remote::RemoteChange;
 use super::security::{QuotaAlteration, ScramAlteration};
-use super::{FullReplicas, VoterChange};
+use super::{FullReplicas, LogEvidence, VoterChange};
 use crate::configs::operation::ConfigOperation;
 use crate::error::ControllerError;
 use crate::record::{ConfigResource, Endpoint};
@@ -113,6 +113,9 @@ pub struct RegisterBroker {
     pub is_broker: bool,
     /// The epoch in the clean-shutdown marker, or [`BrokerEpoch::NONE`] after an unclean shutdown.
     pub previous_broker_epoch: BrokerEpoch,
+    /// The epoch of the last run according to all log directories, however that run ended. [`BrokerEpoch::NONE`] if they
+    /// disagree or have lost flushed records.
+    pub last_broker_epoch: BrokerEpoch,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +136,7 @@ pub struct Heartbeat {
     pub log_ends: Vec<LogEnd>,
     /// Increases with each heartbeat of a registration, so that the controller can reject a delayed, stale one.
     pub sequence: i64,
+    pub evidence: LogEvidence,
 }
 
 /// The end of a replica's log, for an election in which no ISR or ELR member is available.

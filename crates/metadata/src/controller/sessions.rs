@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset, TopicPartition};
 
-use super::{Heartbeat, LogEnd};
+use super::Heartbeat;
+use super::log_evidence::ReportedLog;
 
 /// How long a report of full replicas is valid unless the broker repeats it.
 const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
@@ -37,7 +38,7 @@ pub(super) struct Session {
     /// The partitions whose log has failed on this broker. `None` until its first heartbeat to this controller.
     pub(super) offline: Option<BTreeSet<TopicPartition>>,
     /// The log ends that the broker has reported for leaderless partitions.
-    pub(super) log_ends: BTreeMap<TopicPartition, LogEnd>,
+    pub(super) log_ends: BTreeMap<TopicPartition, ReportedLog>,
     /// The partitions whose log directory on this broker was full at `full_reported_ms`.
     pub(super) full: BTreeSet<TopicPartition>,
     pub(super) full_reported_ms: i64,

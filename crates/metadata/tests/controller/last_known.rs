@@ -394,10 +394,10 @@ fn an_unclean_election_prefers_the_most_up_to_date_last_known_member() {
     );
 }
 
-/// In `flush` mode, every in-sync replica has the committed records on disk. If recovery truncated nothing, no
-/// comparison is needed.
+/// In `flush` mode, every in-sync replica has the committed records on disk. One complete log may be a snapshot, but
+/// not two.
 #[test]
-fn a_complete_log_is_elected_at_once_when_isr_and_elr_are_empty() {
+fn two_complete_logs_do_not_wait_for_other_members() {
     check(
         "
         up 1 2 3
@@ -410,7 +410,7 @@ fn a_complete_log_is_elected_at_once_when_isr_and_elr_are_empty() {
         register 2 run=2 previous=none
         heartbeat 2 end=t-0:0:100:complete
         register 3 run=2 previous=none
-        heartbeat 2 end=t-0:0:100:complete
+        heartbeat 1 end=t-0:0:70:complete
         ",
         expect![[r#"
             up 1 2 3
@@ -429,8 +429,9 @@ fn a_complete_log_is_elected_at_once_when_isr_and_elr_are_empty() {
                 t-0: 1,2,3 no leader, epoch 3 isr - elr 3 last known elr 2,1 last leader 3
             heartbeat 2 end=t-0:0:100:complete -> unfenced
             register 3 run=2 previous=none -> epoch 16
+                t-0: 1,2,3 no leader, epoch 3 isr - last known elr 3,2,1 last leader 3
+            heartbeat 1 end=t-0:0:70:complete -> unfenced
                 t-0: 1,2,3 leader 2 epoch 4 isr 2 last known elr 3,1
-            heartbeat 2 end=t-0:0:100:complete -> unfenced
         "#]],
     );
 }
@@ -572,7 +573,7 @@ fn a_sole_member_with_an_empty_log_loses_to_a_longer_log() {
 }
 
 #[test]
-fn a_sole_member_with_a_complete_log_is_elected_at_once() {
+fn a_sole_member_with_a_complete_log_is_compared_with_all_replicas() {
     check(
         "
         up 1 2 3
@@ -582,6 +583,7 @@ fn a_sole_member_with_a_complete_log_is_elected_at_once() {
         register 3 run=2 previous=none
         heartbeat 1 end=t-0:0:100
         heartbeat 3 end=t-0:0:100:complete
+        heartbeat 2 end=t-0:0:100
         ",
         expect![[r#"
             up 1 2 3
@@ -595,6 +597,7 @@ fn a_sole_member_with_a_complete_log_is_elected_at_once() {
                 t-0: 3,1,2 no leader, epoch 1 isr - last known elr 3 last leader 3
             heartbeat 1 end=t-0:0:100 -> unfenced
             heartbeat 3 end=t-0:0:100:complete -> unfenced
+            heartbeat 2 end=t-0:0:100 -> unfenced
                 t-0: 3,1,2 leader 3 epoch 2 isr 3
         "#]],
     );

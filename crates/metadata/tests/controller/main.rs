@@ -1,6 +1,7 @@
 //! Scripted tests and property tests of the controller.
 
 mod brokers;
+mod damage;
 mod full_disks;
 mod last_known;
 mod partitions;

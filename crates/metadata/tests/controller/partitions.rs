@@ -459,6 +459,7 @@ fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
         cancel t-0
         register 3 run=2 previous=none
         cancel t-0
+        heartbeat 4 end=t-0:0:10
         heartbeat 2 end=t-0:0:70
         heartbeat 3 end=t-0:0:100
         isr t-0 3,2
@@ -485,6 +486,7 @@ fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
             register 3 run=2 previous=none -> epoch 17
                 t-0: 3,4,1,2 no leader, epoch 2 isr - last known elr 3,2 adding 3,4 removing 1,2 last leader 3
             cancel t-0 -> INVALID_REPLICA_ASSIGNMENT: Unable to revert partition assignment for t-0 because it would require an unclean leader election
+            heartbeat 4 end=t-0:0:10 -> unfenced
             heartbeat 2 end=t-0:0:70 -> unfenced
             heartbeat 3 end=t-0:0:100 -> unfenced
                 t-0: 3,4,1,2 leader 3 epoch 3 isr 3 last known elr 2 adding 3,4 removing 1,2

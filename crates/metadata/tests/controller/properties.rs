@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use vltava_metadata::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, ConfigOperation, ControllerConfig, ControllerRequest,
-    ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, Heartbeat, LogEnd,
-    Reassignment, TopicSelector,
+    ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, Heartbeat, LogEnd, LogEvidence,
+    LogHistory, Reassignment, TopicSelector,
 };
 use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord};
 use vltava_types::{
@@ -256,6 +256,7 @@ impl Cluster {
                     offline_log_dirs: vec![],
                     offline_partitions: vec![partition],
                     log_ends: vec![],
+                    evidence: Default::default(),
                     sequence: 0,
                 }));
             }
@@ -354,6 +355,7 @@ impl Cluster {
         let previous = if how == Restart::Clean { current } else { BrokerEpoch::NONE };
         let mut request = registration(broker_id, 0, previous);
         request.incarnation_id = IncarnationId(vltava_types::Uuid([run; 16]));
+        request.last_broker_epoch = current;
         if how == Restart::Wiped {
             request.log_dirs = vec![DirectoryId::from_random([run; 16])];
         } else if let Some(existing) = self.world.image.broker(broker_id) {
@@ -370,7 +372,8 @@ impl Cluster {
                 for (replica, log) in self.logs.iter_mut().filter(|((_, holder), _)| *holder == broker_id) {
                     if log.len() > 1 {
                         log.truncate(log.len() * 2 / 3);
-                        self.truncated.insert(*replica);
+                        // In every other run the log is a snapshot, which looks complete.
+                        self.truncated.extend(run.is_multiple_of(2).then_some(*replica));
                     }
                 }
             }
@@ -384,9 +387,17 @@ impl Cluster {
             let log = self.logs.get(&(partition, broker_id)).map_or(&[][..], Vec::as_slice);
             let last_epoch = log.last().map_or(LeaderEpoch::NONE, |last| self.epochs[last]);
             let is_whole = !self.truncated.contains(&(partition, broker_id));
-            LogEnd { partition, leader_epoch, last_epoch, log_end_offset: Offset(log.len() as i64), is_whole }
+            let mut history = LogHistory::default();
+            history.epochs = log.iter().map(|record| self.epochs[record]).zip((0..).map(Offset)).collect();
+            history.epochs.dedup_by_key(|(epoch, _)| *epoch);
+            (
+                LogEnd { partition, leader_epoch, last_epoch, log_end_offset: Offset(log.len() as i64), is_whole },
+                history,
+            )
         };
-        let log_ends = awaited.into_iter().map(end).collect();
+        let (log_ends, histories) = awaited.into_iter().map(end).unzip();
+        let mut evidence = LogEvidence::default();
+        evidence.histories = histories;
         self.world.call(&ControllerRequest::Heartbeat(Heartbeat {
             broker_id,
             broker_epoch: self.epoch(broker_id),
@@ -396,6 +407,7 @@ impl Cluster {
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends,
+            evidence,
             sequence: 0,
         }));
     }

@@ -12,7 +12,7 @@ use vltava_metadata::codec::{
 use vltava_metadata::controller::{
     AlterConfigs, AlterPartition, AlterPartitions, ConfigOperation, Controller, ControllerConfig, ControllerError,
     ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, FullReplica,
-    FullReplicas, Heartbeat, LogEnd, Reassignment, RegisterBroker, TopicSelector,
+    FullReplicas, Heartbeat, LogEnd, LogEvidence, LogHistory, Reassignment, RegisterBroker, TopicSelector,
 };
 use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, PartitionImage};
 use vltava_types::{
@@ -198,6 +198,9 @@ impl World {
                     Some(epoch) => BrokerEpoch(epoch.parse().expect("a number")),
                 };
                 let mut request = registration(id, run, previous);
+                if let Some(last) = self.image.broker(id).filter(|_| !flag("restored")) {
+                    request.last_broker_epoch = last.broker_epoch;
+                }
                 if let Some(cluster_id) = option("cluster") {
                     request.cluster_id = cluster_id;
                 }
@@ -338,6 +341,30 @@ impl World {
         }
     }
 
+    /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, and for the log end `epochs=0@0,2@50`, `committed=2@60`, `missing=N`.
+    fn evidence(&self, flags: &[&str]) -> LogEvidence {
+        let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+        let partitions = |name| option(name).map(|word| self.find(word)).into_iter();
+        let offset = |word: &str| Offset(word.parse().expect("an offset"));
+        let position = |word: &str| {
+            let (epoch, at) = word.split_once('@').expect("epoch@offset");
+            (LeaderEpoch(epoch.parse().expect("an epoch")), offset(at))
+        };
+        let mut evidence = LogEvidence::default();
+        evidence.lost = partitions("lost").collect();
+        evidence.sole_copies = partitions("alone").collect();
+        evidence.refusals = partitions("refuse").map(|id| (id, self.partition(id).leader_epoch)).collect();
+        evidence.histories.extend(option("epochs").map(|epochs| {
+            let mut history = LogHistory::default();
+            history.epochs = epochs.split(',').map(position).collect();
+            history.committed = option("committed").map(position);
+            history.missing_below = option("missing").map_or(Offset(0), offset);
+            history.is_original = true;
+            history
+        }));
+        evidence
+    }
+
     /// Flags: `fence`, `shutdown`, `applied=N`, `epoch=N`, `offline=t-0`, `end=t-0:5:100`, `sequence=N`.
     pub fn heartbeat(&mut self, broker_id: BrokerId, flags: &[&str]) -> String {
         let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
@@ -352,6 +379,7 @@ impl World {
             offline_log_dirs: vec![],
             offline_partitions: option("offline").map(|word| self.find(word)).into_iter().collect(),
             log_ends: option("end").map(|word| self.log_end(word)).into_iter().collect(),
+            evidence: self.evidence(flags),
             sequence: option("sequence").map_or(0, |number| number.parse().expect("a number")),
         };
         match self.call(&ControllerRequest::Heartbeat(request)) {
@@ -493,6 +521,7 @@ pub fn registration(broker_id: BrokerId, run: u8, previous_broker_epoch: BrokerE
         log_dirs: vec![DirectoryId::from_random([7; 16])],
         is_broker: true,
         previous_broker_epoch,
+        last_broker_epoch: previous_broker_epoch,
     }
 }
 

@@ -3,6 +3,7 @@
 //! The lease is the broker's own view of its session with the controller. After it ends, the controller may fence the
 //! broker and elect other leaders, so the broker serves no client.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_replication::IsolatedBroker;
-use vltava_types::{BrokerId, mutation};
+use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 
 use super::{Partition, RemoteReader};
 use crate::isr::IsrProposals;
@@ -42,6 +43,10 @@ pub struct PartitionContext {
     pub started: Instant,
     /// Notified when a replica or a disk goes offline or comes back, so that a heartbeat reports it soon.
     pub offline_changed: Arc<Notify>,
+    /// The replicas that refuse to truncate for the leader of this epoch, until the controller has acted on it.
+    pub(crate) refusals: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
+    /// The replicas that have committed records alone, until the controller has recorded it.
+    pub(crate) sole_copies: Mutex<BTreeSet<TopicPartition>>,
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
@@ -63,6 +68,8 @@ impl PartitionContext {
             cut_off: Mutex::default(),
             started: Instant::now(),
             offline_changed: Arc::default(),
+            refusals: Mutex::default(),
+            sole_copies: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),
         })

@@ -5,7 +5,7 @@
 //! 2. The controller removes it from the ISR and the ELR. Until then it could be elected, and an empty leader would
 //!    make the other replicas truncate their good copies.
 //! 3. The replica manager waits for an image that is at least as new as the report and no longer counts on the replica.
-//! 4. The replica durably marks the log as possibly incomplete, and then empties it.
+//! 4. The replica durably marks the log as possibly incomplete, sets its files aside, and then empties it.
 //! 5. It stays offline until the leader accepts its new subscription, because the leader may still count its former
 //!    offsets.
 //!
@@ -18,7 +18,7 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use vltava_host::task::block_in_place;
-use vltava_storage::StorageError;
+use vltava_storage::{SetAsideReason, StorageError};
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, Offset};
 
 use super::status::{Event, Integrity};
@@ -86,7 +86,7 @@ impl Partition {
         }
     }
 
-    fn record_corruption(&self, response: CorruptionResponse, error: &dyn Display) {
+    pub(super) fn record_corruption(&self, response: CorruptionResponse, error: &dyn Display) {
         let (event, message) = match response {
             CorruptionResponse::GiveUp => (Event::Corrupted, "the log is corrupt and no longer served"),
             CorruptionResponse::Refuse => (
@@ -165,7 +165,12 @@ impl Partition {
         if follower.leader().is_none() {
             return false;
         }
-        if self.mark_possibly_incomplete().is_err() {
+        let records = log.log_start_offset()..log.log_end_offset();
+        if self
+            .mark_possibly_incomplete()
+            .and_then(|()| self.set_aside(log, records, SetAsideReason::CorruptLog))
+            .is_err()
+        {
             return false;
         }
         // Reset to offset 0 and let the leader report its log start offset. The local one may be too high, if the disk

@@ -13,7 +13,7 @@ use vltava_protocol::batch::{BatchError, BatchHeader, batches};
 use vltava_replication::{
     Durability, EpochEndOffset, FollowerAction, FollowerState, FollowerSubscription, LeaderMessageError, LogOffsets,
 };
-use vltava_storage::{Log, StorageError};
+use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;
@@ -38,6 +38,10 @@ pub enum LeaderUpdateError {
     /// The last local records had a corrupt leader epoch, and were truncated.
     #[error("truncated the last local records, whose leader epoch was newer than that of the next batch")]
     Older,
+    #[error(
+        "the leader lacks records that may be committed; keeping them, and asking the controller to compare the logs"
+    )]
+    LeaderLacksRecords,
     /// Retry when the disk has free space.
     #[error("the log directory is full")]
     Full,
@@ -120,7 +124,7 @@ impl Partition {
 
     /// Resets a stale log, now that the leader of this epoch has responded. If it returns true, the replica must
     /// subscribe again.
-    pub(crate) fn reset_if_stale(&self, leader_epoch: LeaderEpoch) -> bool {
+    pub(crate) fn reset_if_stale(&self, leader_epoch: LeaderEpoch, high_watermark: Offset) -> bool {
         let is_stale = || self.status().is_stale;
         if !is_stale() {
             return false;
@@ -132,7 +136,17 @@ impl Partition {
         if !is_followed || state.upstream.is_some() || self.is_unusable() || !is_stale() {
             return false;
         }
-        let is_reset = self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
+        // The logs were not compared, so the leader may lack committed records above its high watermark.
+        let kept = match &state.log {
+            Some(log)
+                if high_watermark < log.log_end_offset()
+                    && state.discard_policy.predates_unverified_election(high_watermark, log.epochs()) =>
+            {
+                self.set_aside(log, high_watermark..log.log_end_offset(), SetAsideReason::Duplicate)
+            }
+            _ => Ok(()),
+        };
+        let is_reset = kept.is_ok() && self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
         if is_reset {
             tracing::info!(partition = %self.name, "reset the log to fetch it again: it may have missed tombstones");
             self.set_stale(false);
@@ -178,7 +192,10 @@ impl Partition {
         let first = check_batches(records)?;
         let mut state = self.state.lock();
         if let Some(first) = first {
-            self.append_as_follower(&mut state, leader_epoch, records, &first)?;
+            self.append_as_follower(&mut state, leader_epoch, records, &first, high_watermark)?;
+        }
+        if state.role.offsets().log_start_offset < log_start_offset {
+            self.protect_records(&mut state, FollowerAction::AdvanceLogStart(log_start_offset), high_watermark)?;
         }
         let actions = following(&mut state)?.on_leader_offsets(leader_epoch, high_watermark, log_start_offset)?;
         for action in actions {
@@ -202,6 +219,7 @@ impl Partition {
         &self,
         leader_epoch: LeaderEpoch,
         diverging: EpochEndOffset,
+        high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         let mut state = self.state.lock();
         let (follower, log) = following_with_log(&state)?;
@@ -210,7 +228,7 @@ impl Partition {
             partition = %self.name, epoch = %diverging.epoch, end_offset = %diverging.end_offset, ?action,
             "the log diverges from the leader's log"
         );
-        self.execute(&mut state, action)
+        self.obey(&mut state, action, high_watermark)
     }
 
     /// Truncates or resets a log whose end is out of the leader's range. The caller must then subscribe again.
@@ -219,6 +237,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         log_start_offset: Offset,
         log_end_offset: Offset,
+        high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         let mut state = self.state.lock();
         let (follower, log) = following_with_log(&state)?;
@@ -227,7 +246,7 @@ impl Partition {
             partition = %self.name, %log_start_offset, %log_end_offset, ?action,
             "the log end is out of the leader's range"
         );
-        self.execute(&mut state, action)
+        self.obey(&mut state, action, high_watermark)
     }
 
     fn append_as_follower(
@@ -236,6 +255,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         records: &Bytes,
         first: &BatchHeader,
+        high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         if self.is_unusable() {
             return Err(ReplicaOffline.into());
@@ -246,7 +266,7 @@ impl Partition {
         }
         let (follower, log) = following_with_log(state)?;
         if let Some(truncation) = follower.truncation_for_older_epoch(first.partition_leader_epoch, log.epochs()) {
-            self.execute(state, truncation)?;
+            self.obey(state, truncation, high_watermark)?;
             return Err(LeaderUpdateError::Older);
         }
         if !self.disk.read().room.admits(Writer::Follower, records.len()) {
@@ -286,13 +306,7 @@ impl Partition {
                 let truncated = block_in_place(|| log.truncate_to(offset));
                 // The log may be shorter even if the truncation reported corruption, so update the state in either
                 // case.
-                let log_end_offset = log.log_end_offset();
-                if follower.on_truncated(log_end_offset) {
-                    tracing::error!(
-                        partition = %self.name, %log_end_offset,
-                        "truncated below the high watermark: an unclean election lost committed records"
-                    );
-                }
+                follower.on_truncated(log.log_end_offset());
                 // The producer state was replayed, and counts every marker as unreplicated.
                 log.producers_mut().on_high_watermark(follower.high_watermark());
                 truncated.map(drop)

@@ -307,14 +307,16 @@ impl Partition {
         source: ReadSource,
     ) -> Result<Option<FollowerRead>, ErrorCode> {
         loop {
-            let (reader, offsets, replicated_offset, awaits_flush, recent) = {
+            let (reader, offsets, deleted_below, replicated_offset, awaits_flush, recent) = {
                 let state = self.state.lock();
                 if self.is_unusable() {
                     return Err(ErrorCode::KafkaStorageError);
                 }
                 let Some(log) = &state.log else { return Err(ErrorCode::KafkaStorageError) };
-                let replicated_offset = match &state.role {
-                    Role::Leader(leader) if leader.leader_epoch() == leader_epoch => leader.replicated_offset(),
+                let (deleted_below, replicated_offset) = match &state.role {
+                    Role::Leader(leader) if leader.leader_epoch() == leader_epoch => {
+                        (leader.deleted_below(), leader.replicated_offset())
+                    }
                     Role::Leader(_) => return Err(ErrorCode::FencedLeaderEpoch),
                     Role::Follower(_) => return Err(ErrorCode::NotLeaderOrFollower),
                 };
@@ -324,7 +326,7 @@ impl Partition {
                     is_missing.then(|| log.read_recent(next_offset, offsets.log_end_offset, max_bytes)).flatten();
                 let reader = (is_missing && recent.is_none()).then(|| log.reader());
                 let awaits_flush = state.config.replication.durability == Durability::Flush;
-                (reader, offsets, replicated_offset, awaits_flush, recent)
+                (reader, offsets, deleted_below, replicated_offset, awaits_flush, recent)
             };
             if next_offset < offsets.log_start_offset {
                 // Retention has passed the follower. It subscribes again and learns the log start offset.
@@ -353,7 +355,7 @@ impl Partition {
             return Ok(Some(FollowerRead {
                 next_offset: end_offset,
                 high_watermark: offsets.high_watermark,
-                log_start_offset: offsets.log_start_offset,
+                log_start_offset: deleted_below,
                 replicated_offset,
                 awaits_flush,
                 has_more: end_offset < offsets.log_end_offset,

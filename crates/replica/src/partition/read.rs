@@ -350,6 +350,9 @@ impl Partition {
             return Err(self.on_read_error(&error));
         }
         let log_start_offset = log.log_start_offset();
+        if offset == log_start_offset {
+            self.accept_log_start(&mut state);
+        }
         self.on_log_start_moved(&mut state, log_start_offset);
         self.checkpoint_log_start_if_moved(&state);
         Ok(log_start_offset)
@@ -497,9 +500,7 @@ impl Partition {
         if !self.is_serving() || (is_follower(state) && !allow_follower) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        // The log may have lost its first records. On OFFSET_OUT_OF_RANGE a consumer would skip records that the leader
-        // may have.
-        if log.missing_from().is_some() || state.is_restoring() {
+        if self.awaits_first_records(state, log) || state.is_restoring() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         Ok(log)

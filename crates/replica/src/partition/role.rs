@@ -61,7 +61,6 @@ impl Partition {
                 if self.continue_remote_log(&mut state, leader_epoch).is_err() {
                     return;
                 }
-                self.accept_log_start(&mut state);
                 let offsets = state.role.offsets();
                 state.sequence_gaps.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };
@@ -72,12 +71,16 @@ impl Partition {
                     *log.producers_mut() = vltava_replication::ProducerStates::default();
                 }
                 let node_id = self.context.node_id;
-                let leader = LeaderState::new(node_id, assignment, brokers, offsets, replication, now_ms);
+                let mut leader = LeaderState::new(node_id, assignment, brokers, offsets, replication, now_ms);
+                if let Some(missing_from) = state.missing_from().filter(|_| !mutation::is_off("keep-committed")) {
+                    leader.on_first_records_missing(missing_from, now_ms);
+                }
                 tracing::info!(
                     partition = %self.name, %leader_epoch, log_end_offset = %offsets.log_end_offset,
                     high_watermark = %offsets.high_watermark, "leading"
                 );
                 self.change_role(&mut state, Role::Leader(Box::new(leader)));
+                self.settle_log_start(&mut state);
                 // A leader that is the only ISR member may be able to commit its log at once.
                 match &mut state.role {
                     Role::Leader(leader) => leader.on_tick(now_ms),
@@ -166,6 +169,7 @@ impl Partition {
             let actions = leader.on_tick(now_ms);
             self.execute_leader_actions(&mut state, actions);
         }
+        self.settle_log_start(&mut state);
         let flush_ms = state.config.topic.flush_ms;
         let is_flush_due = state.unflushed_since_ms.is_some_and(|since| flush_ms <= now_ms.saturating_sub(since));
         self.schedule_tick_unless_idle(&state);
@@ -241,6 +245,7 @@ impl Partition {
                         log.producers_mut().on_high_watermark(high_watermark);
                         log.trim_recent(high_watermark);
                     }
+                    self.report_if_sole_copy(state);
                     self.wake_all(state);
                 }
                 LeaderAction::ProposeIsr(proposal) => self.context.isr_proposals.add(self.id, proposal),

@@ -15,7 +15,7 @@ use vltava_metadata::configs::TopicConfig;
 use vltava_metadata::controller::remote::RemoteLeader;
 use vltava_metadata::remote::{Generation, RemoteLog, RestoreState};
 use vltava_peer::replica::UpdateKind;
-use vltava_replication::{EpochCache, EpochEntry, FollowerState, FollowerSubscription, ProducerStates};
+use vltava_replication::{EpochCache, EpochEntry, FollowerAction, FollowerState, FollowerSubscription, ProducerStates};
 use vltava_storage::{
     AbortedTransaction, Log, LogReader, ReadLimits, SegmentInfo, StorageError, decode_producers, encode_producers,
 };
@@ -298,6 +298,7 @@ impl Partition {
         if state.log.is_none() {
             return Err(ReplicaOffline.into());
         }
+        self.protect_records(&mut state, FollowerAction::RestartAt(offset), offset)?;
         tracing::info!(partition = %self.name, %offset, "skipping the records that are in the object store");
         Ok(self.restart_log(&mut state, offset, producers).inspect_err(|error| self.on_write_failed(error))?)
     }

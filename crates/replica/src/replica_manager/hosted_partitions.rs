@@ -88,6 +88,11 @@ impl HostedPartitions {
         self.not_opened.lock().is_empty()
     }
 
+    /// The replicas whose former log is missing.
+    pub fn absent(&self) -> Vec<TopicPartition> {
+        self.not_opened.lock().iter().filter(|(_, reason)| **reason == NotOpened::Absent).map(|(id, _)| *id).collect()
+    }
+
     /// The replicas whose creation failed and is retried.
     pub fn not_created(&self) -> Vec<TopicPartition> {
         let not_opened = self.not_opened.lock();

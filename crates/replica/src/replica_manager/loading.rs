@@ -29,6 +29,7 @@ pub(super) struct Loaded {
     /// The directories that failed to load.
     pub offline: BTreeSet<DirectoryId>,
     pub previous_broker_epoch: BrokerEpoch,
+    pub last_broker_epoch: BrokerEpoch,
 }
 
 /// Fails if no directory can be loaded, or if the process runs out of file descriptors.
@@ -38,6 +39,7 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
         absent: BTreeMap::new(),
         offline: BTreeSet::new(),
         previous_broker_epoch: BrokerEpoch::NONE,
+        last_broker_epoch: BrokerEpoch::NONE,
     };
     let mut epochs = BTreeSet::new();
     let mut last_error = None;
@@ -88,10 +90,18 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
     if epochs.len() == 1 {
         loaded.previous_broker_epoch = epochs.pop_first().expect("the set has one epoch");
     }
+    loaded.last_broker_epoch = last_broker_epoch(logs, &loaded.found);
     tracing::info!(
         partitions = loaded.found.len(), previous_broker_epoch = %loaded.previous_broker_epoch, "logs are open"
     );
     Ok(loaded)
+}
+
+/// The epoch of the last run, if all directories agree on it and no log has lost flushed records at its end.
+fn last_broker_epoch(logs: &LogManager, found: &FoundLogs) -> BrokerEpoch {
+    let epochs: BTreeSet<BrokerEpoch> = logs.online().iter().map(|log_dir| log_dir.last_broker_epoch()).collect();
+    let is_intact = epochs.len() == 1 && found.values().all(|log| log.recovery.lost_below.is_none());
+    epochs.first().copied().filter(|_| is_intact).unwrap_or(BrokerEpoch::NONE)
 }
 
 /// Returns the epoch of the clean-shutdown marker, the logs that opened, and those that did not.

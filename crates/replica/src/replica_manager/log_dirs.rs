@@ -16,6 +16,7 @@ use vltava_host::task;
 use vltava_storage::{Flusher, LogDir, LogManager, StorageError};
 use vltava_types::DirectoryId;
 
+use super::local_broker::LocalBroker;
 use crate::cold_reads::ColdReads;
 use crate::disk::{Disk, FreeSpace};
 use crate::metrics::{FlushDurations, LogDirLabel};
@@ -125,6 +126,20 @@ impl LogDirs {
     /// Records in every directory the directories that are present and those that earlier runs recorded.
     pub async fn record_known_directories(self: &Arc<Self>) {
         self.record_directories(self.logs.known_directories()).await;
+    }
+
+    /// Records the broker's epoch in every directory, and retries while one is full.
+    pub async fn record_broker_epoch(self: Arc<Self>, broker: Arc<LocalBroker>) {
+        loop {
+            let (log_dirs, epoch) = (Arc::clone(&self), broker.epoch());
+            let write = move |disk: &Arc<Disk>| {
+                disk.log_dir.write_last_broker_epoch(epoch).inspect_err(|error| disk.on_error(error))
+            };
+            if task::blocking(move || log_dirs.healthy_disks().map(write).filter(Result::is_err).count()).await == 0 {
+                return;
+            }
+            tokio::time::sleep(FREE_SPACE_INTERVAL).await;
+        }
     }
 
     pub fn has_forgotten_missing_directories(&self) -> bool {

@@ -1,32 +1,38 @@
-//! Reports the log ends of leaderless partitions to the controller, which may need them to elect a leader.
+//! Reports the log ends of leaderless partitions to the controller, and the other evidence that elections need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use vltava_metadata::PartitionImage;
-use vltava_metadata::controller::LogEnd;
+use vltava_metadata::controller::{LogEnd, LogEvidence};
+use vltava_metadata::{ElectionState, PartitionImage};
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
+use super::log_dirs::LogDirs;
 use crate::partition::PartitionContext;
 
 pub(super) struct LogEndReporter {
     broker: Arc<LocalBroker>,
-    /// Triggers a heartbeat.
-    offline_changed: Arc<Notify>,
+    context: Arc<PartitionContext>,
+    log_dirs: Arc<LogDirs>,
     partitions: Arc<HostedPartitions>,
     queue: Mutex<ReportQueue>,
 }
 
 impl LogEndReporter {
-    pub fn new(broker: &Arc<LocalBroker>, context: &PartitionContext, partitions: &Arc<HostedPartitions>) -> Arc<Self> {
+    pub fn new(
+        broker: &Arc<LocalBroker>,
+        context: &Arc<PartitionContext>,
+        log_dirs: &Arc<LogDirs>,
+        partitions: &Arc<HostedPartitions>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             broker: Arc::clone(broker),
-            offline_changed: Arc::clone(&context.offline_changed),
+            context: Arc::clone(context),
+            log_dirs: Arc::clone(log_dirs),
             partitions: Arc::clone(partitions),
             queue: Mutex::default(),
         })
@@ -38,7 +44,7 @@ impl LogEndReporter {
         if !state.awaits_log_ends() {
             queue.remove(partition);
         } else if queue.insert(partition, state.leader_epoch) {
-            self.offline_changed.notify_one();
+            self.context.offline_changed.notify_one();
         }
     }
 
@@ -46,14 +52,42 @@ impl LogEndReporter {
         self.queue.lock().remove(partition);
     }
 
-    /// The log ends for one heartbeat.
-    pub fn next_report(&self) -> Vec<LogEnd> {
+    /// The log ends and the evidence for one heartbeat.
+    pub fn next_report(&self) -> (Vec<LogEnd>, LogEvidence) {
         let controller = *self.broker.controller.leader().borrow();
         let (next, has_unreported) = self.queue.lock().next(controller, LogEnd::MAX_IN_HEARTBEAT);
         if has_unreported {
-            self.offline_changed.notify_one();
+            self.context.offline_changed.notify_one();
         }
-        next.into_iter().filter_map(|(id, leader_epoch)| self.partitions.get(id)?.log_end(leader_epoch)).collect()
+        let logs = next.into_iter().filter_map(|(id, leader_epoch)| self.partitions.get(id)?.report_log(leader_epoch));
+        let mut evidence = self.pending_evidence();
+        let (log_ends, histories) = logs.unzip();
+        evidence.histories = histories;
+        (log_ends, evidence)
+    }
+
+    /// Each entry is repeated until an image shows that the controller has acted on it.
+    fn pending_evidence(&self) -> LogEvidence {
+        let absent = self.partitions.absent();
+        let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
+        // Read under the locks, so that it is no older than the image that caused an entry.
+        let (image, own_id) = (self.broker.committed_image(), self.broker.id());
+        let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
+        refusals.retain(|id, epoch| assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch));
+        sole_copies.retain(|id| {
+            assigned(id).is_some_and(|partition| partition.is_sole_candidate(own_id))
+                && ElectionState::of(&image, *id).sole_copy.is_none()
+        });
+        let is_lost = |id: &TopicPartition| {
+            !self.log_dirs.has_unloaded_directories()
+                && assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).is_replaceable(partition))
+        };
+        let max = if ElectionState::is_recorded(&image) { LogEnd::MAX_IN_HEARTBEAT } else { 0 };
+        let mut evidence = LogEvidence::default();
+        evidence.refusals = refusals.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
+        evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
+        evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
+        evidence
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_host::task;
-use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage};
-use vltava_replication::{BrokerStatus, PartitionAssignment};
+use vltava_metadata::{ClusterImage, ConfigResource, ElectionState, PartitionImage};
+use vltava_replication::{BrokerStatus, DiscardPolicy, PartitionAssignment};
 use vltava_types::{BrokerId, TopicId, TopicPartition};
 
 use super::hosted_partitions::HostedPartitions;
@@ -70,6 +70,7 @@ impl RoleAssigner {
                 (self.partitions.get(id), image.partition(id.topic_id, id.partition))
             {
                 partition.set_tier(Tier::of(image, id));
+                partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
             }
@@ -221,6 +222,15 @@ impl RoleAssigner {
             }
         }
     }
+}
+
+fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: BrokerId) -> DiscardPolicy {
+    let state = ElectionState::of(image, id);
+    let mut policy = DiscardPolicy::default();
+    policy.unverified_epoch = state.unverified_epoch;
+    policy.missing_below = state.missing_below;
+    policy.may_refuse = ElectionState::is_recorded(image) && !state.overruled.contains(&replica);
+    policy
 }
 
 /// The status of each registered broker that has a replica of the partition.

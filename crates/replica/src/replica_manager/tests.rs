@@ -774,7 +774,7 @@ async fn a_reset_log_checkpoints_its_log_start_again() {
     cluster.broker(2).manager.fetchers.stop();
     let is_checkpointed = || checkpointed_log_starts(&cluster.broker(2).manager) == "0\n1\nt 0 2\n";
     let epoch = leader.leader_epoch().expect("the replica is the leader");
-    follower.on_leader_out_of_range(epoch, Offset(2), Offset(3)).expect("the replica is a follower");
+    follower.on_leader_out_of_range(epoch, Offset(2), Offset(3), Offset(3)).expect("the replica is a follower");
     until("the log start is checkpointed", is_checkpointed).await;
     follower
         .on_leader_records(epoch, &batch(&["a", "b", "c"]), Offset(3), Offset(2), false)

@@ -20,6 +20,7 @@ use vltava_metadata::controller::{
     self, AlterConfigs, ConfigOperation, ControllerConfig, ControllerRequest, ControllerResponse, CreateTopic,
     CreateTopics, ElectionType, Heartbeat, Reassignment, RegisterBroker, TopicSelector,
 };
+use vltava_metadata::features::{CONTROLLER_VERSION, Feature};
 use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, PartitionImage};
 use vltava_peer::server::{self, Acceptor, PlaneServer, Routes};
 use vltava_peer::{Plane, replica};
@@ -59,6 +60,8 @@ impl Quorum {
     fn new() -> Arc<Self> {
         let mut image = ClusterImage::default();
         image.replay(&MetadataRecord::ClusterId { cluster_id: "test-cluster".to_owned() });
+        let Feature { name, max_level, .. } = CONTROLLER_VERSION;
+        image.replay(&MetadataRecord::FeatureLevel { name: name.to_owned(), level: max_level });
         let mut controller = controller::Controller::new(ControllerConfig {
             auto_leader_rebalance_enable: false,
             ..ControllerConfig::default()
@@ -269,6 +272,7 @@ impl Cluster {
     /// Sends these offline partitions with the broker's current log ends.
     pub(super) fn heartbeat(&self, id: i32, offline_partitions: Vec<TopicPartition>) {
         let manager = &self.broker(id).manager;
+        let (log_ends, evidence) = manager.report_logs();
         let answer = self.quorum.call(&ControllerRequest::Heartbeat(Heartbeat {
             broker_id: BrokerId(id),
             broker_epoch: manager.broker_epoch(),
@@ -277,7 +281,8 @@ impl Cluster {
             want_shutdown: false,
             offline_log_dirs: manager.offline_log_dirs(),
             offline_partitions: offline_partitions.clone(),
-            log_ends: manager.log_ends(),
+            log_ends,
+            evidence,
             sequence: 0,
         }));
         let ControllerResponse::Heartbeat(Ok(reply)) = answer else { panic!("{answer:?}") };
@@ -305,6 +310,7 @@ impl Cluster {
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends: vec![],
+            evidence: Default::default(),
             sequence: 0,
         }));
     }
@@ -466,7 +472,7 @@ impl Broker {
         let server = Arc::new(server::serve(Plane::Data, routes));
         let accepting = task::spawn(server::accept_peers(listener, Acceptor::new(None, Some(Arc::clone(&server)))));
         let peer = Endpoint { host: "127.0.0.1".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };
-        let broker_epoch = register(quorum, id, peer, log_dirs, manager.previous_broker_epoch());
+        let broker_epoch = register(quorum, id, peer, log_dirs, &manager);
         manager.on_registered(broker_epoch);
         until_unfenced(quorum, id, &manager).await;
         Self { manager, link, accepting, _server: server }
@@ -483,7 +489,7 @@ fn register(
     broker_id: BrokerId,
     peer: Endpoint,
     log_dirs: Vec<DirectoryId>,
-    previous_broker_epoch: BrokerEpoch,
+    manager: &ReplicaManager,
 ) -> BrokerEpoch {
     quorum.fence(broker_id);
     let request = RegisterBroker {
@@ -495,7 +501,8 @@ fn register(
         rack: None,
         log_dirs,
         is_broker: true,
-        previous_broker_epoch,
+        previous_broker_epoch: manager.previous_broker_epoch(),
+        last_broker_epoch: manager.last_broker_epoch(),
     };
     match quorum.call(&ControllerRequest::RegisterBroker(request)) {
         ControllerResponse::RegisterBroker(epoch) => epoch.expect("the registration is accepted"),
@@ -515,6 +522,7 @@ async fn until_unfenced(quorum: &Quorum, broker_id: BrokerId, manager: &ReplicaM
             offline_log_dirs: vec![],
             offline_partitions: vec![],
             log_ends: vec![],
+            evidence: Default::default(),
             sequence: 0,
         };
         match quorum.call(&ControllerRequest::Heartbeat(heartbeat)) {

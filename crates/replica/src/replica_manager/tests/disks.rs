@@ -200,7 +200,7 @@ async fn a_log_that_corruption_prevents_from_being_truncated_is_fetched_again() 
     // This is the magic byte of the first batch, where the search for the second batch starts.
     flip_bit(&directory_of(&follower).join(FIRST_SEGMENT), 16);
     let diverging = EpochEndOffset { epoch, end_offset: Offset(1) };
-    assert!(follower.on_leader_diverging(epoch, diverging).is_err());
+    assert!(follower.on_leader_diverging(epoch, diverging, Offset(0)).is_err());
     assert_eq!(cluster.broker(2).manager.offline_partitions(), [id]);
     cluster.report_offline(2);
     until("the replica is reset and online", || cluster.broker(2).manager.offline_partitions().is_empty()).await;
@@ -704,7 +704,7 @@ async fn a_move_with_a_large_remainder_keeps_copying_outside_the_lock() {
     let copy = complete_copy(&follower, &target(2));
     cluster.broker(2).manager.fetchers.stop();
     let epoch = leader.leader_epoch().expect("the replica is the leader");
-    follower.on_leader_out_of_range(epoch, Offset(20), Offset(21)).expect("the replica is a follower");
+    follower.on_leader_out_of_range(epoch, Offset(20), Offset(21), Offset(21)).expect("the replica is a follower");
     let copy = follower.relocate(copy, &target(2)).expect("the disks work").expect("the copy starts over");
     assert!(follower.relocate(copy_to_end(&follower, copy), &target(2)).expect("the disks work").is_none());
     assert_eq!(follower.log_start_offset(), Offset(20));
@@ -876,7 +876,7 @@ async fn a_reported_log_end_has_the_epoch_of_the_last_record() {
     let reported = async || {
         let mut reported = None;
         until("the partition is not locked", || {
-            reported = leader.log_end(epoch).map(|end| (end.last_epoch, end.log_end_offset));
+            reported = leader.report_log(epoch).map(|(end, _)| (end.last_epoch, end.log_end_offset));
             reported.is_some()
         })
         .await;

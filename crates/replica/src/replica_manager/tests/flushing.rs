@@ -66,7 +66,7 @@ async fn a_log_is_flushed_again_when_a_truncation_overtakes_its_flush() {
     let follower = follower_with_uncommitted_record(&cluster, id, epoch).await;
     let flush = follower.begin_flush(follower.disk().log_dir.path()).expect("nothing is on disk");
     let diverging = EpochEndOffset { epoch, end_offset: Offset(1) };
-    follower.on_leader_diverging(epoch, diverging).expect("the replica is a follower");
+    follower.on_leader_diverging(epoch, diverging, Offset(0)).expect("the replica is a follower");
     flush.run().expect("the disk works");
     follower.end_flush(&flush);
     until("the remaining record is flushed", || follower.recovery_point() == Offset(1)).await;

@@ -1,0 +1,207 @@
+//! The election by log end, for a partition without an available member of the ISR or ELR (ADR 20).
+//!
+//! A *member* is a replica of the ELR or the last known ELR. It had every committed record when it left the ISR. Its
+//! broker cannot prove that it still has them: a disk snapshot from the same run looks exactly like a crash. So no log
+//! is elected on its own word while another can be compared with it.
+//!
+//! [`Comparison::can_decide`] says whom the election waits for, and [`Comparison::best`] who wins.
+
+use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
+
+use super::draft::Draft;
+use super::log_evidence::ReportedLog;
+use crate::elections::ElectionState;
+use crate::image::PartitionImage;
+
+/// The replicas of one leaderless partition.
+pub(super) struct Comparison<'a> {
+    /// The least preferred first, because `max_by_key` returns the last of equal elements.
+    replicas: Vec<Replica<'a>>,
+    is_replaceable: bool,
+}
+
+struct Replica<'a> {
+    id: BrokerId,
+    is_member: bool,
+    is_last_leader: bool,
+    is_damaged: bool,
+    is_overruled: bool,
+    presence: Presence<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence<'a> {
+    Reported(&'a ReportedLog),
+    /// It may lead, and its report is on the way.
+    Available,
+    Absent,
+    LongAbsent,
+    /// Its log has failed, or its broker is unregistered.
+    Gone,
+}
+
+type Candidate<'a> = (&'a Replica<'a>, &'a ReportedLog);
+
+impl<'a> Comparison<'a> {
+    pub(super) fn new(
+        draft: &'a Draft<'_>,
+        id: TopicPartition,
+        partition: &PartitionImage,
+        state: &ElectionState,
+    ) -> Self {
+        let presence = |replica: BrokerId| {
+            if draft.may_lead(replica, id) {
+                draft.reported_log(replica, id, partition.leader_epoch).map_or(Presence::Available, Presence::Reported)
+            } else if draft.is_offline(replica, id) {
+                Presence::Gone
+            } else if draft.is_long_absent(replica) {
+                draft.image.broker(replica).map_or(Presence::Gone, |_| Presence::LongAbsent)
+            } else {
+                Presence::Absent
+            }
+        };
+        let replicas = partition.replicas.iter().rev().map(|&replica| Replica {
+            id: replica,
+            is_member: partition.eligible_leader_replicas.contains(&replica)
+                || partition.last_known_eligible_replicas.contains(&replica),
+            is_last_leader: partition.last_known_leader == Some(replica),
+            is_damaged: state.damaged.contains(&replica),
+            is_overruled: state.overruled.contains(&replica),
+            presence: presence(replica),
+        });
+        let is_replaceable = ElectionState::is_recorded(&draft.image) && state.is_replaceable(partition);
+        Self { replicas: replicas.collect(), is_replaceable }
+    }
+
+    /// The winner, if the election can be decided yet.
+    pub(super) fn winner(&self) -> Option<BrokerId> {
+        if let [only] = &self.replicas[..] {
+            return (only.is_member && only.is_available()).then_some(only.id);
+        }
+        if mutation::is_off("log-evidence")
+            && let Some((first, _)) = self.reported_members().find(|(_, log)| log.end.is_whole)
+        {
+            return Some(first.id);
+        }
+        self.best().filter(|_| self.can_decide())
+    }
+
+    /// The best available replica, for an unclean election. While reports are missing, a member is the most likely to
+    /// hold the most records, and then the last leader (KIP-966).
+    pub(super) fn best_available(&self) -> Option<BrokerId> {
+        let available = self.replicas.iter().filter(|replica| replica.is_available());
+        let likeliest = available.max_by_key(|replica| {
+            (replica.is_member, replica.is_last_leader, replica.log().map(ReportedLog::position))
+        });
+        self.best().filter(|_| self.have_all_reported()).or(likeliest.map(|replica| replica.id))
+    }
+
+    /// Whether all available replicas have reported their logs. A single one need not report.
+    pub(super) fn have_all_reported(&self) -> bool {
+        !self.has(Presence::Available) || self.replicas.iter().filter(|replica| replica.is_available()).count() == 1
+    }
+
+    /// False if every log that was known to hold all committed records is lost.
+    pub(super) fn has_members(&self) -> bool {
+        self.members().next().is_some()
+    }
+
+    /// Records what the followers of `leader`, elected for `leader_epoch`, must know before they truncate.
+    pub(super) fn record(&self, leader: BrokerId, leader_epoch: LeaderEpoch, state: &mut ElectionState) {
+        let Some((winner, log)) = self.reported().find(|(replica, _)| replica.id == leader) else { return };
+        // One of two members is intact, so the better of them has every committed record.
+        let mut others = self.reported_members().filter(|(other, _)| other.id != leader).peekable();
+        let is_verified = winner.is_member && others.peek().is_some() && others.all(|(_, other)| log.contains(other));
+        if !is_verified || log.history.missing_below > Offset(0) {
+            state.unverified_epoch = leader_epoch;
+            state.missing_below = state.missing_below.max(log.history.missing_below);
+        }
+        let losers = self.reported().filter(|(_, other)| other.history.has_refused || !log.contains(other));
+        state.overruled.extend(losers.map(|(loser, _)| loser.id));
+    }
+
+    fn can_decide(&self) -> bool {
+        if self.has(Presence::Available) {
+            return false;
+        }
+        let complete = self.reported_members().filter(|member| self.is_complete(*member)).count();
+        let has_waited = !self.has(Presence::Absent);
+        match (self.members().count(), self.reported_members().count()) {
+            // The last member's log is lost. The others replace it only if they are all intact and lack nothing.
+            (0, _) => {
+                let intact = self.reported().filter(|(_, log)| log.history.is_original).count();
+                self.is_replaceable && intact + 1 >= self.replicas.len()
+            }
+            // The other replicas may have left the ISR only because they were fenced first. The wait for them has no
+            // limit if the member is known to lack records.
+            (1, 1) => {
+                let is_damaged = self.reported_members().any(|member| self.is_damaged(member));
+                has_waited && !(is_damaged && self.has(Presence::LongAbsent))
+            }
+            // An absent member may never return, so one complete log is enough after a while.
+            (members, reported) => members == reported || complete >= 2 || (complete == 1 && has_waited),
+        }
+    }
+
+    /// The most up-to-date member, unless another log proves to be better.
+    fn best(&self) -> Option<BrokerId> {
+        // An empty log has no last epoch, but retention may have emptied it. A member's counts by its end offset.
+        let emptied = self.reported_members().filter(|(_, log)| log.is_empty());
+        let emptied_end = emptied.map(|(_, log)| log.end.log_end_offset).max().unwrap_or_default();
+        let rank = |(replica, log): &Candidate<'_>| {
+            let has_first_records = log.history.missing_below == Offset(0);
+            (emptied_end <= log.end.log_end_offset, log.position(), has_first_records, !replica.is_damaged)
+        };
+        let incumbent = self.reported_members().max_by_key(rank);
+        let challengers = self.reported().filter(|other| incumbent.is_none_or(|best| self.beats(*other, best)));
+        challengers.max_by_key(rank).or(incumbent).map(|(winner, _)| winner.id)
+    }
+
+    /// A higher epoch alone proves nothing, because a leader can commit older records without appending any.
+    fn beats(&self, (challenger, log): Candidate<'_>, incumbent: Candidate<'_>) -> bool {
+        let (is_complete, best) = (self.is_complete(incumbent), incumbent.1);
+        // The challenger may be the damaged one. If both histories have committed records, the members' stands.
+        if !self.reported_members().all(|(_, member)| log.contains_committed(member)) || (is_complete && log.is_empty())
+        {
+            return false;
+        }
+        let has_more_committed = !challenger.is_overruled && !best.contains_committed(log);
+        let is_newer = !is_complete && self.reported_members().count() == 1 && best.position() < log.position();
+        has_more_committed || (best.end.log_end_offset < log.end.log_end_offset && (log.contains(best) || is_newer))
+    }
+
+    /// Whether the broker vouches for the log, and nothing contradicts it.
+    fn is_complete(&self, candidate: Candidate<'_>) -> bool {
+        candidate.1.end.is_whole && !self.is_damaged(candidate)
+    }
+
+    fn is_damaged(&self, (replica, log): Candidate<'_>) -> bool {
+        replica.is_damaged || self.reported().any(|(other, its)| !other.is_overruled && !log.contains_committed(its))
+    }
+
+    fn has(&self, presence: Presence<'_>) -> bool {
+        self.replicas.iter().any(|replica| replica.presence == presence)
+    }
+
+    fn members(&self) -> impl Iterator<Item = &Replica<'a>> {
+        self.replicas.iter().filter(|replica| replica.is_member)
+    }
+
+    fn reported(&self) -> impl Iterator<Item = Candidate<'_>> {
+        self.replicas.iter().filter_map(|replica| Some((replica, replica.log()?)))
+    }
+
+    fn reported_members(&self) -> impl Iterator<Item = Candidate<'_>> {
+        self.reported().filter(|(replica, _)| replica.is_member)
+    }
+}
+
+impl<'a> Replica<'a> {
+    const fn is_available(&self) -> bool {
+        matches!(self.presence, Presence::Reported(_) | Presence::Available)
+    }
+
+    const fn log(&self) -> Option<&'a ReportedLog> {
+        if let Presence::Reported(log) = self.presence { Some(log) } else { None }
+    }
+}

@@ -1,0 +1,90 @@
+//! What brokers report about their logs, and how two reported logs relate to each other.
+
+use vltava_types::{LeaderEpoch, Offset, TopicPartition};
+
+use super::LogEnd;
+
+/// The part of a heartbeat that protects intact replicas from a damaged one. Each list has at most
+/// [`LogEnd::MAX_IN_HEARTBEAT`] entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogEvidence {
+    /// One for each of the heartbeat's log ends, in the same order. Empty if the broker's release sends none.
+    pub histories: Vec<LogHistory>,
+    /// The replicas that refuse to truncate for the leader of this epoch, because the records may be committed.
+    pub refusals: Vec<(TopicPartition, LeaderEpoch)>,
+    /// The offline replicas whose log is on none of the broker's disks.
+    pub lost: Vec<TopicPartition>,
+    /// The replicas that have committed records which no other replica has.
+    pub sole_copies: Vec<TopicPartition>,
+}
+
+/// What an election needs to know about a log besides its [`LogEnd`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogHistory {
+    /// The last [`LogHistory::MAX_EPOCHS`] epochs that have records, with their start offsets, oldest first.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The high watermark, after the epoch of the record below it. `None` if the log has no such record.
+    pub committed: Option<(LeaderEpoch, Offset)>,
+    /// The log's first offset if it may have lost the records below. Otherwise 0.
+    pub missing_below: Offset,
+    /// The log has not been reset or replaced since the replica was last in sync.
+    pub is_original: bool,
+    /// The replica refused to truncate for the last leader.
+    pub has_refused: bool,
+}
+
+impl LogHistory {
+    pub const MAX_EPOCHS: usize = 16;
+}
+
+/// One replica's report for an election.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ReportedLog {
+    pub(super) end: LogEnd,
+    pub(super) history: LogHistory,
+}
+
+impl ReportedLog {
+    /// A last epoch above the partition's was never assigned. It is corruption, which goes unnoticed because no CRC
+    /// covers a batch's epoch, and is treated as no epoch.
+    pub(super) fn new(mut end: LogEnd, history: Option<&LogHistory>) -> Self {
+        let mut history = history.cloned().unwrap_or_default();
+        if end.leader_epoch < end.last_epoch {
+            end.last_epoch = LeaderEpoch::NONE;
+            history = LogHistory { epochs: vec![], committed: None, ..history };
+        }
+        Self { end, history }
+    }
+
+    /// The last epoch and the end offset. A greater position is more up to date, as in a Raft election.
+    pub(super) const fn position(&self) -> (LeaderEpoch, Offset) {
+        (self.end.last_epoch, self.end.log_end_offset)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.end.last_epoch == LeaderEpoch::NONE
+    }
+
+    /// Whether this log has every record of `other`, apart from deleted ones.
+    pub(super) fn contains(&self, other: &Self) -> bool {
+        self.passes_through(other.position())
+    }
+
+    /// Whether this log has every record that `other` knows to be committed.
+    pub(super) fn contains_committed(&self, other: &Self) -> bool {
+        other.history.committed.is_none_or(|position| self.passes_through(position))
+    }
+
+    /// Two logs with a record of the same epoch at the same offset are equal up to there. A position before the
+    /// reported epochs counts if it does not contradict them.
+    fn passes_through(&self, (epoch, end_offset): (LeaderEpoch, Offset)) -> bool {
+        let epochs = &self.history.epochs;
+        let has_epoch = match epochs.iter().rfind(|(_, start_offset)| *start_offset < end_offset) {
+            Some((own, _)) => *own == epoch,
+            None => self.is_empty() || epoch <= epochs.first().map_or(self.end.last_epoch, |(first, _)| *first),
+        };
+        end_offset <= self.end.log_end_offset && (has_epoch || epoch == LeaderEpoch::NONE)
+    }
+}

@@ -1,0 +1,42 @@
+//! What the controller remembers about a partition's logs, so that one replica's damage cannot spread (ADR 20).
+
+use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+
+use crate::features::CONTROLLER_VERSION;
+use crate::image::{ClusterImage, PartitionImage};
+
+/// The facts that later elections and truncations depend on. Only partitions that have any are in the image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ElectionState {
+    /// The last epoch whose leader was elected without proof that it had every committed record. A record of an earlier
+    /// epoch may be committed although the leader lacks it.
+    pub unverified_epoch: LeaderEpoch,
+    /// The leader of that epoch had lost the records below this offset. Nobody had deleted them.
+    pub missing_below: Offset,
+    /// Out-of-sync replicas that lost an election, and may discard the records that the leader lacks.
+    pub overruled: Vec<BrokerId>,
+    /// Out-of-sync replicas whose broker returned with an outdated disk, or with one that had lost flushed records.
+    pub damaged: Vec<BrokerId>,
+    /// The replica that has committed records which no other replica has.
+    pub sole_copy: Option<BrokerId>,
+}
+
+impl ElectionState {
+    /// Whether the cluster has finalized the level at which the controller records this state.
+    #[must_use]
+    pub fn is_recorded(image: &ClusterImage) -> bool {
+        CONTROLLER_VERSION.level(image) >= 3
+    }
+
+    #[must_use]
+    pub fn of(image: &ClusterImage, partition: TopicPartition) -> Self {
+        image.elections.get(&partition).cloned().unwrap_or_default()
+    }
+
+    /// Whether the other replicas can stand in for a lost log. If not, the partition waits for that log to return.
+    #[must_use]
+    pub fn is_replaceable(&self, partition: &PartitionImage) -> bool {
+        self.sole_copy.is_none() && partition.filled_replicas() > 1
+    }
+}

@@ -1,0 +1,139 @@
+//! Elections while one replica's disk is rolled back or lost.
+
+use vltava_metadata::ElectionState;
+use vltava_metadata::controller::ControllerConfig;
+use vltava_types::{BrokerId, LeaderEpoch, Offset};
+
+use crate::world::World;
+
+const SNAPSHOT: &str = "end=t-0:0:30:complete epochs=0@0 committed=0@30";
+/// Its stored high watermark lags, and does not contradict the snapshot.
+const INTACT: &str = "end=t-0:0:100:complete epochs=0@0 committed=0@30";
+
+/// All three brokers have crashed. Broker 1 was fenced last, and the leader epoch is 3.
+fn after_outage(min_isr: i32) -> World {
+    let mut world = World::new(ControllerConfig::default());
+    leader_after(
+        &mut world,
+        &format!("up 1 2 3; create t on=3,2,1 min.insync.replicas={min_isr}; down 3; down 2; down 1"),
+    );
+    world
+}
+
+fn leader_after(world: &mut World, commands: &str) -> Option<i32> {
+    for command in commands.split(';') {
+        world.run(command);
+    }
+    world.image.partitions().find_map(|(_, partition)| partition.leader).map(BrokerId::value)
+}
+
+fn start(world: &mut World, broker: i32, report: &str) -> Option<i32> {
+    leader_after(world, &format!("register {broker} run=2 {report}; heartbeat {broker} {report}"))
+}
+
+fn wait_a_minute(world: &mut World) -> Option<i32> {
+    let heartbeats: String = world.image.live_brokers().map(|live| format!("heartbeat {};", live.broker_id)).collect();
+    (0..=60).find_map(|_second| leader_after(world, &format!("{heartbeats} wait 1000")))
+}
+
+fn state(world: &World) -> ElectionState {
+    world.image.elections.values().next().cloned().unwrap_or_default()
+}
+
+#[test]
+fn a_snapshot_from_the_same_run_is_not_elected_in_any_start_order() {
+    for (min_isr, victim) in (1..=3).flat_map(|min_isr| [1, 2, 3].map(|victim| (min_isr, victim))) {
+        for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
+            let mut world = after_outage(min_isr);
+            let leaders = order.map(|id| start(&mut world, id, if id == victim { SNAPSHOT } else { INTACT }));
+            assert!(leaders[2].is_some() && !leaders.contains(&Some(victim)), "{min_isr} {order:?} {leaders:?}");
+        }
+    }
+}
+
+#[test]
+fn a_disk_from_an_earlier_run_waits_for_the_others_without_a_limit() {
+    for min_isr in [1, 2] {
+        let mut world = after_outage(min_isr);
+        start(&mut world, 1, &format!("restored {SNAPSHOT}"));
+        // Neither another restart nor another controller erases the evidence.
+        leader_after(&mut world, &format!("down 1; register 1 run=3; controller; heartbeat 1 {SNAPSHOT}"));
+        assert_eq!(wait_a_minute(&mut world), None);
+        assert_eq!(start(&mut world, 3, SNAPSHOT), None);
+        assert_eq!(start(&mut world, 2, INTACT), Some(2));
+        world.run("isr t-0 1,2,3");
+        assert_eq!(state(&world).damaged, []);
+    }
+}
+
+#[test]
+fn another_replicas_high_watermark_disproves_a_complete_log() {
+    let mut world = after_outage(2);
+    start(&mut world, 1, SNAPSHOT);
+    start(&mut world, 3, "end=t-0:0:50 epochs=0@0 committed=0@40");
+    assert_eq!(wait_a_minute(&mut world), None);
+    assert_eq!(start(&mut world, 2, INTACT), Some(2));
+}
+
+#[test]
+fn a_refused_truncation_elects_the_better_log() {
+    let uncommitted = "end=t-0:4:120:complete epochs=0@0,4@30 committed=0@30";
+    let diverged = "end=t-0:4:40:complete epochs=0@0,4@30 committed=4@40";
+    for (report, winner, overruled) in [(SNAPSHOT, 2, None), (uncommitted, 2, Some(1)), (diverged, 1, Some(2))] {
+        let mut world = after_outage(2);
+        start(&mut world, 1, SNAPSHOT);
+        assert_eq!(wait_a_minute(&mut world), Some(1));
+        assert_eq!(state(&world).unverified_epoch, LeaderEpoch(4));
+        assert_eq!(start(&mut world, 2, "refuse=t-0"), None);
+        assert_eq!(leader_after(&mut world, "heartbeat 2 end=t-0:0:100:complete epochs=0@0 committed=0@90"), None);
+        assert_eq!(leader_after(&mut world, &format!("heartbeat 1 {report}")), Some(winner));
+        assert_eq!(state(&world).overruled, Vec::from_iter(overruled.map(BrokerId)));
+    }
+}
+
+#[test]
+fn an_out_of_sync_replica_never_replaces_a_members_committed_records() {
+    let uncommitted_tail = "end=t-0:1:200 epochs=0@0,1@20 committed=0@20";
+    let corrupt_epoch = "end=t-0:2:20 epochs=0@0,2@19 committed=2@20";
+    for report in [uncommitted_tail, corrupt_epoch] {
+        let mut world = after_outage(1);
+        start(&mut world, 2, report);
+        start(&mut world, 3, SNAPSHOT);
+        assert_eq!(start(&mut world, 1, "end=t-0:0:90 epochs=0@0 committed=0@80"), Some(1));
+    }
+}
+
+#[test]
+fn a_lost_log_is_replaced_unless_it_has_committed_records_alone() {
+    for loss in ["wiped end=t-0:-1:0", "offline=t-0 lost=t-0"] {
+        for (report, winner) in [("", Some(2)), ("alone=t-0", None)] {
+            let mut world = after_outage(1);
+            world.has_lost_disks = true;
+            world.run(&format!("heartbeat 1 shutdown {report}"));
+            start(&mut world, 1, loss);
+            assert_eq!(start(&mut world, 3, SNAPSHOT), None);
+            assert_eq!(wait_a_minute(&mut world), None);
+            assert_eq!(start(&mut world, 2, INTACT), winner);
+        }
+    }
+}
+
+#[test]
+fn a_log_without_its_first_records_leads_only_if_it_is_longer() {
+    for (other, winner, missing_below) in [(INTACT, 1, 0), (SNAPSHOT, 2, 10)] {
+        let mut world = after_outage(2);
+        start(&mut world, 2, &format!("{INTACT} missing=10"));
+        assert_eq!(start(&mut world, 1, other), Some(winner));
+        assert_eq!(state(&world).missing_below, Offset(missing_below));
+    }
+}
+
+#[test]
+fn an_unclean_election_overrules_the_absent_replicas() {
+    let mut world = after_outage(2);
+    start(&mut world, 3, SNAPSHOT);
+    assert_eq!(leader_after(&mut world, "elect unclean t-0"), Some(3));
+    assert_eq!(state(&world).overruled, [2, 1].map(BrokerId));
+    world.run("delete t");
+    assert!(world.image.elections.is_empty());
+}

@@ -1,0 +1,143 @@
+//! Keeps one replica's damage from spreading: reports this log to elections, and guards its records against a leader
+//! that lacks them (ADR 20).
+
+use std::ops::Range;
+
+use vltava_host::task::block_in_place;
+use vltava_metadata::controller::{LogEnd, LogHistory};
+use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction};
+use vltava_storage::{Log, SetAsideReason, StorageError};
+use vltava_types::{LeaderEpoch, Offset};
+
+use super::role::current_epoch;
+use super::{CorruptionResponse, LeaderUpdateError, Partition, ReplicaOffline, Role, State, Tier};
+
+impl Partition {
+    /// What heartbeats report for an election. `None` if the replica is offline or locked, because heartbeats cannot
+    /// wait.
+    pub(crate) fn report_log(&self, leader_epoch: LeaderEpoch) -> Option<(LogEnd, LogHistory)> {
+        if !self.is_online() {
+            return None;
+        }
+        let state = self.state.try_lock()?;
+        let log = state.log.as_ref()?;
+        let (log_end_offset, high_watermark) = (log.log_end_offset(), state.role.offsets().high_watermark);
+        // Read under the partition lock. A reset sets the mark under that lock before it empties the log.
+        let log_dir = &self.disk.read().log_dir;
+        let is_whole = !log_dir.is_possibly_incomplete(&self.name);
+        // Not the latest epoch in the cache, whose leader may have written nothing.
+        let last_epoch = log.epochs().epoch_of(log_end_offset.plus(-1)).unwrap_or(LeaderEpoch::NONE);
+        let written = log.epochs().entries().iter().rev().skip_while(|entry| log_end_offset <= entry.start_offset);
+
+        let mut history = LogHistory::default();
+        history.epochs = written.take(LogHistory::MAX_EPOCHS).map(|entry| (entry.epoch, entry.start_offset)).collect();
+        history.epochs.reverse();
+        history.committed = log.epochs().epoch_of(high_watermark.plus(-1)).map(|epoch| (epoch, high_watermark));
+        history.missing_below = state.missing_from().map_or(Offset(0), |_| log.log_start_offset());
+        history.is_original = !log_dir.is_marked_reset(&self.name);
+        history.has_refused = state.refused_in.is_some_and(|epoch| epoch.value() + 1 == leader_epoch.value());
+        Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole }, history))
+    }
+
+    /// Call this before the same image's role is set.
+    pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
+        self.state.lock().discard_policy = policy;
+    }
+
+    /// Executes an action that a leader's update has caused, unless that could destroy committed records.
+    pub(super) fn obey(
+        &self,
+        state: &mut State,
+        action: FollowerAction,
+        leader_high_watermark: Offset,
+    ) -> Result<(), LeaderUpdateError> {
+        self.protect_records(state, action, leader_high_watermark)?;
+        self.execute(state, action)
+    }
+
+    /// Fails unless `action` may run now.
+    pub(super) fn protect_records(
+        &self,
+        state: &mut State,
+        action: FollowerAction,
+        leader_high_watermark: Offset,
+    ) -> Result<(), LeaderUpdateError> {
+        let log = state.log.as_ref().ok_or(ReplicaOffline)?;
+        match state.discard_policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs()) {
+            Discard::Allowed => Ok(()),
+            Discard::AfterSettingAside(offsets) => {
+                self.context.refusals.lock().remove(&self.id);
+                self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
+                tracing::error!(
+                    partition = %self.name, from = %offsets.start, end = %offsets.end,
+                    "set aside records that the leader lacks and that may have been committed; see `vltava set-aside list`"
+                );
+                Ok(())
+            }
+            Discard::Refused => {
+                let leader_epoch = current_epoch(state);
+                if state.refused_in.replace(leader_epoch) != Some(leader_epoch) {
+                    self.context.refusals.lock().insert(self.id, leader_epoch);
+                    self.context.offline_changed.notify_one();
+                }
+                Err(LeaderUpdateError::LeaderLacksRecords)
+            }
+        }
+    }
+
+    pub(super) fn set_aside(
+        &self,
+        log: &Log,
+        offsets: Range<Offset>,
+        reason: SetAsideReason,
+    ) -> Result<(), StorageError> {
+        let disk = self.disk.read();
+        let kept = block_in_place(|| disk.log_dir.set_aside_records(log, offsets, reason));
+        kept.map(drop).inspect_err(|error| disk.on_error(error))
+    }
+
+    /// Tells the controller once this leader has committed a record that no other replica has.
+    pub(super) fn report_if_sole_copy(&self, state: &mut State) {
+        if let Role::Leader(leader) = &state.role
+            && leader.has_committed_alone()
+            && state.sole_copy_in.replace(leader.partition_epoch()) != Some(leader.partition_epoch())
+        {
+            self.context.sole_copies.lock().insert(self.id);
+            self.context.offline_changed.notify_one();
+        }
+    }
+
+    /// On a leader that may have lost its first records: hands over to a follower that has them, or accepts the log's
+    /// start if none does.
+    pub(super) fn settle_log_start(&self, state: &mut State) {
+        let Role::Leader(leader) = &state.role else { return };
+        match leader.first_records(self.context.now_ms()) {
+            Some(FirstRecords::OnInSyncFollower) => {
+                self.record_corruption(
+                    CorruptionResponse::GiveUp,
+                    &"a follower has the records before this log's start",
+                );
+            }
+            Some(FirstRecords::OnNoReplica) | None => self.accept_log_start(state),
+            Some(FirstRecords::Awaited | FirstRecords::Overdue) => {}
+        }
+    }
+
+    /// Whether reads must wait, because another replica may have records before this log's start. On
+    /// OFFSET_OUT_OF_RANGE a consumer would skip them.
+    pub(super) fn awaits_first_records(&self, state: &State, log: &Log) -> bool {
+        log.missing_from().is_some()
+            && match &state.role {
+                Role::Leader(leader) => leader.first_records(self.context.now_ms()) != Some(FirstRecords::Overdue),
+                Role::Follower(_) => true,
+            }
+    }
+}
+
+impl State {
+    /// The first offset of the records that the log may have lost at its start, unless they are all uploaded.
+    pub(super) fn missing_from(&self) -> Option<Offset> {
+        let log = self.log.as_ref()?;
+        log.missing_from().filter(|_| self.tier.as_ref().map_or(Offset(0), Tier::end_offset) < log.log_start_offset())
+    }
+}
