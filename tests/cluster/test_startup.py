@@ -7,7 +7,7 @@ import pytest
 from conftest import create_topic
 from harness import wire
 from harness.history import read_all
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, free_ports, wait_for
 from harness.startup import command, fingerprint, refusal
 
 METADATA = "__cluster_metadata-0"
@@ -194,12 +194,14 @@ def test_a_node_waits_for_its_bootstrap_server_on_the_same_port_of_another_host(
 def test_copies_of_a_zookeeper_era_file_are_advised_a_quorum_that_survives_a_failure(unstarted):
     cluster = unstarted(3)
     first, second, third = cluster.brokers
+    (unused_port,) = free_ports(1)
     for broker in cluster.brokers:
         broker.settings = {
             "broker.id": str(broker.node_id),
             "listeners": f"PLAINTEXT://{broker.address}",
             "log.dirs": str(broker.data),
-            "zookeeper.connect": f"localhost:2181/test-{first.port}",
+            "zookeeper.connect": f"localhost:{unused_port}",
+            "zookeeper.connection.timeout.ms": "100",
             "vltava.http.listener": "",
         }
     third.start()

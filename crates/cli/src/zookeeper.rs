@@ -19,7 +19,7 @@ pub fn advice(command_line: &[String]) -> Option<String> {
         Some(_) => format!("Give the address of a broker instead:\n  {}", with_bootstrap_server(command_line)?),
         None => command_line.iter().take(2).find_map(|word| script_advice(word))?.to_owned(),
     };
-    Some(format!("Vltava does not use ZooKeeper. {instead}"))
+    Some(format!("Vltava does not need ZooKeeper. {instead}"))
 }
 
 fn script_advice(path: &str) -> Option<&'static str> {

@@ -32,7 +32,8 @@ pub(super) fn translate(reader: &mut Reader) {
         translate_address(reader, "");
         translate_address(reader, "advertised.");
     }
-    let ignored = reader.properties.keys().filter(|name| is_removed(name) && *name != ZOOKEEPER_CONNECT);
+    let is_used = |name: &str| [ZOOKEEPER_CONNECT, "zookeeper.connection.timeout.ms"].contains(&name);
+    let ignored = reader.properties.keys().filter(|name| is_removed(name) && !is_used(name));
     for name in ignored.cloned().collect::<Vec<_>>() {
         reader.warning(format!("{name} was removed from Kafka and is ignored"));
     }
@@ -54,16 +55,14 @@ fn translate_address(reader: &mut Reader, prefix: &str) {
     reader.properties.insert(listeners, listener);
 }
 
-/// Explains what a node does in place of connecting to ZooKeeper.
+/// Explains what `zookeeper.connect` means for this node.
 pub(super) fn zookeeper_warning(config: &BrokerConfig) -> Option<String> {
-    config.properties.get(ZOOKEEPER_CONNECT)?;
-    let ignored = format!("{ZOOKEEPER_CONNECT} is ignored: Vltava needs no ZooKeeper");
-    if !config.is_voter() || !config.values().list("controller.quorum.voters").is_empty() {
-        return Some(ignored);
-    }
-    Some(format!(
-        "{ignored}, and this broker runs alone. For a cluster that survives the loss of a broker, give three brokers \
-         the same controller.quorum.voters={}@{},ID@HOST:PORT,ID@HOST:PORT and restart this one",
-        config.node_id, config.peer.advertised
-    ))
+    let connect = config.properties.get(ZOOKEEPER_CONNECT)?;
+    let is_set = |name| !config.values().list(name).is_empty();
+    let names_quorum = is_set("controller.quorum.voters") || is_set("controller.quorum.bootstrap.servers");
+    Some(if names_quorum || !config.roles.broker || connect.trim().is_empty() {
+        format!("{ZOOKEEPER_CONNECT} is ignored: Vltava needs no ZooKeeper")
+    } else {
+        format!("{ZOOKEEPER_CONNECT} only lets empty brokers find each other: Vltava keeps no metadata in ZooKeeper")
+    })
 }

@@ -54,6 +54,12 @@ impl SecurityProtocol {
 }
 
 impl HostPort {
+    /// Reads `host:port`, with an IPv6 address in brackets.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        bare_host_port(text)
+    }
+
     /// The text to bind a socket to: an empty host becomes all interfaces.
     #[must_use]
     pub fn bind_address(&self) -> String {

@@ -56,6 +56,7 @@ mod standalone;
 mod state_file;
 mod state_machine;
 mod status;
+mod stored_member;
 #[cfg(test)]
 mod testing;
 mod types;
@@ -68,4 +69,5 @@ pub use damage::metadata_log_owner;
 pub use handle::{DEFAULT_ELECTION_TIMEOUT, Handle, QuorumConfig, StartError, Unavailable};
 pub use standalone::SeparateCluster;
 pub use status::{QuorumStatus, ReplicaStatus};
+pub use stored_member::StoredMember;
 pub use voters::Voters;

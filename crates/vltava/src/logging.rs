@@ -123,7 +123,7 @@ fn directives() -> String {
         .or_else(|_| std::env::var("RUST_LOG"))
         .ok()
         .filter(|directives| EnvFilter::try_new(directives).is_ok())
-        .unwrap_or_else(|| "info,openraft=warn".to_owned())
+        .unwrap_or_else(|| "info,openraft=warn,tokio_zookeeper=off".to_owned())
 }
 
 fn format(is_terminal: bool) -> Format {

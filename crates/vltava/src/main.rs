@@ -19,7 +19,7 @@ mod schema_registry;
 mod serve;
 mod settings;
 mod signals;
-mod zookeeper_copies;
+mod zookeeper;
 
 use std::io::Write as _;
 use std::net::IpAddr;

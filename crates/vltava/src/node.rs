@@ -207,6 +207,12 @@ impl Node {
         self.listeners.clients.opened()
     }
 
+    /// This node's member of the metadata quorum.
+    #[must_use]
+    pub const fn quorum(&self) -> &Handle {
+        &self.quorum
+    }
+
     /// The certificates and logins of the listeners.
     #[must_use]
     pub fn security(&self) -> &Security {

@@ -9,10 +9,11 @@ use crate::ServeArguments;
 use crate::http::{self, Phase};
 use crate::logging::{self, LogFile};
 use crate::signals::Signals;
+use crate::zookeeper::{Discovery, uses_discovery};
 use crate::{schema_registry, settings};
 use tokio::sync::watch;
 use vltava::node::Node;
-use vltava_host::data_threads;
+use vltava_host::{data_threads, task};
 use vltava_storage::LoadProgress;
 
 /// The time allowed for closing the logs, in addition to the controlled shutdown timeout. The process then exits
@@ -47,21 +48,25 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
 
 async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    crate::zookeeper_copies::check(&config).await?;
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
     let is_broker = config.roles.broker;
     let progress = LoadProgress::default();
     let (phase, phases) = watch::channel(Phase::Starting(progress.clone()));
     let registry_listener = schema_registry::bind(&mut config).await?;
     http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
-    let mut node = tokio::select! {
+    let start = async {
+        let discovery = Discovery::start(&mut config).await?;
+        anyhow::Ok((Node::start_observed(config, progress).await?, discovery))
+    };
+    let (mut node, discovery) = tokio::select! {
         biased;
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the node was up");
             return Ok(());
         }
-        node = Node::start_observed(config, progress) => node?,
+        started = start => started?,
     };
+    let discovery = discovery.map(|discovery| task::spawn(discovery.maintain(node.quorum().clone())));
     phase.send_replace(Phase::Up(node.view(), schema_registry::start(&node, registry_listener)));
     if !is_broker {
         // Start scripts wait for this phrase. A broker logs it when it opens to clients.
@@ -75,6 +80,7 @@ async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
         }
         failure = node.failed() => Some(failure),
     };
+    discovery.iter().for_each(task::JoinHandle::abort);
     // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
     tokio::select! {
@@ -114,7 +120,11 @@ fn announce(config: &BrokerConfig) {
     tracing::info!("other nodes reach this one at {} (listener {}{sharing})", config.peer.advertised, config.peer.name);
     let voters: Vec<String> = config.quorum.voters.iter().map(|(id, address)| format!("{id}@{address}")).collect();
     let servers: Vec<String> = config.quorum.bootstrap_servers.iter().map(ToString::to_string).collect();
-    tracing::info!("metadata quorum: {}", if voters.is_empty() { servers } else { voters }.join(", "));
+    if uses_discovery(config) {
+        tracing::info!("metadata quorum: the brokers with the same zookeeper.connect");
+    } else {
+        tracing::info!("metadata quorum: {}", if voters.is_empty() { servers } else { voters }.join(", "));
+    }
     match config.durability {
         Durability::Flush => tracing::info!("durability flush: a record is acknowledged once it is on disk"),
         Durability::PageCache => tracing::info!(

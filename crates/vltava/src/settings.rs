@@ -71,6 +71,7 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
     }
     warnings.extend(additions.warnings);
     read.warnings.extend(warnings);
+    crate::zookeeper::restore_node_id(&mut read.config);
     Ok(read)
 }
 

@@ -124,7 +124,7 @@ fn a_zookeeper_era_file_starts_one_broker() {
             voter 0@localhost:9094
             warning: host.name and port were removed from Kafka; using listeners=PLAINTEXT://localhost:9094
             warning: inter.broker.protocol.version was removed from Kafka and is ignored
-            warning: zookeeper.connect is ignored: Vltava needs no ZooKeeper, and this broker runs alone. For a cluster that survives the loss of a broker, give three brokers the same controller.quorum.voters=0@localhost:9094,ID@HOST:PORT,ID@HOST:PORT and restart this one"#]],
+            warning: zookeeper.connect only lets empty brokers find each other: Vltava keeps no metadata in ZooKeeper"#]],
     );
 }
 

@@ -1,7 +1,7 @@
 //! Detects brokers on one host that share a `zookeeper.connect`, as in tutorials that copy `server.properties`.
 //!
-//! With Kafka they would be one cluster. Here each would form its own, so the first one listens on a Unix socket named
-//! after the setting, and a later one that names no quorum stops with the lines that make it join.
+//! Without a running ZooKeeper each would form its own cluster. The first one therefore listens on a Unix socket named
+//! after the setting, and a later one that finds no cluster stops with the lines that make it join.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::anyhow;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use vltava_broker::config::{BrokerConfig, HostPort};
@@ -18,32 +18,44 @@ use vltava_host::{fs, task};
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ANSWER_BYTES: u64 = 4096;
 
-/// Fails if this node would form a second cluster. Otherwise answers later copies for as long as the runtime lives.
-pub async fn check(config: &BrokerConfig) -> anyhow::Result<()> {
-    let setting = |name: &str| config.properties.get(name).filter(|value| !value.trim().is_empty());
-    let Some(connect) = setting("zookeeper.connect") else { return Ok(()) };
-    let named_quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"]
-        .into_iter()
-        .find_map(|name| Some(format!("{name}={}", setting(name)?)));
-    let address = socket_address(connect);
-    match bind(&address).await {
-        Ok(listener) => {
-            let alone = || format!("controller.quorum.voters={}@{}", config.node_id, config.peer.advertised);
-            task::spawn(answer(listener, named_quorum.unwrap_or_else(alone)));
-        }
-        Err(_) if named_quorum.is_some() => {}
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            let problem = format!(
-                "another broker on this host has zookeeper.connect={connect}; Vltava does not use ZooKeeper, so this \
-                 broker would form a separate cluster"
-            );
-            let quorum = ask(&address).await.with_context(|| format!("{problem}; set controller.quorum.voters"))?;
-            let advice = advice(&quorum, config.node_id.value(), &config.peer.advertised);
-            bail!("{problem}. {advice}To run a separate cluster, remove zookeeper.connect");
-        }
-        Err(error) => tracing::warn!(%error, "cannot look for other brokers with the same zookeeper.connect"),
+/// Of the brokers on one host with the same `zookeeper.connect`, only the holder of this lock may form a cluster.
+pub struct HostLock {
+    connect: String,
+    /// The setting with which a copy would join this node.
+    quorum: String,
+    is_held: bool,
+}
+
+impl HostLock {
+    pub fn new(connect: &str, config: &BrokerConfig) -> Self {
+        let alone = || format!("controller.quorum.voters={}@{}", config.node_id, config.peer.advertised);
+        Self { connect: connect.to_owned(), quorum: super::named_quorum(config).unwrap_or_else(alone), is_held: false }
     }
-    Ok(())
+
+    /// False if another process has the lock. Otherwise this one keeps it for as long as the runtime lives.
+    pub async fn acquire(&mut self) -> bool {
+        if !self.is_held {
+            match bind(&socket_address(&self.connect)).await {
+                Ok(listener) => drop(task::spawn(answer(listener, self.quorum.clone()))),
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => return false,
+                Err(error) => tracing::warn!(%error, "cannot look for other brokers with the same zookeeper.connect"),
+            }
+            self.is_held = true;
+        }
+        true
+    }
+
+    /// The error for a broker that has neither the lock nor a cluster to join.
+    pub async fn refusal(&self, config: &BrokerConfig) -> anyhow::Error {
+        let problem = format!(
+            "another broker on this host has zookeeper.connect={}, but cannot be found through ZooKeeper, so this \
+             broker would form a separate cluster. Start ZooKeeper, or set controller.quorum.voters",
+            self.connect
+        );
+        let quorum = ask(&socket_address(&self.connect)).await;
+        let advice = quorum.map(|quorum| advice(&quorum, config.node_id.value(), &config.peer.advertised));
+        anyhow!("{problem}. {}To run a separate cluster, remove zookeeper.connect", advice.unwrap_or_default())
+    }
 }
 
 /// How this broker joins the one that has this `quorum` setting. A quorum of one would stop with its only voter, so it grows

@@ -1,0 +1,58 @@
+//! What a broker's directories say about its cluster, so that it restarts without ZooKeeper.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use vltava_broker::config::{BrokerConfig, HostPort};
+use vltava_host::fs;
+use vltava_quorum::StoredMember;
+use vltava_storage::Survey;
+use vltava_types::BrokerId;
+
+use super::format_addresses;
+
+/// The other brokers' addresses, separated by commas. The metadata log holds them too, so either may be lost.
+const PEERS_FILE: &str = "vltava-discovered-brokers";
+
+pub struct Stored {
+    /// No directory can hold any data of a cluster.
+    pub is_empty: bool,
+    pub node_id: Option<BrokerId>,
+    pub peers: Vec<HostPort>,
+}
+
+impl Stored {
+    /// `None` for directories of Apache Kafka, which the node refuses.
+    pub fn read(config: &BrokerConfig) -> Option<Self> {
+        let mut stored = Self { is_empty: true, node_id: None, peers: vec![] };
+        for directory in config.log_dirs.iter().chain([&config.metadata_log_dir]) {
+            let Ok(survey) = Survey::of(directory) else {
+                stored.is_empty = false;
+                continue;
+            };
+            if survey.is_apache_kafka {
+                return None;
+            }
+            let (member, owner) = (StoredMember::read(directory), survey.meta_properties.map(|found| found.node_id));
+            let may_have_joined = survey.has_metadata_log && member.is_none_or(|member| member.has_cluster);
+            stored.is_empty &= !survey.has_partitions && !may_have_joined && owner.is_none();
+            stored.node_id = member.map(|member| member.node_id).or(stored.node_id).or(owner);
+            stored.peers = read_peers(directory).unwrap_or(stored.peers);
+        }
+        Some(stored)
+    }
+}
+
+/// Writes nothing for a lone broker.
+pub fn write_peers(directory: &Path, own_id: BrokerId, mut brokers: BTreeMap<BrokerId, HostPort>) -> io::Result<()> {
+    brokers.remove(&own_id);
+    if brokers.is_empty() {
+        return Ok(());
+    }
+    fs::write_atomically(&directory.join(PEERS_FILE), format_addresses(brokers.values()).as_bytes())
+}
+
+fn read_peers(directory: &Path) -> Option<Vec<HostPort>> {
+    fs::read_to_string(directory.join(PEERS_FILE)).ok()?.split(',').map(HostPort::parse).collect()
+}
