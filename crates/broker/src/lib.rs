@@ -30,7 +30,7 @@ pub use groups::lag as group_lag;
 pub use network::{controller_listener, server};
 pub use vltava_config as config;
 pub use vltava_remote as remote;
-pub use vltava_replica::{controller, disk, partition, replica_manager};
+pub use vltava_replica::{cluster_clock, controller, disk, partition, replica_manager};
 
 use std::sync::{Arc, OnceLock};
 

@@ -53,6 +53,9 @@ pub trait Coordinator: Send + 'static {
     /// The next time at which [`Coordinator::expire`] has work, in the shell's monotonic milliseconds.
     fn next_deadline_ms(&self) -> Option<u64>;
 
+    /// Sets the time by which [`Coordinator::expire`] deletes stored state, in place of [`Now::wall_clock`].
+    fn set_deletion_time(&mut self, _time: TimestampMs) {}
+
     /// Handles the earliest expired timer. `None` if no timer has expired.
     fn expire(&mut self, now: Now) -> Option<Decision<Self>>;
 

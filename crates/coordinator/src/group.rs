@@ -38,7 +38,7 @@ use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
-use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TopicId, Uuid};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TimestampMs, TopicId, Uuid};
 
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::consumer_group::ConsumerGroupRecord;
@@ -413,6 +413,10 @@ impl Coordinator for GroupCoordinator {
 
     fn next_deadline_ms(&self) -> Option<u64> {
         self.timers.next_deadline_ms()
+    }
+
+    fn set_deletion_time(&mut self, time: TimestampMs) {
+        self.offset_expiry.deletion_time = Some(time);
     }
 
     fn expire(&mut self, now: Now) -> Option<Decision> {

@@ -16,7 +16,7 @@ use std::ops::Bound;
 
 use vltava_protocol::make;
 use vltava_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
-use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerId, mutation};
+use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerId, TimestampMs, mutation};
 
 use crate::records::{MAX_STRING_LENGTH, RecordError};
 use crate::timers::Timers;
@@ -63,6 +63,7 @@ pub struct TransactionCoordinator {
     taker: Option<Token>,
     /// The last id that the current expiration check has examined.
     last_examined: Option<String>,
+    deletion_time: Option<TimestampMs>,
 }
 
 /// The action to take once a decision is replicated.
@@ -151,6 +152,10 @@ impl Coordinator for TransactionCoordinator {
         self.timers.next_deadline_ms()
     }
 
+    fn set_deletion_time(&mut self, time: TimestampMs) {
+        self.deletion_time = Some(time);
+    }
+
     fn expire(&mut self, now: Now) -> Option<Decision<Self>> {
         Some(match self.timers.pop_expired(now.monotonic_ms)? {
             Timer::TransactionTimeout(id) => self.abort_timed_out(id, now),
@@ -184,6 +189,7 @@ impl TransactionCoordinator {
             untaken: Vec::new(),
             taker: None,
             last_examined: None,
+            deletion_time: None,
         }
     }
 
@@ -304,8 +310,9 @@ impl TransactionCoordinator {
         let interval_ms = u64::from(self.config.expiration_interval_ms.max(1).unsigned_abs());
         let pause_ms = if self.last_examined.is_some() { 0 } else { interval_ms };
         self.timers.schedule(Timer::IdExpiration, now.monotonic_ms + pause_ms);
+        let deletion_time = self.deletion_time.unwrap_or(now.wall_clock);
         let expired = round.filter(|(_, metadata)| {
-            let idle_ms = now.wall_clock.value().saturating_sub(metadata.last_update.value());
+            let idle_ms = deletion_time.value().saturating_sub(metadata.last_update.value());
             let is_open = metadata.state == TransactionState::Ongoing || metadata.state.is_prepared();
             !is_open && idle_ms >= i64::from(self.config.id_expiration_ms)
         });

@@ -99,8 +99,8 @@ impl<H: FeaturesHandler> Features for Service<H> {
     }
 }
 
-/// `None` from a node of the first release, which lacks this service.
-fn if_implemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
+/// `None` from a node whose release lacks the service.
+pub(crate) fn if_implemented<T>(answer: Result<Response<T>, Status>) -> Result<Response<Option<T>>, Status> {
     match answer {
         Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
         answer => answer.map(|response| response.map(Some)),

@@ -13,6 +13,7 @@
 
 pub mod callback;
 pub mod client;
+pub mod clock;
 mod compat;
 pub mod controller;
 pub mod features;

@@ -555,7 +555,7 @@ async fn start(
     });
     let routes = controller::add_routes(raft::add_routes(Routes::new(), service.clone()), service);
     let routes = vltava_peer::features::add_routes(routes, Arc::clone(&features));
-    let control_plane = Arc::new(server::serve(Plane::Control, routes));
+    let control_plane = Arc::new(server::serve(Plane::Control, vltava_peer::clock::add_routes(routes)));
     let active_controller = ActiveController {
         identity: identity.clone(),
         leader_contact: Arc::clone(&leader_contact),

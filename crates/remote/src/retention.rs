@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use vltava_host::{clock, task};
+use vltava_host::task;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_replica::partition::Partition;
 use vltava_types::{ErrorCode, Offset, TopicPartition};
@@ -18,10 +18,11 @@ const FOLLOWER_CHECK_PAUSE: Duration = Duration::from_millis(250);
 pub async fn run(node: &Node) {
     loop {
         tokio::time::sleep(node.task_interval()).await;
-        let changes = node.survey(|_, position| {
+        let changes = node.survey(|partition, position| {
+            let now = partition.clock().deletion_time();
             let (remote, pending) = (position.tier.log.clone().unwrap_or_default(), plan::pending(position));
             let start_offset =
-                plan::retention_start(&remote, &pending, &position.config, position.high_watermark, clock::now())?;
+                plan::retention_start(&remote, &pending, &position.config, position.high_watermark, now)?;
             Some(RemoteChange::Trim { leader: position.leader, start_offset })
         });
         let mut results =

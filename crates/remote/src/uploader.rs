@@ -243,7 +243,11 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
     for range in plan::pending(&position) {
         match read(&position.reader, position.pending_offset()..range.end_offset.min(end), MAX_SEGMENT_BYTES.into()) {
             Ok(upload) if upload.blocks.is_empty() => {}
-            Ok(upload) => return Ok(Some(upload)),
+            Ok(mut upload) => {
+                // Records without timestamps expire by this time.
+                upload.manifest.uploaded_at = partition.clock().now().value();
+                return Ok(Some(upload));
+            }
             Err(StorageError::Truncated) => break,
             Err(error) => {
                 partition.on_read_error(&error);

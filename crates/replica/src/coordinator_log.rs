@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Notify;
 use vltava_protocol::batch::Origin;
-use vltava_types::{ErrorCode, LeaderEpoch, Offset};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use crate::partition::{Acks, AppendOptions, Isolation, Partition, ReadRequest, Subscription};
 
@@ -30,6 +30,14 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     fn append(self: &Arc<Self>, batch: &Bytes, leader_epoch: LeaderEpoch) -> Result<Offset, ErrorCode>;
     /// Wakes `waiter` whenever the high watermark or the leadership changes.
     fn subscribe(self: &Arc<Self>, waiter: &Arc<Notify>) -> Self::Subscription;
+    /// The time for timestamps.
+    fn now(&self) -> TimestampMs {
+        vltava_host::clock::now()
+    }
+    /// The time by which stored state expires.
+    fn deletion_time(&self) -> TimestampMs {
+        self.now()
+    }
 }
 
 impl CoordinatorLog for Partition {
@@ -93,5 +101,13 @@ impl CoordinatorLog for Partition {
 
     fn subscribe(self: &Arc<Self>, waiter: &Arc<Notify>) -> Subscription {
         Self::subscribe(self, waiter)
+    }
+
+    fn now(&self) -> TimestampMs {
+        self.clock().now()
+    }
+
+    fn deletion_time(&self) -> TimestampMs {
+        self.clock().deletion_time()
     }
 }

@@ -4,6 +4,7 @@
 //! no Kafka request, and reaches the metadata quorum through [`controller::Controller`] only.
 
 mod cleaner_config;
+pub mod cluster_clock;
 mod cold_reads;
 mod compat;
 pub mod controller;

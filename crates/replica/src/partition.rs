@@ -37,12 +37,11 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
-use vltava_host::clock;
 use vltava_replication::{
     Completeness, DiscardPolicy, Durability, FollowerState, LogOffsets, SequenceGapTracker, TransactionGate,
 };
 use vltava_storage::{Log, PartitionName};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, TopicPartition};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, TopicPartition};
 
 use crate::dirty_set::DirtySet;
 use crate::disk::Disk;
@@ -471,9 +470,4 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         self.partition.state.lock().waiters.remove(&self.id);
     }
-}
-
-/// Wall-clock time, for timestamps in records.
-fn wall_clock() -> TimestampMs {
-    clock::now()
 }

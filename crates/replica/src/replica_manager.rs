@@ -10,7 +10,7 @@
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
-//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation` |
+//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `clock_monitor` |
 //!
 //! One task applies the images, in order. No other task creates a partition, deletes it or changes its role.
 
@@ -18,6 +18,7 @@ mod absent;
 mod apply;
 mod checkpoints;
 mod cleaner;
+mod clock_monitor;
 mod dynamic_config;
 mod hosted_partitions;
 mod image_diff;
@@ -81,6 +82,7 @@ use scrub::Scrubber;
 use shutdown::LogCloser;
 use tasks::Tasks;
 
+use crate::cluster_clock::ClusterClock;
 use crate::controller::Controller;
 use crate::metrics::{FlushDurations, duration_histogram};
 use crate::partition::{Partition, PartitionContext, RemoteReader};
@@ -159,7 +161,7 @@ impl ReplicaManager {
             applier: ImageApplier::new(&broker, roles, opener, remover, &mover, assigned_sender, applied_sender),
             isolation: IsolationDetector::new(&broker, &context, &partitions, &applied),
             maintenance: Maintenance::new(&broker, &config, &context, &log_dirs, &partitions, repairer, &assigned),
-            cleaner: LogCleaner::new(&config, &partitions),
+            cleaner: LogCleaner::new(&config, &partitions, &context.clock),
             checkpointer,
             scrubber: Scrubber::new(&broker.config, &partitions),
             log_dir_failures: LogDirFailureHandler::new(&broker, &context, &log_dirs, &partitions, &fetchers, offline),
@@ -214,6 +216,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.broker.epoch()
+    }
+
+    /// The wall clock, checked against those of other nodes.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        &self.context.clock
     }
 
     /// Lets fetches read from the object store. Only the first call has an effect.

@@ -92,6 +92,7 @@ const RULES: &[(&str, &str)] = &[
     ("clean-election", "a replica that may lack committed records is not elected"),
     ("high-watermark", "clients read only committed records"),
     ("completeness", "a follower that has lost its first records or missed tombstones resets its log"),
+    ("cluster-clock", "data expires by the median of the nodes' clocks"),
     ("retention", "a record is kept for retention.ms"),
     ("tombstone-time", "a tombstone is kept for delete.retention.ms"),
     ("tombstone-replicas", "a tombstone is kept until every replica has it"),

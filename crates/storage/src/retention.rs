@@ -150,7 +150,8 @@ impl Log {
                 i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
             }
         };
-        if largest_timestamp.saturating_sub(now.value()) > CLOCK_SKEW_MS {
+        // A caller that does not know the time passes zero.
+        if now.value() > 0 && largest_timestamp.saturating_sub(now.value()) > CLOCK_SKEW_MS {
             tracing::warn!(
                 segment = %segment.path().display(), largest_timestamp,
                 "a record's timestamp lies in the future and keeps its segment from being deleted by age"

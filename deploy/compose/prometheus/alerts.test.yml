@@ -229,6 +229,22 @@ tests:
       - alertname: RemoteHistoryShared
         eval_time: 1m
 
+  - name: a wrong clock is reported
+    interval: 1m
+    input_series:
+      - series: vltava_clock_skew_seconds{instance="a"}
+        values: -600x5
+      - series: vltava_clock_skew_seconds{instance="b"}
+        values: 1x5
+    alert_rule_test:
+      - alertname: ClockSkewed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels:
+              instance: a
+            exp_annotations:
+              summary: "the clock of a differs from the other nodes'; synchronize the clocks"
+
   - name: the limit of remote segments is reported before it is reached
     interval: 1m
     input_series:

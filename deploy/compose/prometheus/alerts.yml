@@ -150,6 +150,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot delete obsolete objects, so deleted records stay in the object store"
 
+      - alert: ClockSkewed
+        expr: abs(vltava_clock_skew_seconds) > 5
+        for: 5m
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from the other nodes'; synchronize the clocks"
+
       - alert: RestoreCatalogStale
         expr: vltava_remote_catalog_failing == 1 and vltava_remote_store_available == 1
         for: 15m

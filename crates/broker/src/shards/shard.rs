@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant};
 use vltava_coordinator::{Coordinator, Decision, LogRecord, Now, Outcome, Reply, Token};
-use vltava_host::{clock, task};
+use vltava_host::task;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, mutation};
 
 use super::log::{CoordinatorLog, LoadError, Marker, Transaction, replay, replay_batches, to_batches};
@@ -383,6 +383,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
 
     /// Returns whether no timer is due any more.
     fn expire_timers(&mut self) -> bool {
+        self.coordinator.set_deletion_time(self.log.deletion_time());
         let mut slice = Slice::begin();
         while slice.admit() {
             let Some(decision) = self.coordinator.expire(self.now()) else { return true };
@@ -475,7 +476,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     /// Appends and replays, and returns the last offset.
     fn append(&mut self, records: &[LogRecord], transaction: Option<Transaction>) -> Result<Offset, ErrorCode> {
         let mut last_offset = Offset(-1);
-        for (batch, records) in to_batches(records, transaction, clock::now()) {
+        for (batch, records) in to_batches(records, transaction, self.log.now()) {
             last_offset = self.log.append(&batch, self.leader_epoch)?;
             for record in records {
                 replay(&mut self.coordinator, transaction.map(|transaction| transaction.producer_id), record)
@@ -595,7 +596,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         let monotonic = self.started.elapsed().as_millis();
         Now {
             monotonic_ms: u64::try_from(monotonic).expect("the uptime in milliseconds fits in a u64"),
-            wall_clock: clock::now(),
+            wall_clock: self.log.now(),
         }
     }
 

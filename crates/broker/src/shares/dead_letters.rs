@@ -172,7 +172,7 @@ async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
 fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copies_records: bool) -> Built {
     let (group_id, TopicPartition { topic_id, partition }) = (hosted.group_id.to_string(), hosted.log.id());
     let source = Source { group_id, topic: hosted.log.name().topic.clone(), topic_id, partition, copies_records };
-    let mut batch = DeadLetterBatch::new(target.max_bytes, clock::now());
+    let mut batch = DeadLetterBatch::new(target.max_bytes, hosted.log.clock().now());
     let (mut records, mut read_end) = (BTreeMap::new(), Offset(0));
     let failed = |problem| Built { count: 1, batch: Err(problem) };
     for (index, letter) in letters.iter().enumerate() {

@@ -25,6 +25,7 @@ pub(super) struct OffsetExpiry {
     /// The last group that the current retention check has examined.
     last_examined: Option<String>,
     orphans: Option<Orphans>,
+    pub deletion_time: Option<TimestampMs>,
 }
 
 /// Offsets of deleted topics that have yet to be removed.
@@ -84,7 +85,7 @@ impl GroupCoordinator {
                 self.offset_expiry.last_examined = last;
                 return Decision { records, completion: Some(GroupCompletion::GoOnExpiring), ..Decision::nothing() };
             }
-            self.expire_group(group_id, now.wall_clock, &mut records);
+            self.expire_group(group_id, self.offset_expiry.deletion_time.unwrap_or(now.wall_clock), &mut records);
             let topics = self.replicated.offsets.get(group_id).into_iter().flat_map(BTreeMap::values);
             examined += 1 + topics.map(BTreeMap::len).sum::<usize>();
             last = Some(group_id.clone());

@@ -6,7 +6,7 @@
 use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest};
-use vltava_types::{ErrorCode, ProducerId, Uuid};
+use vltava_types::{ErrorCode, ProducerId, TimestampMs, Uuid};
 
 use super::consumer::ConsumerGroups;
 use super::offsets::{CommitKind, PendingPolicy};
@@ -150,6 +150,10 @@ impl Coordinator for GroupService {
 
     fn next_deadline_ms(&self) -> Option<u64> {
         self.0.next_deadline_ms()
+    }
+
+    fn set_deletion_time(&mut self, time: TimestampMs) {
+        self.0.set_deletion_time(time);
     }
 
     fn expire(&mut self, now: Now) -> Option<Decision<Self>> {

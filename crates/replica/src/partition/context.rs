@@ -15,6 +15,7 @@ use vltava_replication::IsolatedBroker;
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 
 use super::{Partition, RemoteReader};
+use crate::cluster_clock::ClusterClock;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
@@ -23,6 +24,7 @@ pub struct PartitionContext {
     pub node_id: BrokerId,
     /// The ISR changes that wait to be sent to the controller.
     pub isr_proposals: IsrProposals,
+    pub(crate) clock: Arc<ClusterClock>,
     pub(super) validator: Validator,
     pub(crate) remote_reader: OnceLock<Weak<dyn RemoteReader>>,
     /// Until it is set, this may be a backup, whose image lists objects that have been deleted since.
@@ -58,6 +60,7 @@ impl PartitionContext {
         Arc::new(Self {
             node_id,
             isr_proposals: IsrProposals::default(),
+            clock: Arc::new(ClusterClock::new()),
             validator: Validator::default(),
             remote_reader: OnceLock::new(),
             is_store_claimed: AtomicBool::new(false),

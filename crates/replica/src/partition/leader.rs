@@ -18,9 +18,7 @@ use vltava_storage::{ReadLimits, StorageError, WarmRead};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, TimestampMs, mutation};
 
 use super::status::Event;
-use super::{
-    Acks, AppendError, AppendOptions, Appended, Partition, ProduceError, Role, State, StreamWaker, wall_clock,
-};
+use super::{Acks, AppendError, AppendOptions, Appended, Partition, ProduceError, Role, State, StreamWaker};
 use crate::dirty_set::DirtySet;
 use crate::partition_config::PartitionConfig;
 
@@ -150,7 +148,7 @@ impl Partition {
     fn validation_rules(&self, options: &AppendOptions, size: usize) -> Result<ValidationRules, AppendError> {
         let state = self.state.lock();
         self.admit(&state, options, size)?;
-        Ok(state.config.validation_rules(options.origin, wall_clock()))
+        Ok(state.config.validation_rules(options.origin, self.context.clock.now()))
     }
 
     fn append_validated<E: From<AppendError>>(

@@ -10,13 +10,23 @@ use vltava_types::{Offset, TimestampMs};
 
 use super::status::Event;
 use super::{Partition, ReplicaOffline, Role, State};
+use crate::cluster_clock::{ClusterClock, NOTHING_EXPIRED};
 use crate::disk::Disk;
 
 impl Partition {
+    /// The clock by which this partition's data expires.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        &self.context.clock
+    }
+
     /// Applies retention, and expires producers that have been idle for `producer_expiration_ms`.
     pub fn clean_up(&self, now: TimestampMs, producer_expiration_ms: i64) -> Result<(), StorageError> {
         if let State { log: Some(log), transactions, .. } = &mut *self.state.lock() {
-            log.producers_mut().expire(now, producer_expiration_ms);
+            // The first call that finds a producer idle records the time.
+            if now != NOTHING_EXPIRED {
+                log.producers_mut().expire(now, producer_expiration_ms);
+            }
             transactions.expire(log.producers(), self.context.now_ms());
         }
         // Records appended from now on wait for the next run, however old they are. Otherwise a fast producer could

@@ -8,7 +8,7 @@ use vltava_protocol::batch::{BatchBuilder, BatchHeader, ControlKind, Origin, Val
 use vltava_replication::{TransactionError, VerificationGuard};
 use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerIdAndEpoch, Sequence, TimestampMs};
 
-use super::{Acks, AppendOptions, Appended, Partition, ProduceError, Role, State, wall_clock};
+use super::{Acks, AppendOptions, Appended, Partition, ProduceError, Role, State};
 
 /// The transactions that hold back a partition's last stable offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Partition {
             return Err(ErrorCode::InvalidRequest);
         }
         let options = AppendOptions { origin: Origin::Coordinator, acks: Acks::All, leader_epoch: Some(epoch) };
-        let now = wall_clock();
+        let now = self.context.clock.now();
         let bytes = marker_batch(marker, now);
         let mut state = self.state.lock();
         self.admit(&state, &options, bytes.len()).map_err(|error| error.code())?;

@@ -21,6 +21,7 @@ use vltava_types::TopicPartition;
 use super::dynamic_config::DynamicConfig;
 use super::hosted_partitions::HostedPartitions;
 use crate::cleaner_config::CleanerConfig;
+use crate::cluster_clock::ClusterClock;
 use crate::partition::Partition;
 use pass::{IoBudget, Outcome, clean};
 pub use status::CleanerStatus;
@@ -28,6 +29,7 @@ pub use status::CleanerStatus;
 pub(super) struct LogCleaner {
     config: DynamicConfig,
     partitions: Arc<HostedPartitions>,
+    clock: Arc<ClusterClock>,
     status: Arc<Mutex<CleanerStatus>>,
 }
 
@@ -44,9 +46,9 @@ struct Scheduler {
 }
 
 impl LogCleaner {
-    pub fn new(config: &DynamicConfig, partitions: &Arc<HostedPartitions>) -> Arc<Self> {
+    pub fn new(config: &DynamicConfig, partitions: &Arc<HostedPartitions>, clock: &Arc<ClusterClock>) -> Arc<Self> {
         let status = Arc::new(Mutex::new(CleanerStatus::new()));
-        Arc::new(Self { config: config.clone(), partitions: Arc::clone(partitions), status })
+        Arc::new(Self { config: config.clone(), partitions: Arc::clone(partitions), clock: Arc::clone(clock), status })
     }
 
     pub fn status(&self) -> CleanerStatus {
@@ -123,7 +125,9 @@ impl Scheduler {
             return None;
         }
         self.status.lock().last_run = Instant::now();
-        if !config.is_enabled {
+        // A pass both sets and applies the delete horizons of tombstones, so an earlier time is no safer than a later one.
+        let time = cleaner.clock.read();
+        if !config.is_enabled || !time.is_confirmed {
             return None;
         }
         let (uncleanable, mut partitions): (Vec<_>, Vec<_>) =
@@ -135,7 +139,7 @@ impl Scheduler {
         partitions.retain(|partition| is_available(partition.id()));
         let status = Arc::clone(&self.status);
         task::blocking(move || {
-            let now = clock::now();
+            let now = time.now;
             let candidates: Vec<_> = partitions
                 .into_iter()
                 .filter_map(|partition| {

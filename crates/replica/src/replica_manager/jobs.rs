@@ -8,6 +8,7 @@ use vltava_host::task::{JoinHandle, blocking, critical, spawn};
 use super::apply::ImageApplier;
 use super::checkpoints::Checkpointer;
 use super::cleaner::LogCleaner;
+use super::clock_monitor::ClockMonitor;
 use super::hosted_partitions::HostedPartitions;
 use super::isolation::IsolationDetector;
 use super::local_broker::LocalBroker;
@@ -74,6 +75,7 @@ impl Jobs {
         let failed_disks = LogDirFailureHandler::run(Arc::downgrade(log_dir_failures), log_dirs.disk_failure());
 
         vec![
+            spawn(critical("clocks", ClockMonitor::new(broker, &context.clock).run())),
             spawn(critical("images", ImageApplier::run(Arc::downgrade(applier)))),
             spawn(critical("isr", isr_changes)),
             spawn(IsolationDetector::run(Arc::downgrade(isolation))),

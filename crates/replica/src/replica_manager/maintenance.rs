@@ -62,9 +62,9 @@ impl Maintenance {
     pub async fn apply_retention(self: Arc<Self>) {
         let producer_expiration_ms = self.config.number("producer.id.expiration.ms");
         task::blocking(move || {
-            let now = clock::now();
+            let (now, deletion_time) = (clock::now(), self.context.clock.deletion_time());
             for partition in self.partitions.all() {
-                if let Err(error) = partition.clean_up(now, producer_expiration_ms) {
+                if let Err(error) = partition.clean_up(deletion_time, producer_expiration_ms) {
                     tracing::error!(partition = %partition.name(), %error, "retention failed");
                 }
             }

@@ -122,8 +122,8 @@ impl InvariantChecker {
     }
 
     /// Records that a broker's clock is now skewed by `offset_ms`.
-    pub fn on_clock_set(&mut self, offset_ms: i64) {
-        self.cleanup.on_clock_set(offset_ms);
+    pub fn on_clock_set(&mut self, broker: i32, offset_ms: i64) {
+        self.cleanup.on_clock_set(broker, offset_ms);
     }
 
     /// Records that a stopped broker's disk has lost or changed durable data, which exempts its replicas from some

@@ -166,7 +166,7 @@ impl Nemesis {
             Fault::Decommission(_) if self.decommission.is_some() => return,
             Fault::Decommission(broker) => self.decommission = Some(Decommission::new(*broker)),
             Fault::ClockSkew(broker, offset_ms) => {
-                world.invariants.on_clock_set(*offset_ms);
+                world.invariants.on_clock_set(*broker, *offset_ms);
                 world.cluster.machine(*broker).set_clock_offset_ms(*offset_ms);
             }
             Fault::SyncFails(broker, disk, flushes, _) => {

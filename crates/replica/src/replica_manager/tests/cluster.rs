@@ -470,7 +470,9 @@ impl Broker {
         let manager = ReplicaManager::open(Arc::new(config), controller, logs).await.expect("logs open");
         let routes = replica::add_routes(Routes::new(), Arc::clone(&manager));
         let server = Arc::new(server::serve(Plane::Data, routes));
-        let accepting = task::spawn(server::accept_peers(listener, Acceptor::new(None, Some(Arc::clone(&server)))));
+        let control = Arc::new(server::serve(Plane::Control, vltava_peer::clock::add_routes(Routes::new())));
+        let accepting =
+            task::spawn(server::accept_peers(listener, Acceptor::new(Some(control), Some(Arc::clone(&server)))));
         let peer = Endpoint { host: "127.0.0.1".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };
         let broker_epoch = register(quorum, id, peer, log_dirs, &manager);
         manager.on_registered(broker_epoch);

@@ -1,10 +1,11 @@
 //! Checks what retention and compaction remove from a replica, and when. Each replica cleans its own log, so clients
 //! would see a mistake only if that replica became the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_broker::cluster_clock::TOLERANCE_MS;
 use vltava_protocol::batch::{Record, batches, records};
 use vltava_storage::{LogReader, ReadLimits};
 use vltava_types::{Offset, TimestampMs, TopicPartition};
@@ -22,13 +23,16 @@ pub(super) struct Cleanup {
     /// The largest timestamp of each batch that no replica has deleted yet.
     retained: BTreeMap<TopicPartition, BTreeMap<Offset, TimestampMs>>,
     tables: BTreeMap<TopicPartition, Table>,
-    /// The largest backward and forward skew of any clock so far. Each broker cleans by its own clock.
+    /// The largest backward and forward skew of any clock so far.
     behind_ms: i64,
     ahead_ms: i64,
+    /// The brokers whose clocks have been ahead.
+    ahead: BTreeSet<i32>,
 }
 
 impl Cleanup {
-    pub fn on_clock_set(&mut self, offset_ms: i64) {
+    pub fn on_clock_set(&mut self, broker: i32, offset_ms: i64) {
+        self.ahead.extend((offset_ms > 0).then_some(broker));
         self.behind_ms = self.behind_ms.max(-offset_ms);
         self.ahead_ms = self.ahead_ms.max(offset_ms);
     }
@@ -49,7 +53,9 @@ impl Cleanup {
         let batches = self.retained.get_mut(&id)?;
         let left = batches.split_off(&log_start_offset);
         let deleted = std::mem::replace(batches, left);
-        let is_young = |timestamp| age_ms(timestamp, now) + self.ahead_ms < RETENTION.as_millis() as i64;
+        // Two wrong clocks can confirm each other.
+        let ahead_ms = if self.ahead.len() > 1 { self.ahead_ms } else { self.ahead_ms.min(TOLERANCE_MS) };
+        let is_young = |timestamp| age_ms(timestamp, now) + ahead_ms < RETENTION.as_millis() as i64;
         deleted.into_iter().find_map(|(offset, timestamp)| is_young(timestamp).then_some(offset))
     }
 

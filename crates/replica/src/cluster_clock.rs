@@ -1,0 +1,144 @@
+//! The local wall clock, checked against those of other nodes (see docs/clocks.md).
+//!
+//! A clock that is ahead would delete live data. One that is behind would write timestamps for which the other brokers
+//! delete it. Both use the median of the nodes' clocks instead. The other clocks are extrapolated with the monotonic
+//! clock, so a jump of the local one is corrected at once.
+
+use parking_lot::RwLock;
+use tokio::time::Instant;
+use vltava_host::clock;
+use vltava_types::{TimestampMs, mutation};
+
+/// A clock this close to the median counts as right. It far exceeds the error of a reading.
+pub const TOLERANCE_MS: i64 = 5_000;
+
+/// Older readings are ignored. That also covers a jump of the monotonic clock.
+pub(crate) const MAX_READING_AGE_MS: i64 = 60_000;
+
+/// The deletion time while the local clock is unconfirmed. Nothing has expired by then.
+pub const NOTHING_EXPIRED: TimestampMs = TimestampMs(0);
+
+/// A broker's source of wall-clock time for timestamps and deletions.
+#[derive(Debug)]
+pub struct ClusterClock {
+    started: Instant,
+    others: RwLock<OtherClocks>,
+}
+
+/// The time at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterTime {
+    /// For timestamps: the local clock, or the median if the local clock is outvoted.
+    pub now: TimestampMs,
+    /// For deletions by age. Never later than the local clock, which sets the modification times of files.
+    pub deletion_time: TimestampMs,
+    /// How far the local clock is ahead of the median. Of two middle clocks, the more distant one counts.
+    pub skew_ms: i64,
+    /// Whether a majority of the clocks has reached `now`.
+    pub is_confirmed: bool,
+}
+
+/// What is known about the other nodes' clocks.
+#[derive(Debug, Default)]
+pub(crate) struct OtherClocks {
+    /// Each wall clock minus [`ClusterClock::monotonic_ms`], ascending.
+    pub offsets_ms: Vec<i64>,
+    pub valid_until_ms: i64,
+    /// Without a reading, nothing may be deleted by age.
+    pub are_required: bool,
+}
+
+impl ClusterClock {
+    /// The clock of a node without peers.
+    pub(crate) fn new() -> Self {
+        Self { started: Instant::now(), others: RwLock::default() }
+    }
+
+    #[must_use]
+    pub fn read(&self) -> ClusterTime {
+        self.others.read().check(clock::now(), self.monotonic_ms())
+    }
+
+    /// See [`ClusterTime::now`].
+    #[must_use]
+    pub fn now(&self) -> TimestampMs {
+        self.read().now
+    }
+
+    /// See [`ClusterTime::deletion_time`].
+    #[must_use]
+    pub fn deletion_time(&self) -> TimestampMs {
+        self.read().deletion_time
+    }
+
+    pub(crate) fn monotonic_ms(&self) -> i64 {
+        i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    pub(crate) fn set(&self, others: OtherClocks) {
+        if !mutation::is_off("cluster-clock") {
+            *self.others.write() = others;
+        }
+    }
+}
+
+impl OtherClocks {
+    fn check(&self, local: TimestampMs, monotonic_ms: i64) -> ClusterTime {
+        if self.offsets_ms.is_empty() || self.valid_until_ms < monotonic_ms {
+            let deletion_time = if self.are_required { NOTHING_EXPIRED } else { local };
+            return ClusterTime { now: local, deletion_time, skew_ms: 0, is_confirmed: !self.are_required };
+        }
+        let local = local.value();
+        let other = |index: usize| self.offsets_ms.get(index).map(|offset| offset.saturating_add(monotonic_ms));
+        // The clock at this index, if the local one is sorted in among the others.
+        let nth = |index: usize| {
+            local.clamp(index.checked_sub(1).and_then(other).unwrap_or(i64::MIN), other(index).unwrap_or(i64::MAX))
+        };
+        // The two differ only for an even number of clocks.
+        let (lower, upper) = (nth(self.offsets_ms.len() / 2), nth(self.offsets_ms.len().div_ceil(2)));
+        let local_or = |time: i64| if time.abs_diff(local) <= TOLERANCE_MS.unsigned_abs() { local } else { time };
+        let now = local_or(local.clamp(lower, upper));
+        ClusterTime {
+            now: TimestampMs(now),
+            deletion_time: TimestampMs(local_or(lower).min(local)),
+            skew_ms: local.saturating_sub(if lower < local { lower } else { upper }),
+            is_confirmed: now <= lower.saturating_add(TOLERANCE_MS),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Takes clocks in seconds, and returns the time for timestamps, the time for deletions and the skew.
+    fn check(local: i64, others: &[i64], elapsed: i64) -> [i64; 3] {
+        let offsets_ms = others.iter().map(|seconds| seconds * 1000).collect();
+        let others = OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true };
+        let time = others.check(TimestampMs(local * 1000), elapsed * 1000);
+        [time.now.value(), time.deletion_time.value(), time.skew_ms].map(|ms| ms / 1000)
+    }
+
+    #[test]
+    fn one_wrong_clock_is_outvoted() {
+        assert_eq!(check(900, &[500, 501], 10), [511, 511, 389]);
+        assert_eq!(check(100, &[500, 501], 0), [500, 100, -400]);
+        assert_eq!(check(900, &[500, 501, 502], 0), [502, 501, 399]);
+        assert_eq!(check(500, &[501, 900], 0), [500, 500, -1]);
+        assert_eq!(check(500, &[100, 499], 0), [500, 500, 1]);
+    }
+
+    #[test]
+    fn the_earlier_of_two_clocks_decides_deletions() {
+        assert_eq!(check(900, &[500], 0), [900, 500, 400]);
+        assert_eq!(check(500, &[900], 0), [500, 500, -400]);
+    }
+
+    #[test]
+    fn only_a_node_without_peers_deletes_without_a_recent_reading() {
+        assert_eq!(check(500, &[], 0), [500, 0, 0]);
+        assert_eq!(check(561, &[500, 500], 61), [561, 0, 0]);
+        assert_eq!(OtherClocks::default().check(TimestampMs(7), 1).deletion_time, TimestampMs(7));
+    }
+}

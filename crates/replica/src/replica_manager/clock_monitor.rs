@@ -1,0 +1,140 @@
+//! Reads the other nodes' clocks for the [`ClusterClock`], and logs when the local one is wrong.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use vltava_metadata::Endpoint;
+use vltava_types::BrokerId;
+
+use super::local_broker::LocalBroker;
+use crate::cluster_clock::{ClusterClock, MAX_READING_AGE_MS, NOTHING_EXPIRED, OtherClocks, TOLERANCE_MS};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The interval until two other clocks have been read, which are needed to outvote one.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Also bounds the error of a reading.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The most nodes that a broker asks.
+const MAX_NODES: usize = 6;
+
+/// A sole voter serves without the other brokers, so it relies on its own clock when they have been silent this long.
+const SOLE_VOTER_WAIT_MS: i64 = 10 * 60_000;
+
+pub(super) struct ClockMonitor {
+    broker: Arc<LocalBroker>,
+    clock: Arc<ClusterClock>,
+    readings: BTreeMap<BrokerId, Reading>,
+    last_answer_ms: i64,
+    /// The state that was logged last.
+    state: State,
+}
+
+struct Reading {
+    at_ms: i64,
+    /// `None` for a node whose release does not report its clock.
+    offset_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Right,
+    Skewed,
+    Unconfirmed,
+}
+
+impl ClockMonitor {
+    /// From here on, a broker with peers deletes nothing by age until one of them has answered.
+    pub fn new(broker: &Arc<LocalBroker>, clock: &Arc<ClusterClock>) -> Self {
+        let monitor = Self {
+            broker: Arc::clone(broker),
+            clock: Arc::clone(clock),
+            readings: BTreeMap::new(),
+            last_answer_ms: clock.monotonic_ms(),
+            state: State::Right,
+        };
+        monitor.publish();
+        monitor
+    }
+
+    pub async fn run(mut self) {
+        loop {
+            let nodes = self.nodes();
+            self.read_clocks(&nodes).await;
+            self.log_change();
+            tokio::time::sleep(if self.readings.len() < nodes.len().min(2) { RETRY_INTERVAL } else { INTERVAL }).await;
+        }
+    }
+
+    /// The other voters, then the live brokers, then the fenced ones.
+    fn nodes(&self) -> BTreeMap<BrokerId, Endpoint> {
+        let (voters, image) = (self.broker.controller.voters().endpoints, self.broker.committed_image());
+        let mut brokers: Vec<_> = image.brokers.values().filter(|it| !voters.contains_key(&it.broker_id)).collect();
+        brokers.sort_by_key(|broker| broker.fenced);
+        let nodes = voters.into_iter().chain(brokers.iter().map(|broker| (broker.broker_id, broker.peer.clone())));
+        nodes.filter(|(id, _)| *id != self.broker.id()).take(MAX_NODES).collect()
+    }
+
+    async fn read_clocks(&mut self, nodes: &BTreeMap<BrokerId, Endpoint>) {
+        let began_ms = self.clock.monotonic_ms();
+        self.readings.retain(|id, reading| nodes.contains_key(id) && began_ms - reading.at_ms < MAX_READING_AGE_MS);
+        self.publish();
+        let mut answers = FuturesUnordered::new();
+        for (id, endpoint) in nodes {
+            answers.push(async move { (*id, vltava_peer::clock::read(endpoint, TIMEOUT).await) });
+        }
+        while let Some((id, answer)) = answers.next().await {
+            let at_ms = self.clock.monotonic_ms();
+            // A process that was paused can get an old answer before it notices the timeout.
+            let is_recent = Duration::from_millis(at_ms.abs_diff(began_ms)) <= TIMEOUT;
+            if let (true, Ok(time)) = (is_recent, answer) {
+                let offset_ms = time.map(|time| time.value().saturating_sub(at_ms));
+                self.readings.insert(id, Reading { at_ms, offset_ms });
+                self.last_answer_ms = at_ms;
+                self.publish();
+            }
+        }
+    }
+
+    fn publish(&self) {
+        let mut offsets_ms: Vec<i64> = self.readings.values().filter_map(|reading| reading.offset_ms).collect();
+        offsets_ms.sort_unstable();
+        let are_all_older_releases = offsets_ms.is_empty() && !self.readings.is_empty();
+        let is_sole_voter = self.broker.controller.voters().endpoints.keys().all(|id| *id == self.broker.id());
+        let has_waited = self.clock.monotonic_ms() - self.last_answer_ms > SOLE_VOTER_WAIT_MS;
+        let is_alone = self.nodes().is_empty() || (is_sole_voter && has_waited);
+        self.clock.set(OtherClocks {
+            offsets_ms,
+            valid_until_ms: self.last_answer_ms + MAX_READING_AGE_MS,
+            are_required: !is_alone && !are_all_older_releases,
+        });
+    }
+
+    fn log_change(&mut self) {
+        let time = self.clock.read();
+        let state = if time.deletion_time == NOTHING_EXPIRED {
+            State::Unconfirmed
+        } else if time.skew_ms.saturating_abs() > TOLERANCE_MS {
+            State::Skewed
+        } else {
+            State::Right
+        };
+        if std::mem::replace(&mut self.state, state) == state {
+            return;
+        }
+        match state {
+            State::Right => tracing::info!("this broker relies on its own clock again"),
+            State::Skewed => tracing::warn!(
+                ahead_ms = time.skew_ms,
+                "this broker's clock differs from the other nodes'; data expires by the earlier time. Synchronize the clocks"
+            ),
+            State::Unconfirmed => {
+                tracing::warn!("no other node has reported its clock; nothing expires until one does")
+            }
+        }
+    }
+}
