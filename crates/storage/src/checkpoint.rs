@@ -6,6 +6,8 @@
 //! <topic> <partition> <offset>
 //! ```
 
+mod limits;
+
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,6 +19,10 @@ use vltava_types::{Offset, PartitionIndex};
 
 use crate::error::AtPath;
 use crate::{PartitionName, StorageError};
+
+use limits::Limits;
+
+type Offsets = BTreeMap<PartitionName, Offset>;
 
 /// One checkpoint file and its contents. Changes are atomic and durable on return: the file is written under a
 /// temporary name and renamed, and the directory is synced. If the disk is full, neither the file nor the contents in
@@ -32,6 +38,7 @@ pub struct OffsetCheckpoint {
     writing: Mutex<()>,
     /// See [`OffsetCheckpoint::remove_file_and_keep_in_memory`].
     has_no_file: AtomicBool,
+    limits: Option<Limits>,
 }
 
 impl OffsetCheckpoint {
@@ -46,7 +53,13 @@ impl OffsetCheckpoint {
     }
 
     fn new(path: PathBuf, offsets: BTreeMap<PartitionName, Offset>) -> Self {
-        Self { path, offsets: Mutex::new(offsets), writing: Mutex::default(), has_no_file: AtomicBool::default() }
+        Self {
+            path,
+            offsets: Mutex::new(offsets),
+            writing: Mutex::default(),
+            has_no_file: AtomicBool::default(),
+            limits: None,
+        }
     }
 
     /// Like [`OffsetCheckpoint::open`], but treats a malformed file as empty, and the next change replaces it. Also
@@ -143,13 +156,16 @@ impl OffsetCheckpoint {
         _writing: &MutexGuard<'_, ()>,
         change: impl FnOnce(&mut BTreeMap<PartitionName, Offset>),
     ) -> Result<(), StorageError> {
-        let mut changed = self.offsets.lock().clone();
+        let old = self.offsets.lock().clone();
+        let mut changed = old.clone();
         change(&mut changed);
+        self.limits.iter().try_for_each(|limits| limits.before_change(&old, &changed))?;
         if !self.has_no_file.load(Ordering::Relaxed) {
             fs::write_atomically(&self.path, print(&changed).as_bytes()).at_or_full(&self.path)?;
         }
+        let lowered = self.limits.iter().try_for_each(|limits| limits.after_change(&old, &changed));
         *self.offsets.lock() = changed;
-        Ok(())
+        lowered
     }
 }
 

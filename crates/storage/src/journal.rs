@@ -30,14 +30,19 @@
 //!
 //! A crash during a commit can leave torn entries, which were never acknowledged. Replay skips them. It cannot tell
 //! them from acknowledged entries that the disk corrupted, so every log of the directory is then marked as possibly
-//! incomplete.
+//! incomplete. So it is if a file is missing or outdated (see [`live_files`]), or if an intact entry does not fit into its
+//! segment (see [`target`]). Such entries are set aside.
 
+mod contents;
 mod file;
 mod format;
+mod live_files;
 mod replay;
+mod target;
 mod write_behind;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -54,8 +59,9 @@ use crate::lazy_file::LazyFile;
 use crate::tail::Chunk;
 use crate::{Flush, StorageError};
 
+pub(crate) use contents::JournalContents;
 use file::JournalFile;
-pub(crate) use replay::{JournalContents, replay};
+pub(crate) use live_files::was_left_open;
 use write_behind::WriteBehind;
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
@@ -87,6 +93,8 @@ pub struct Journal {
     is_closed: AtomicBool,
     /// Held while files are created, recycled or removed.
     maintenance: Mutex<()>,
+    /// The logs that [`Journal::replay_into`] has restored in other directories.
+    replayed_elsewhere: Mutex<BTreeSet<String>>,
 }
 
 /// The outcome of [`Journal::commit`].
@@ -127,6 +135,7 @@ impl Journal {
             needs_maintenance: Notify::new(),
             is_closed: AtomicBool::new(false),
             maintenance: Mutex::default(),
+            replayed_elsewhere: Mutex::default(),
         }
     }
 
@@ -224,7 +233,7 @@ impl Journal {
             let available_bytes = fs::space(&journal.log_dir).map_or(0, |space| space.available_bytes);
             let usable_bytes = available_bytes.saturating_sub(*reserve_bytes);
             journal.write_behind.budget.create_reserve(usable_bytes);
-            journal.files[index].recycle(&journal.log_dir, usable_bytes)
+            journal.files[index].recycle(&journal.log_dir, index, usable_bytes)
         })
         .await
     }
@@ -295,6 +304,7 @@ impl Journal {
         if !sync_together(&self.log_dir, segments.len())? {
             segments.iter().try_for_each(|segment| segment.sync_data())?;
         }
+        live_files::clear(&self.log_dir)?;
         self.files.iter().try_for_each(JournalFile::remove)
     }
 

@@ -95,9 +95,16 @@ impl LogDir {
         let mut has_lost_checkpoint = false;
         // A malformed checkpoint counts as empty. Recovery then scans whole logs, cannot detect lost records, and
         // starts each log at its first segment.
+        let last_start_id = fs::read(path.join(incomplete_logs::START_ID_FILE)).ok();
         let mut checkpoint = |name: &str| {
-            let (checkpoint, was_malformed) = OffsetCheckpoint::open_or_discard(path.join(name))?;
-            has_lost_checkpoint |= was_malformed;
+            let (mut checkpoint, mut is_damaged) = OffsetCheckpoint::open_or_discard(path.join(name))?;
+            // A recovery point that is too high only makes recovery report a loss.
+            if name != RECOVERY_POINT_CHECKPOINT {
+                let limits = path.join(format!("vltava-{}", name.replace("checkpoint", "limits")));
+                is_damaged |= checkpoint.limit_by(limits, last_start_id.as_deref(), start_id);
+            }
+            // Without the cleaner's offsets, the logs are only compacted again.
+            has_lost_checkpoint |= is_damaged && name != CLEANER_CHECKPOINT;
             Ok(Arc::new(checkpoint))
         };
         let incomplete_marks = path.join(incomplete_logs::INCOMPLETE_MARKS_FILE);
@@ -116,9 +123,8 @@ impl LogDir {
             recovery_points: checkpoint(RECOVERY_POINT_CHECKPOINT)?,
             high_watermarks: checkpoint(HIGH_WATERMARK_CHECKPOINT)?,
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
+            cleaned: checkpoint(CLEANER_CHECKPOINT)?,
             has_lost_checkpoint,
-            // If this one is lost, the logs are only compacted again.
-            cleaned: Arc::new(OffsetCheckpoint::open_or_discard(path.join(CLEANER_CHECKPOINT))?.0),
             distrusts_cache: fs::metadata(path.join(FAILED_FILE)).is_ok(),
             progress,
             interrupted_moves: Mutex::default(),
@@ -195,6 +201,10 @@ impl LogDir {
         };
         fs::remove_file(&path).at(&path)?;
         fs::sync_dir(&self.path).at(&self.path)?;
+        if crate::journal::was_left_open(&self.path)? {
+            tracing::warn!(path = %path.display(), "ignoring the clean-shutdown marker of an earlier run");
+            return Ok(None);
+        }
         Ok(parse_clean_shutdown_marker(&contents).filter(|_| !self.distrusts_cache && !self.has_lost_checkpoint))
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use vltava_host::random;
+use vltava_host::{random, task};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::{LoadProgress, LogDir, StorageError};
@@ -49,6 +49,26 @@ impl LogManager {
             manager.online().iter().for_each(|log_dir| log_dir.assume_logs_are_stale(is_any_missing));
         }
         (manager, failed)
+    }
+
+    /// Replays the journal entries of logs that were moved to another directory after a crash. Call it before any
+    /// [`LogDir::load`], which sets aside the entries that remain and reports a failed disk.
+    pub async fn replay_moved_logs(&self) {
+        let log_dirs = self.online();
+        if log_dirs.len() < 2 {
+            return;
+        }
+        task::blocking(move || {
+            let paths: Vec<_> = log_dirs.iter().map(|log_dir| log_dir.path()).collect();
+            // The evidence that a log is complete has stayed in its former directory.
+            let on_found = |index: usize| log_dirs[index].assume_logs_are_stale(false);
+            for log_dir in &log_dirs {
+                if let Err(error) = log_dir.journal().replay_into(&paths, on_found) {
+                    tracing::error!(log_dir = %log_dir.path().display(), %error, "cannot replay the journal into moved logs");
+                }
+            }
+        })
+        .await;
     }
 
     /// The online directories.

@@ -14,13 +14,14 @@
 //! The checkpoint lags behind the flushes, so a truncated batch may also be an acknowledged one that the disk
 //! corrupted. Recovery cannot tell the difference. It reports every truncation, and the log directory marks the log as
 //! possibly incomplete. A log that ends below its checkpointed recovery point or high watermark has certainly lost
-//! data: see [`RecoveryReport::lost_below`].
+//! data: see [`RecoveryReport::lost_below`]. Intact batches after a truncation point are set aside.
 //!
 //! # Steps
 //!
 //! The log directory has already replayed its journal into the segments.
 //!
-//! 1. Complete or discard interrupted compaction swaps, and remove temporary and deleted files.
+//! 1. Complete or discard interrupted compaction swaps, and remove temporary and deleted files. Set aside the segments
+//!    that a compacted one replaces (see [`leftovers`]), and check the epoch checkpoint (see [`epoch_check`]).
 //! 2. Verify the segments, oldest first. A scan starts at the last index entry below the recovery point if that leads
 //!    to a valid batch, and otherwise at the start of the segment, so it reads little more than the unflushed data. It
 //!    rebuilds the indexes of what it reads (see [`rebuild`]).
@@ -32,7 +33,9 @@
 //! Recovery never raises the checkpointed recovery point. After a crash during recovery, the next start scans the same
 //! range again.
 
+mod epoch_check;
 mod epochs;
+mod leftovers;
 mod producers;
 mod rebuild;
 mod transactions;
@@ -120,7 +123,8 @@ impl Log {
             end_offset: Offset(0),
             bytes_since_index_entry: 0,
         };
-        recovery.recover_segments(&contents.segments)?;
+        recovery.recover(&contents.segments)?;
+        let checkpointed_epochs = checkpointed_epochs.filter(|_| !recovery.epochs_are_missing);
 
         // A log that ends below its start offset has no readable record, and is replaced by an empty one.
         let starts_beyond_end = recovery.end_offset < options.log_start_offset;
@@ -293,7 +297,7 @@ struct Recovery<'a> {
     recovery_point: Offset,
     /// The checkpointed recovery point: the log was on disk below it.
     flushed_below: Offset,
-    /// The epoch checkpoint is missing or malformed, so even trusted segments are scanned for their epochs.
+    /// The epoch checkpoint is missing or wrong, so even trusted segments are scanned for their epochs.
     epochs_are_missing: bool,
     checkpointed_epochs: EpochCache,
     /// The epochs of the part recovered so far: from the checkpoint for trusted batches, and from the headers of
@@ -313,14 +317,23 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn recover_segments(&mut self, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
-        let mut rest = base_offsets.iter().copied().peekable();
-        while let Some(base_offset) = rest.next() {
-            let segment = Segment::open(self.directory, base_offset)?;
+    fn recover(&mut self, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
+        let open = |base_offset: &Offset| Segment::open(self.directory, *base_offset);
+        let segments = base_offsets.iter().map(open).collect::<Result<_, _>>()?;
+        let segments = self.remove_superseded(segments)?;
+        segments.iter().for_each(Segment::distrust_largest_timestamp);
+        let disputed = self.check_epochs(&segments)?;
+        self.recover_segments(segments)?;
+        disputed.map_or(Ok(()), |offset| self.resolve_disputed_epoch(offset))
+    }
+
+    fn recover_segments(&mut self, segments: Vec<Segment>) -> Result<(), StorageError> {
+        let mut rest = segments.into_iter();
+        while let Some(segment) = rest.next() {
             if self.is_disconnected(&segment)? {
-                return self.remove_unreachable(std::iter::once(base_offset).chain(rest));
+                return self.cut(None, &std::iter::once(segment).chain(rest).collect::<Vec<_>>());
             }
-            let next = rest.peek().copied();
+            let next = rest.as_slice().first().map(|next| next.base_offset);
             let is_flushed = next.is_some_and(|next| next <= self.recovery_point);
             let is_trusted = (self.clean_shutdown || is_flushed) && self.trust(&segment, next)?;
             if !is_trusted {
@@ -334,9 +347,7 @@ impl Recovery<'_> {
                         self.end_offset = next;
                     }
                     (Some(position), _) => {
-                        self.remove_unreachable(rest)?;
-                        self.report.bytes_cut += segment.size() - position;
-                        segment.truncate_file(position)?;
+                        self.cut(Some((&segment, position)), rest.as_slice())?;
                         self.segments.push(Arc::new(segment));
                         return Ok(());
                     }
@@ -364,19 +375,6 @@ impl Recovery<'_> {
         if self.log_start_offset < end {
             self.report.hole_from.get_or_insert(offset);
         }
-    }
-
-    /// Removes the segments after a truncation point, newest first. The removal need not be durable: if a crash brings
-    /// one back, it does not continue the log, and the next recovery removes it again.
-    fn remove_unreachable(&mut self, base_offsets: impl Iterator<Item = Offset>) -> Result<(), StorageError> {
-        let unreachable: Vec<_> = base_offsets.collect();
-        for base_offset in unreachable.iter().rev() {
-            let path = file_path(self.directory, *base_offset, LOG_SUFFIX);
-            self.report.bytes_cut += fs::metadata(&path).at(&path)?.len();
-            remove_segment_files(self.directory, *base_offset)?;
-        }
-        self.has_removed |= !unreachable.is_empty();
-        Ok(())
     }
 
     /// Whether the log ends before this segment, because a crash disconnected it from the previous one.

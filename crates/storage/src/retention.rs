@@ -131,7 +131,11 @@ impl Log {
             Err(_) => 0,
         };
         let is_excess = excess_bytes > 0 && segment.size() <= excess_bytes;
-        Ok(is_excess || self.is_older_than_retention(segment, now)?)
+        if is_excess || !self.is_older_than_retention(segment, now)? {
+            return Ok(is_excess);
+        }
+        segment.verify_largest_timestamp()?;
+        self.is_older_than_retention(segment, now)
     }
 
     /// Uses the segment's largest timestamp, or the file's modification time if its records have no timestamps.

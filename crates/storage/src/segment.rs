@@ -53,6 +53,8 @@ pub(crate) struct Segment {
     size: AtomicU64,
     /// The largest timestamp, with the last offset of the first batch that has it.
     largest_timestamp: Mutex<Option<TimeEntry>>,
+    /// `largest_timestamp` may come from a time index that has lost its last entries.
+    is_timestamp_unverified: AtomicBool,
     checked: Mutex<Checked>,
     pub offset_index: OffsetIndex,
     pub time_index: TimeIndex,
@@ -124,6 +126,7 @@ impl Segment {
             file: Arc::new(file),
             size: AtomicU64::new(size),
             largest_timestamp: Mutex::new(None),
+            is_timestamp_unverified: AtomicBool::new(false),
             checked: Mutex::default(),
             aborted: RwLock::default(),
             offset_index,
@@ -461,6 +464,24 @@ impl Segment {
     /// Takes the largest timestamp of a sealed segment from its time index.
     pub fn load_largest_timestamp(&self) -> Result<(), StorageError> {
         *self.largest_timestamp.lock() = self.time_index.last()?;
+        Ok(())
+    }
+
+    pub fn distrust_largest_timestamp(&self) {
+        self.is_timestamp_unverified.store(true, Ordering::Relaxed);
+    }
+
+    /// Checks a distrusted largest timestamp against the batches after it, of which there are usually few.
+    pub fn verify_largest_timestamp(&self) -> Result<(), StorageError> {
+        let is_unverified = self.is_timestamp_unverified.load(Ordering::Relaxed);
+        let Some(largest) = self.largest_timestamp().filter(|_| is_unverified) else { return Ok(()) };
+        let mut scan = self.scan(self.indexed_start(Offset(largest.offset), self.size())?, self.size(), Scan::SHORT);
+        while let Some(batch) = none_if_corrupt(scan.next())? {
+            if largest.timestamp < batch.header.max_timestamp.value() && scan.crc_is_valid(&batch)? {
+                self.update_largest_timestamp(&batch.header);
+            }
+        }
+        self.is_timestamp_unverified.store(false, Ordering::Relaxed);
         Ok(())
     }
 

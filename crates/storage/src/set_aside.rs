@@ -18,6 +18,7 @@ use crate::log::ignore_if_full;
 use crate::log_dir::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, name_with_id, unique_name};
 
 pub use reason::SetAsideReason;
+pub(crate) use records::set_aside_segments;
 
 const REASON_FILE: &str = "vltava-set-aside-reason";
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_coordinator::share::{DeadLetter, DeadLetterBatch, Source};
-use vltava_host::clock;
 use vltava_metadata::configs::{ConfigValue, Configs};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateTopics};
 use vltava_metadata::features::SHARE_VERSION;

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::Notify;
 use vltava_coordinator::share::{SharePartition, Snapshot};
-use vltava_host::clock;
 use vltava_metadata::ConfigResource;
 use vltava_metadata::configs::ShareOffsetReset;
 use vltava_types::share::StateWrite;

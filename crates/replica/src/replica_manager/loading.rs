@@ -47,6 +47,7 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
         let (broker, loading) = (Arc::clone(broker), Arc::clone(&log_dir));
         (log_dir, task::spawn(async move { load_directory(broker, &loading).await }))
     };
+    logs.replay_moved_logs().await;
     // The directories load concurrently, and their results are merged in the configured order.
     let loads: Vec<_> = logs.online().into_iter().map(load).collect();
     for (log_dir, load) in loads {
@@ -144,7 +145,7 @@ fn report_lost_logs(loaded: &Loaded) {
 
 /// Adds `log`. A log that was being moved when the last run ended may exist twice; then the newer one is used. The
 /// older one is deleted if the newer one is known to replace it, and set aside otherwise.
-fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
+pub(super) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
     let key = (log.partition.clone(), log.log.topic_id());
     let Some(other) = found.remove(&key) else {
         found.insert(key, log);

@@ -17,7 +17,7 @@ use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uu
 use super::absent::{Absent, MissingLogAction, MissingLogCause, action_for};
 use super::hosted_partitions::{HostedPartitions, NotOpened};
 use super::image_diff::changed_partitions;
-use super::loading::FoundLogs;
+use super::loading::{FoundLogs, add_or_resolve_duplicate};
 use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 use super::log_remover::{LogRemover, UnwantedLog};
@@ -237,6 +237,7 @@ impl LogOpener {
         let name = &replica.name;
         // The name may still be taken by an earlier log of this replica, or of a deleted topic.
         self.remover.remove_queued(name);
+        self.load_if_space_was_lacking(&replica)?;
         let (found, of_deleted_topics) = self.take_found(name, replica.id.topic_id).ok_or(replica.not_created())?;
         self.remover.remove_or_enqueue(of_deleted_topics.into_iter().filter_map(
             |LoadedLog { log, log_dir, .. }| {
@@ -276,6 +277,32 @@ impl LogOpener {
             partition.on_corrupt(&corruption);
         }
         Ok(Opened::Ready(partition))
+    }
+
+    /// Adds a log that start-up could not open on a full disk to the found logs. Fails until there is space.
+    fn load_if_space_was_lacking(&self, replica: &Replica) -> Result<(), NotOpened> {
+        let name = &replica.name;
+        let lacked_space =
+            |_: &PartitionName, why: &mut Absent| matches!(why, Absent::Unreadable(failure) if failure.error.is_full());
+        let absent = self.absent.lock().extract_if(name..=name, lacked_space).next();
+        let Some((name, Absent::Unreadable(mut failure))) = absent else { return Ok(()) };
+        let disk = self.log_dirs.healthy_disks().find(|disk| failure.directory.parent() == Some(disk.log_dir.path()));
+        let disk = disk.ok_or(NotOpened::Unusable)?;
+        match disk.log_dir.load_again(&failure, Arc::clone(&replica.config.log)) {
+            Ok(log) => {
+                tracing::info!(partition = %name, "opened the log now that there is space");
+                add_or_resolve_duplicate(self.found.lock().as_mut().ok_or(replica.not_created())?, log);
+                Ok(())
+            }
+            Err(error) => {
+                if error.is_io() {
+                    disk.on_error(&error);
+                }
+                failure.error = error;
+                self.absent.lock().insert(name, Absent::Unreadable(failure));
+                Err(replica.not_created())
+            }
+        }
     }
 
     fn new_partition(

@@ -18,6 +18,10 @@ const OLDER_IS_AS_GOOD: &str = "an older checkpoint is still correct, and at wor
 
 const ANOTHER_FOLLOWS: &str = "another sync of the same directory follows before anything relies on it";
 
+const TORN_LIMITS: &str = "torn limits are ignored";
+
+const DETECTS_DAMAGE: &str = "the file only detects damage, and an older one at worst makes logs possibly incomplete";
+
 const ZEROS_ONLY: &str = "the next commit would sync the zeros, only more slowly";
 
 /// The syncs whose absence no test detects. Each entry has the synced file, a substring of `function: source line` that
@@ -86,6 +90,14 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
         "it matters only if the power fails between a move and the old directory's removal",
     ),
     ("directory", "sync_name: ", "recovery rebuilds a missing index, by a longer scan"),
+    ("vltava-log-start-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
+    ("vltava-replication-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
+    ("vltava-cleaner-offset-limits.tmp", "limits.rs write: ", TORN_LIMITS),
+    ("directory", "limits.rs write: ", "it matters only if the power fails during the next directory sync"),
+    ("directory", "checkpoints.log_start_offsets.lower(", ANOTHER_FOLLOWS),
+    ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
+    ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
+    ("directory", "live_files.rs ", DETECTS_DAMAGE),
     ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
     ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     (

@@ -18,13 +18,14 @@
 //! `.swap` file. The pass always keeps the last batch of the last source, empty if necessary, so that this range covers
 //! them.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use vltava_host::fs;
 use vltava_types::{Offset, TimestampMs};
 
-use crate::error::AtPath;
+use crate::error::{AtPath, none_if_corrupt};
 use crate::lazy_file::LazyFile;
 use crate::scan::Scan;
 use crate::segment::{
@@ -195,6 +196,11 @@ pub(crate) fn finish_interrupted_swaps(directory: &Path) -> Result<usize, Storag
 fn finish(directory: &Path, base_offset: Offset, segments: &[Offset]) -> Result<(), StorageError> {
     let path = named(directory, base_offset, LOG_SUFFIX, SWAP_SUFFIX);
     let end_offset = end_of(&path)?;
+    if is_outdated(directory, &path, base_offset..end_offset, segments)? {
+        return SUFFIXES
+            .iter()
+            .try_for_each(|suffix| remove_if_present(&named(directory, base_offset, suffix, SWAP_SUFFIX)));
+    }
     for replaced in segments.iter().filter(|segment| base_offset <= **segment && **segment < end_offset) {
         for suffix in SUFFIXES {
             remove_if_present(&file_path(directory, *replaced, suffix))?;
@@ -208,6 +214,30 @@ fn finish(directory: &Path, base_offset: Offset, segments: &[Offset]) -> Result<
     fs::sync_dir(directory).at(directory)?;
     rename_all(directory, base_offset, SWAP_SUFFIX, None)?;
     fs::sync_dir(directory).at(directory)
+}
+
+/// Whether one segment covers the offsets of a `.swap` file, and is not its larger source. The file is then left from an
+/// earlier copy of the directory, and would undo a later compaction.
+fn is_outdated(
+    directory: &Path,
+    swap: &Path,
+    offsets: Range<Offset>,
+    segments: &[Offset],
+) -> Result<bool, StorageError> {
+    let swap_bytes = fs::metadata(swap).at(swap)?.len();
+    for base_offset in segments.iter().copied().take_while(|base_offset| *base_offset <= offsets.start) {
+        // An earlier swap may have replaced it.
+        if fs::metadata(file_path(directory, base_offset, LOG_SUFFIX)).is_err() {
+            continue;
+        }
+        let segment = Segment::open(directory, base_offset)?;
+        let Some(end_offset) = none_if_corrupt(segment.end_below(Offset(i64::MAX)).map(Some))? else { continue };
+        let is_source = (base_offset..end_offset) == offsets && swap_bytes < segment.size();
+        if offsets.end <= end_offset && segments.contains(&end_offset) && !is_source {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The offset after the last batch of a segment file.

@@ -14,7 +14,7 @@ use vltava_types::Offset;
 
 use super::format::{self, FIRST_ENTRY_POSITION};
 use super::writer::{MIN_BYTES, Write, Writer};
-use super::{Commit, JournalAppend};
+use super::{Commit, JournalAppend, live_files};
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
 use crate::{Flush, StorageError};
@@ -230,7 +230,7 @@ impl JournalFile {
     }
 
     /// Empties or creates the file, and opens it for commits. It must be sealed, and its segments synced.
-    pub fn recycle(&self, log_dir: &Path, usable_bytes: u64) -> Result<(), StorageError> {
+    pub fn recycle(&self, log_dir: &Path, index: usize, usable_bytes: u64) -> Result<(), StorageError> {
         let max_size = MAX_BYTES.min(usable_bytes / FREE_SPACE_FACTOR / MIN_BYTES * MIN_BYTES);
         let mut open = self.lock();
         if let Some(open) = open.as_mut() {
@@ -245,7 +245,9 @@ impl JournalFile {
                 let _ = fs::remove_file(&self.path);
             })?,
         };
+        let salt = writer.salt;
         *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, ring: None });
+        live_files::record(log_dir, index, salt)?;
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
     }

@@ -45,6 +45,13 @@ pub(super) struct Decoded {
     pub entries: BTreeMap<String, Vec<Entry>>,
     /// Part of the file was unreadable. A torn commit cannot be distinguished from corruption.
     pub is_corrupt: bool,
+    /// The file has data, but its salt is unknown.
+    pub is_unreadable: bool,
+}
+
+/// The salt after a recycling. It stays odd, and differs in many bits.
+pub(super) const fn next_salt(salt: u64) -> u64 {
+    salt.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 pub(super) fn header(salt: u64) -> Vec<u8> {
@@ -57,13 +64,38 @@ pub(super) fn header(salt: u64) -> Vec<u8> {
 pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend) {
     let (first, last) = (&append.chunks[0], &append.chunks[append.chunks.len() - 1]);
     put_entry(buffer, salt, APPEND, &append.log, |body| {
-        body.put_slice(&append.topic_id.0.0);
-        body.put_i64(append.segment_base_offset.value());
-        body.put_u64(first.position);
-        body.put_i64(first.offsets.start.value());
-        body.put_i64(last.offsets.end.value());
+        put_location(
+            body,
+            append.topic_id,
+            append.segment_base_offset,
+            first.position,
+            first.offsets.start..last.offsets.end,
+        );
         append.chunks.iter().for_each(|chunk| body.put_slice(&chunk.bytes));
     });
+}
+
+/// A whole file with these entries, each with the name of its log.
+pub(super) fn encode(entries: &[(&str, &Entry)]) -> Vec<u8> {
+    // A fixed salt gives the same file when an interrupted replay is repeated.
+    let salt = next_salt(1);
+    let mut file = header(salt);
+    file.resize(FIRST_ENTRY_POSITION, 0);
+    for (log, entry) in entries {
+        put_entry(&mut file, salt, APPEND, log, |body| {
+            put_location(body, entry.topic_id, entry.segment_base_offset, entry.position, entry.offsets.clone());
+            body.put_slice(&entry.bytes);
+        });
+    }
+    file
+}
+
+fn put_location(body: &mut Vec<u8>, topic_id: TopicId, segment: Offset, position: u64, offsets: Range<Offset>) {
+    body.put_slice(&topic_id.0.0);
+    body.put_i64(segment.value());
+    body.put_u64(position);
+    body.put_i64(offsets.start.value());
+    body.put_i64(offsets.end.value());
 }
 
 pub(super) fn put_cancel(buffer: &mut Vec<u8>, salt: u64, log: &str) {
@@ -100,14 +132,19 @@ fn put_entry(buffer: &mut Vec<u8>, salt: u64, kind: u8, log: &str, put_rest: imp
 }
 
 /// Decodes a file. Continues past an unreadable part, because a later entry may cancel an earlier one.
-pub(super) fn decode(file: &Bytes) -> Decoded {
+/// `recorded_salt` is the salt that the file should have.
+pub(super) fn decode_with(file: &Bytes, recorded_salt: Option<u64>) -> Decoded {
     let mut decoded = Decoded::default();
-    let salt = file.get(MAGIC.len()..).and_then(|rest| rest.first_chunk::<8>());
-    let Some(salt) = salt.filter(|salt| file.starts_with(&header(u64::from_be_bytes(**salt)))) else {
+    let Some(salt) = salt_in_header(file).or(recorded_salt) else {
         // A crash while the file is created leaves only zeros.
         decoded.is_corrupt = file.iter().any(|byte| *byte != 0);
+        decoded.is_unreadable = file.iter().skip(FIRST_ENTRY_POSITION).any(|byte| *byte != 0);
         return decoded;
     };
+    // A crash can come between a recycling and the record of its salt.
+    let is_outdated = recorded_salt.is_some_and(|recorded| salt != recorded && salt != next_salt(recorded));
+    decoded.is_corrupt = is_outdated || !file.starts_with(&header(salt));
+    let salt = salt.to_be_bytes();
     let mut position = FIRST_ENTRY_POSITION;
     let find_salt = |from: usize| file.get(from..)?.chunks_exact(ALIGNMENT).position(|word| word == salt);
     while let Some(skipped) = find_salt(position) {
@@ -116,7 +153,18 @@ pub(super) fn decode(file: &Bytes) -> Decoded {
         decoded.is_corrupt |= skipped > 0 || length.is_none();
         position += length.unwrap_or(ALIGNMENT);
     }
+    // The CRC does not cover the salt, so a last entry with a damaged one would pass for an old entry.
+    let is_similar = |word: &[u8]| word.iter().zip(salt).filter(|(found, byte)| *found == byte).count() > ALIGNMENT / 2;
+    decoded.is_corrupt |= file.get(position..position + ALIGNMENT).is_some_and(is_similar);
     decoded
+}
+
+/// The salt on which two of the header's salt, the header's CRC and the first entry agree.
+fn salt_in_header(file: &[u8]) -> Option<u64> {
+    const CRC: Range<usize> = 16..20;
+    let salt_at = |position: usize| take(&mut file.get(position..)?).map(u64::from_be_bytes).filter(|salt| *salt != 0);
+    let salts = [MAGIC.len(), FIRST_ENTRY_POSITION].map(salt_at);
+    salts.into_iter().flatten().find(|salt| salts[0] == salts[1] || file.get(CRC) == header(*salt).get(CRC))
 }
 
 /// Applies the entry at `position` and returns its length; `None` if it is invalid.

@@ -1,59 +1,129 @@
-//! Reads the journal that a crash has left, and writes its entries back to their segments.
+//! Writes the entries of a journal back to their segments, and sets aside those that have no place there.
 
-use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use vltava_host::fs::{self, FileExt};
-use vltava_types::Offset;
+use vltava_host::fs;
 
+use super::contents::{JournalContents, is_log_of, runs, share_segment};
 use super::format::{self, Entry};
-use super::{FILE_NAMES, sync_together};
-use crate::error::{AtPath, none_if_corrupt};
+use super::target::Target;
+use super::{FILE_NAMES, Journal, live_files, sync_together};
+use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
-use crate::segment::{LOG_SUFFIX, file_path};
+use crate::log_dir::{DELETE_SUFFIX, name_of, parse_unique_name};
+use crate::segment::remove_if_present;
 use crate::tail::RESERVE_FILE;
-use crate::{StorageError, partition_metadata};
+use crate::{OffsetCheckpoint, PartitionName, SetAsideReason, StorageError, set_aside, set_aside_bytes};
 
-/// The live entries of a log directory's journal.
-#[derive(Debug, Default)]
-pub(crate) struct JournalContents {
-    log_dir: PathBuf,
-    /// By log, ordered by segment and position.
-    entries: BTreeMap<String, Vec<Entry>>,
-    /// The files with a torn or corrupt part.
-    pub corrupt_files: Vec<PathBuf>,
-}
-
-/// Consecutive entries of one segment.
-struct Run<'a> {
-    segment: PathBuf,
-    entries: &'a [Entry],
-}
-
-/// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync `log_dir`
-/// before any segment changes. Returns false if part of the journal was unreadable, in which case any log may be
-/// missing acknowledged records.
-pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
-    let contents = JournalContents::read(log_dir)?;
-    // Its space is for the appends that the segments lack.
-    let reserve = log_dir.join(RESERVE_FILE);
-    if fs::metadata(&reserve).is_ok() {
-        fs::remove_file(&reserve).at(&reserve)?;
+impl Journal {
+    /// Restores all journaled bytes to their segments, durably, and removes the journal. The caller must sync the log
+    /// directory before any segment changes. Returns false if any log may be missing acknowledged records.
+    pub(crate) fn replay(&self, clean_shutdown: bool, log_starts: &OffsetCheckpoint) -> Result<bool, StorageError> {
+        let log_dir = &self.log_dir;
+        let contents = JournalContents::read(log_dir)?;
+        // Its space is for the appends that the segments lack.
+        remove_if_present(&log_dir.join(RESERVE_FILE))?;
+        let is_complete =
+            self.restore(&contents, clean_shutdown, log_starts).inspect_err(|error| explain_if_full(log_dir, error))?;
+        for path in &contents.corrupt_files {
+            tracing::warn!(path = %path.display(), "part of the journal is torn, corrupt or missing");
+        }
+        live_files::clear(log_dir)?;
+        FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
+        Ok(is_complete && contents.corrupt_files.is_empty())
     }
-    let mut segments = Vec::new();
-    for log in contents.entries.keys() {
-        for run in contents.runs_of(log)? {
-            // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the
-            // disk does not.
-            if run.write().inspect_err(|error| explain_if_full(log_dir, error))? {
-                segments.push(run.segment);
+
+    /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the
+    /// index of such a directory. [`Journal::replay`] sets aside what this has not restored.
+    pub(crate) fn replay_into(&self, others: &[&Path], on_found: impl Fn(usize)) -> Result<(), StorageError> {
+        for (log, entries) in &JournalContents::read(&self.log_dir)?.entries {
+            if is_log_of(&self.log_dir.join(log), &entries[0])? {
+                continue;
+            }
+            for (index, other) in others.iter().enumerate() {
+                if is_log_of(&other.join(log), &entries[0])? {
+                    on_found(index);
+                    let mut segments = Vec::new();
+                    let is_restored = write_log(&other.join(log), entries, &mut segments)?.is_empty();
+                    sync_segments(other, segments)?;
+                    self.replayed_elsewhere.lock().extend(is_restored.then(|| log.clone()));
+                }
             }
         }
+        Ok(())
     }
-    segments.dedup();
+
+    /// Returns whether every entry was written, or is known to be obsolete.
+    fn restore(
+        &self,
+        contents: &JournalContents,
+        clean_shutdown: bool,
+        log_starts: &OffsetCheckpoint,
+    ) -> Result<bool, StorageError> {
+        let replayed_elsewhere = std::mem::take(&mut *self.replayed_elsewhere.lock());
+        let (mut segments, mut unreplayed) = (Vec::new(), Vec::new());
+        for (log, entries) in contents.entries.iter().filter(|(log, _)| !replayed_elsewhere.contains(*log)) {
+            let mut left = write_log(&self.log_dir.join(log), entries, &mut segments)?;
+            // A deletion on a full disk cannot cancel its entries.
+            let log_start_offset = log.parse().ok().and_then(|name| log_starts.get(&name)).unwrap_or_default();
+            left.retain(|entry| log_start_offset < entry.offsets.end);
+            // A clean shutdown has synced all segments, so its journal is from an earlier copy of the directory.
+            if !left.is_empty() && !clean_shutdown && !self.was_deleted(log, left[0])? {
+                tracing::error!(partition = log, entries = left.len(), "journal entries do not fit into any log");
+                unreplayed.extend(left.into_iter().map(|entry| (log.as_str(), entry)));
+            }
+        }
+        sync_segments(&self.log_dir, segments)?;
+        let reason = SetAsideReason::UnreplayedJournal;
+        if !unreplayed.is_empty() {
+            set_aside_bytes(&self.log_dir, FILE_NAMES[0], &format::encode(&unreplayed), reason)?;
+        }
+        for path in &contents.unreadable_files {
+            set_aside(path, reason)?;
+        }
+        Ok(unreplayed.is_empty())
+    }
+
+    /// Whether the entry's log has been renamed for deletion.
+    fn was_deleted(&self, log: &str, entry: &Entry) -> Result<bool, StorageError> {
+        let Ok(name) = log.parse().map(|name: PartitionName| name.shortened()) else { return Ok(false) };
+        if is_log_of(&self.log_dir.join(log), entry)? {
+            return Ok(false);
+        }
+        for found in fs::read_dir(&self.log_dir).at(&self.log_dir)? {
+            let path = found.at(&self.log_dir)?.path();
+            if parse_unique_name(name_of(&path), DELETE_SUFFIX).as_ref() == Some(&name) && is_log_of(&path, entry)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Writes a log's entries, and adds their segments to `segments`. Returns the entries that do not fit.
+fn write_log<'a>(
+    directory: &Path,
+    entries: &'a [Entry],
+    segments: &mut Vec<PathBuf>,
+) -> Result<Vec<&'a Entry>, StorageError> {
+    let mut left = Vec::new();
+    for entries in entries.chunk_by(share_segment) {
+        let target = if is_log_of(directory, &entries[0])? { Target::open(directory, &entries[0])? } else { None };
+        let Some(mut target) = target else {
+            left.extend(entries);
+            continue;
+        };
+        for run in runs(entries) {
+            if !target.write(run)? {
+                left.extend(run);
+            }
+        }
+        segments.push(target.path().to_owned());
+    }
+    Ok(left)
+}
+
+fn sync_segments(log_dir: &Path, segments: Vec<PathBuf>) -> Result<(), StorageError> {
     if !segments.is_empty() {
         tracing::info!(log_dir = %log_dir.display(), segments = segments.len(), "replayed the journal");
     }
@@ -62,13 +132,7 @@ pub(crate) fn replay(log_dir: &Path) -> Result<bool, StorageError> {
             LazyFile::open_and_keep(segment)?.sync_data()?;
         }
     }
-    for path in &contents.corrupt_files {
-        tracing::warn!(path = %path.display(), "skipped a torn or corrupt part of the journal");
-    }
-    for path in FILE_NAMES.map(|name| log_dir.join(name)).iter().filter(|path| fs::metadata(path).is_ok()) {
-        fs::remove_file(path).at(path)?;
-    }
-    Ok(contents.corrupt_files.is_empty())
+    Ok(())
 }
 
 fn explain_if_full(log_dir: &Path, error: &StorageError) {
@@ -78,92 +142,5 @@ fn explain_if_full(log_dir: &Path, error: &StorageError) {
             "the disk is too full to restore records from the journal; free 128 MiB and start again. Do not delete \
              vltava-journal-0 or vltava-journal-1: they may hold the only copy of acknowledged records"
         );
-    }
-}
-
-impl JournalContents {
-    /// Reads both files without changing anything. A directory without a journal has no entries.
-    pub fn read(log_dir: &Path) -> Result<Self, StorageError> {
-        let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
-        for path in FILE_NAMES.map(|name| log_dir.join(name)) {
-            let decoded = match fs::read(&path) {
-                Ok(bytes) => format::decode(&Bytes::from(bytes)),
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                Err(error) => return Err(error).at(&path),
-            };
-            for (log, entries) in decoded.entries {
-                contents.entries.entry(log).or_default().extend(entries);
-            }
-            contents.corrupt_files.extend(decoded.is_corrupt.then_some(path));
-        }
-        for entries in contents.entries.values_mut() {
-            entries.sort_by_key(|entry| (entry.segment_base_offset, entry.position));
-        }
-        Ok(contents)
-    }
-
-    /// The offsets of the log that a replay would restore, if its segments lack any.
-    pub fn missing_from_segments(&self, log: &str) -> Result<Option<Range<Offset>>, StorageError> {
-        let mut missing: Option<Range<Offset>> = None;
-        for run in self.runs_of(log)? {
-            if let Some(offsets) = run.missing()? {
-                missing = Some(missing.map_or(offsets.start, |earlier| earlier.start)..offsets.end);
-            }
-        }
-        Ok(missing)
-    }
-
-    /// The log's entries, grouped into runs. Omits entries with another topic id: an operator may have replaced the
-    /// log's directory.
-    fn runs_of(&self, log: &str) -> Result<Vec<Run<'_>>, StorageError> {
-        let Some(entries) = self.entries.get(log) else { return Ok(Vec::new()) };
-        let directory = self.log_dir.join(log);
-        if !fs::metadata(&directory).map_or_else(|error| error.kind() != ErrorKind::NotFound, |found| found.is_dir()) {
-            return Ok(Vec::new());
-        }
-        let topic_id = none_if_corrupt(partition_metadata::read(&directory))?;
-        let runs = entries.chunk_by(|entry, next| {
-            entry.segment_base_offset == next.segment_base_offset
-                && entry.position + entry.bytes.len() as u64 == next.position
-        });
-        let runs = runs.filter(|entries| topic_id.is_none_or(|topic_id| topic_id == entries[0].topic_id));
-        Ok(runs
-            .map(|entries| Run { segment: file_path(&directory, entries[0].segment_base_offset, LOG_SUFFIX), entries })
-            .collect())
-    }
-}
-
-impl Run<'_> {
-    /// Writes the run to its segment. Returns false if it was skipped: see [`Run::open`].
-    fn write(&self) -> Result<bool, StorageError> {
-        let Some(file) = self.open(true)? else { return Ok(false) };
-        let bytes = self.entries.iter().map(|entry| &entry.bytes[..]).collect::<Vec<_>>().concat();
-        file.write_all_at(&bytes, self.entries[0].position).at_or_full(&self.segment)?;
-        Ok(true)
-    }
-
-    /// The offsets from the first entry that the segment lacks to the end of the run.
-    fn missing(&self) -> Result<Option<Range<Offset>>, StorageError> {
-        let Some(file) = self.open(false)? else { return Ok(None) };
-        for entry in self.entries {
-            let mut stored = vec![0; entry.bytes.len()];
-            match file.read_exact_at(&mut stored, entry.position) {
-                Ok(()) if entry.bytes == stored => {}
-                Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error).at(&self.segment),
-                _ => return Ok(Some(entry.offsets.start..self.entries[self.entries.len() - 1].offsets.end)),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Opens the segment. `None` if the disk has lost the file, or synced bytes that precede the run. The log's
-    /// recovery reports that loss.
-    fn open(&self, for_writing: bool) -> Result<Option<fs::File>, StorageError> {
-        let file = match fs::OpenOptions::new().read(true).write(for_writing).open(&self.segment) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            opened => opened.at(&self.segment)?,
-        };
-        let length = file.metadata().at(&self.segment)?.len();
-        Ok((self.entries[0].position <= length).then_some(file))
     }
 }

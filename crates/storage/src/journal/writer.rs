@@ -35,7 +35,7 @@ pub(super) struct Writer {
     file: LazyFile,
     /// The same file, if its file system supports direct writes.
     pub direct: Option<Arc<File>>,
-    salt: u64,
+    pub salt: u64,
     /// The end of the entries.
     pub position: u64,
     /// The bytes from the last block boundary to `position`.
@@ -66,7 +66,7 @@ impl Writer {
     /// Durably invalidates all entries.
     pub fn write_new_header(&mut self) -> Result<(), StorageError> {
         // Never zero, so that unused space does not match the salt.
-        let salt = random::u64() | 1;
+        let salt = if self.salt == 0 { random::u64() | 1 } else { format::next_salt(self.salt) };
         let mut header = format::header(salt);
         self.write_cached(&header, 0)?;
         self.file.sync_data()?;

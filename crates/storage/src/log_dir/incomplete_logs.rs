@@ -54,7 +54,7 @@ use crate::{PartitionName, RecoveryReport, StorageError};
 pub(crate) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
 const RESET: Offset = Offset(1);
 pub(crate) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
-const START_ID_FILE: &str = "vltava-last-start";
+pub(super) const START_ID_FILE: &str = "vltava-last-start";
 
 impl LogDir {
     /// Whether the log may be missing records that this replica acknowledged.

@@ -24,7 +24,7 @@ use crate::error::AtPath;
 use crate::log::LogOptions;
 use crate::recovery::drop_caches;
 use crate::relocation::{self, DuplicateLog};
-use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError, journal};
+use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError};
 
 /// A log that was found at start-up.
 pub struct LoadedLog {
@@ -78,8 +78,11 @@ impl LogDir {
     ) -> Result<(Vec<LoadedLog>, Vec<LoadFailure>), StorageError> {
         let log_dir = Arc::clone(self);
         let found = task::blocking(move || {
+            for checkpoint in [&log_dir.log_start_offsets, &log_dir.high_watermarks, &log_dir.cleaned] {
+                checkpoint.renew_limits()?;
+            }
             let had_flushed_marker = log_dir.take_flushed_marker()?;
-            let is_journal_intact = journal::replay(&log_dir.path)?;
+            let is_journal_intact = log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets)?;
             // This syncs the directory, and with it the removal of the journal.
             Ok((had_flushed_marker && is_journal_intact, log_dir.find_partitions()?))
         })
@@ -151,6 +154,17 @@ impl LogDir {
         loaded.sort_by(|a, b| a.partition.cmp(&b.partition));
         failures.sort_by(|a, b| a.partition.cmp(&b.partition));
         Ok((loaded, failures))
+    }
+
+    /// Tries again to open a log of this directory that [`LogDir::load`] could not open for lack of space.
+    pub fn load_again(
+        self: &Arc<Self>,
+        failure: &LoadFailure,
+        config: Arc<LogConfig>,
+    ) -> Result<LoadedLog, StorageError> {
+        let mut loaded = self.load_one(&failure.partition, &failure.directory, false, config)?;
+        self.flush_loaded(std::slice::from_mut(&mut loaded))?;
+        Ok(loaded)
     }
 
     /// Makes the recovered logs durable: file by file if there are few, otherwise with one sync of the file system.

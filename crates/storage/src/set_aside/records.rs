@@ -58,6 +58,25 @@ impl LogDir {
     }
 }
 
+/// Keeps a segment's `tail` from a position on, and `whole` segments, of the log that is being recovered in `directory`.
+/// Durable on return.
+pub(crate) fn set_aside_segments(
+    directory: &Path,
+    tail: Option<(&Segment, u64)>,
+    whole: &[&Segment],
+    reason: SetAsideReason,
+) -> Result<(), StorageError> {
+    let topic_id = none_if_corrupt(partition_metadata::read(directory))?;
+    let fill = |item: &Path| {
+        let target = |segment: &Segment| file_path(item, segment.base_offset, LOG_SUFFIX);
+        tail.into_iter().try_for_each(|(segment, position)| copy(segment, position, &target(segment)))?;
+        whole.iter().try_for_each(|segment| link(segment, &target(segment)))?;
+        topic_id.map_or(Ok(()), |topic_id| partition_metadata::write(item, topic_id))
+    };
+    let log_dir = directory.parent().expect("a log is in a log directory");
+    build(log_dir, name_of(directory), u128::from_be_bytes(vltava_host::random::bytes()), reason, fill).map(drop)
+}
+
 /// Identifies the records without reading them. Other records at the same offsets have another leader epoch.
 fn fingerprint(log: &Log, segments: &[&Arc<Segment>], offsets: &Range<Offset>, reason: SetAsideReason) -> u128 {
     let checksum = |text: String| u128::from(crc32c::crc32c(text.as_bytes()));

@@ -115,6 +115,21 @@ pub fn list(directory: &Path) -> Vec<String> {
     names
 }
 
+/// The contents of the set-aside files whose names end with `suffix`.
+pub fn read_set_aside(log_dir: &Path, suffix: &str) -> Vec<u8> {
+    let items = list(log_dir).into_iter().filter(|name| name.ends_with("-stray")).map(|name| log_dir.join(name));
+    let files = items.flat_map(|item| {
+        list(&item).into_iter().filter(|name| name.ends_with(suffix)).map(move |name| item.join(name))
+    });
+    files.flat_map(|path| vltava_host::fs::read(path).expect("readable")).collect()
+}
+
+pub fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = vltava_host::fs::read(path).expect("readable");
+    change(&mut bytes);
+    vltava_host::fs::write(path, bytes).expect("written");
+}
+
 pub fn copy_directory(from: &Path, to: &Path) {
     vltava_host::fs::create_dir_all(to).expect("created");
     for name in list(from) {

@@ -1,6 +1,8 @@
 //! The journal on a real file system. These tests imitate a power loss by overwriting the segment. The simulator tests
 //! real ones.
 
+mod damage;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 mod appending;
 mod batch;
 mod compacting;
+mod damaged_files;
 mod deleting;
 mod flushing;
 mod full_disk;

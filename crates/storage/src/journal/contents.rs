@@ -1,0 +1,106 @@
+//! Reads the journal that a crash has left.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use vltava_host::fs::{self, FileExt};
+use vltava_types::Offset;
+
+use super::format::{self, Entry};
+use super::{FILE_NAMES, live_files};
+use crate::error::{AtPath, none_if_corrupt};
+use crate::segment::{LOG_SUFFIX, file_path};
+use crate::{StorageError, partition_metadata};
+
+/// The live entries of a log directory's journal.
+#[derive(Debug, Default)]
+pub(crate) struct JournalContents {
+    log_dir: PathBuf,
+    /// By log, ordered by segment and position.
+    pub(super) entries: BTreeMap<String, Vec<Entry>>,
+    /// The files that are missing or outdated, or have a torn or corrupt part.
+    pub corrupt_files: Vec<PathBuf>,
+    /// The files with data, but without a known salt to tell which entries are live.
+    pub(super) unreadable_files: Vec<PathBuf>,
+}
+
+impl JournalContents {
+    /// Reads both files without changing anything. A directory without a journal has no entries.
+    pub fn read(log_dir: &Path) -> Result<Self, StorageError> {
+        let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
+        for (name, recorded_salt) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
+            let path = log_dir.join(name);
+            let bytes = match fs::read(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+                read => read.at(&path)?,
+            };
+            let decoded = format::decode_with(&Bytes::from(bytes), recorded_salt);
+            for (log, entries) in decoded.entries {
+                contents.entries.entry(log).or_default().extend(entries);
+            }
+            contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));
+            contents.corrupt_files.extend(decoded.is_corrupt.then_some(path));
+        }
+        for entries in contents.entries.values_mut() {
+            entries.sort_by_key(|entry| (entry.segment_base_offset, entry.position));
+        }
+        Ok(contents)
+    }
+
+    /// The offsets of the log that a replay would restore, if its segments lack any.
+    pub fn missing_from_segments(&self, log: &str) -> Result<Option<Range<Offset>>, StorageError> {
+        let directory = self.log_dir.join(log);
+        let mut missing: Option<Range<Offset>> = None;
+        for run in self.entries.get(log).into_iter().flat_map(|entries| runs(entries)) {
+            if is_log_of(&directory, &run[0])?
+                && let Some(offsets) = missing_from_segment(&directory, run)?
+            {
+                missing = Some(missing.map_or(offsets.start, |earlier| earlier.start)..offsets.end);
+            }
+        }
+        Ok(missing)
+    }
+}
+
+pub(super) fn share_segment(entry: &Entry, next: &Entry) -> bool {
+    (entry.topic_id, entry.segment_base_offset) == (next.topic_id, next.segment_base_offset)
+}
+
+/// Groups a log's entries into consecutive bytes of one segment.
+pub(super) fn runs(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
+    entries.chunk_by(|entry, next| {
+        share_segment(entry, next) && entry.position + entry.bytes.len() as u64 == next.position
+    })
+}
+
+/// Whether the directory exists and has no other topic id than the entry. An operator may have replaced it.
+pub(super) fn is_log_of(directory: &Path, entry: &Entry) -> Result<bool, StorageError> {
+    let exists =
+        fs::metadata(directory).map_or_else(|error| error.kind() != ErrorKind::NotFound, |found| found.is_dir());
+    Ok(exists && none_if_corrupt(partition_metadata::read(directory))?.is_none_or(|id| id == entry.topic_id))
+}
+
+/// The offsets from the first entry that the segment lacks to the end of the run. `None` also if the disk has lost the
+/// segment, or synced bytes that precede the run.
+fn missing_from_segment(directory: &Path, run: &[Entry]) -> Result<Option<Range<Offset>>, StorageError> {
+    let path = file_path(directory, run[0].segment_base_offset, LOG_SUFFIX);
+    let file = match fs::OpenOptions::new().read(true).open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        opened => opened.at(&path)?,
+    };
+    if file.metadata().at(&path)?.len() < run[0].position {
+        return Ok(None);
+    }
+    for entry in run {
+        let mut stored = vec![0; entry.bytes.len()];
+        match file.read_exact_at(&mut stored, entry.position) {
+            Ok(()) if entry.bytes == stored => {}
+            Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error).at(&path),
+            _ => return Ok(Some(entry.offsets.start..run[run.len() - 1].offsets.end)),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,84 @@
+//! The segment that a replay writes to.
+//!
+//! A journal from an earlier copy of the directory, or with a damaged cancel entry, has entries for bytes that were
+//! truncated or compacted since. A replay therefore never overwrites an intact batch with another one.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use vltava_host::fs::{self, FileExt};
+use vltava_protocol::batch::batches;
+
+use super::format::Entry;
+use crate::StorageError;
+use crate::error::{AtPath, none_if_corrupt};
+use crate::index::OffsetIndex;
+use crate::lazy_file::LazyFile;
+use crate::scan::Scan;
+use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, file_path};
+
+pub(super) struct Target {
+    file: LazyFile,
+    length: u64,
+    /// The position of a batch that does not follow the next run.
+    scan_from: u64,
+}
+
+impl Target {
+    /// Opens the segment for runs from `first` on. `None` if it does not exist.
+    pub fn open(directory: &Path, first: &Entry) -> Result<Option<Self>, StorageError> {
+        let path_of = |suffix| file_path(directory, first.segment_base_offset, suffix);
+        let (path, index) = (path_of(LOG_SUFFIX), path_of(OFFSET_INDEX_SUFFIX));
+        let length = match fs::metadata(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            found => found.at(&path)?.len(),
+        };
+        let mut scan_from = 0;
+        if fs::metadata(&index).is_ok() {
+            let index = OffsetIndex::for_reading(index, first.segment_base_offset.value())?;
+            let before = index.last_where(|entry| u64::from(entry.position) < first.position.min(length))?;
+            scan_from = before.map_or(0, |entry| entry.position.into());
+        }
+        Ok(Some(Self { file: LazyFile::new(path), length, scan_from }))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.file.path()
+    }
+
+    /// Writes consecutive entries. Returns false if the segment lacks the bytes before them, or has other batches in
+    /// their place.
+    pub fn write(&mut self, run: &[Entry]) -> Result<bool, StorageError> {
+        let position = run[0].position;
+        if self.length < position || self.has_other_batches(run)? {
+            return Ok(false);
+        }
+        // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the disk
+        // does not.
+        let bytes = run.iter().map(|entry| &entry.bytes[..]).collect::<Vec<_>>().concat();
+        self.file.handle()?.write_all_at(&bytes, position).at_or_full(self.path())?;
+        self.length = self.length.max(position + bytes.len() as u64);
+        self.scan_from = position;
+        Ok(true)
+    }
+
+    fn has_other_batches(&self, run: &[Entry]) -> Result<bool, StorageError> {
+        let first = &run[0];
+        let mut journaled = run.iter().flat_map(|entry| batches(&entry.bytes).map_while(Result::ok));
+        let mut scan = Scan::new(&self.file, self.scan_from, self.length, Scan::SHORT);
+        while let Some(stored) = none_if_corrupt(scan.next())? {
+            let differs = if stored.position < first.position {
+                // Compaction may have moved the run's offsets to an earlier position.
+                first.position < stored.end()
+                    || (first.position == stored.end() && first.offsets.start < stored.header.next_offset())
+            } else {
+                let Some(batch) = journaled.next() else { break };
+                batch.header.crc != stored.header.crc || batch.header.size() != stored.header.size()
+            };
+            if differs {
+                return scan.crc_is_valid(&stored);
+            }
+        }
+        Ok(false)
+    }
+}

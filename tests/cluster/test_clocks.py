@@ -1,0 +1,76 @@
+"""One broker's wall clock is wrong by eight days, which exceeds the default retention of records and group offsets."""
+
+import re
+import subprocess
+import time
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from conftest import create_topic
+from harness.history import EAGER, read_all
+from harness.log_files import partition_directory
+from harness.processes import Broker, Cluster, Home, wait_for
+
+DAY = 86_400
+PARTITIONS = range(3)
+
+
+def produce(cluster: Cluster, topic: str, age: int = 0) -> list[float]:
+    """Writes a record to each partition, and returns their timestamps in seconds."""
+    producer, results = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER}), []
+    for partition in PARTITIONS:
+        producer.produce(topic, b"value", partition=partition, timestamp=int(time.time() - age) * 1000,
+                         on_delivery=lambda error, message: results.append((error, message.timestamp()[1] / 1000)))
+    assert producer.flush(30) == 0 and not any(error for error, _ in results), results
+    return [timestamp for _, timestamp in results]
+
+
+def await_retention(cluster: Cluster) -> None:
+    """Until every running broker has deleted a record that has expired by any of the clocks."""
+    directories = [partition_directory(broker, "expired", it) for broker in cluster.running() for it in PARTITIONS]
+    segments = [segment for directory in directories for segment in directory.glob("*.log")]
+    produce(cluster, "expired", age=30 * DAY)
+    wait_for("retention", lambda: not any(segment.exists() for segment in segments))
+
+
+def skew_days(broker: Broker) -> list[int]:
+    values = re.findall(r"^vltava_clock_skew_seconds (\S+)", broker.get("/metrics")[1], re.M)
+    return [round(int(value) / DAY) for value in values]
+
+
+@pytest.mark.parametrize("days", [8, -8])
+def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
+    offset = tmp_path / "clock-offset"
+    offset.write_text("+0")
+    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
+    faked = Home("127.0.0.1", ("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={offset}",
+                               "FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"))
+    cluster = make_cluster(homes=[faked, Home("127.0.0.1"), Home("127.0.0.1")], log_retention_check_interval_ms="100",
+                           offsets_retention_check_interval_ms="100", offsets_topic_num_partitions="3")
+    wrong = cluster.broker(1)
+    create_topic(cluster, "live", 3, message_timestamp_type="LogAppendTime")
+    create_topic(cluster, "expired", 3)
+    produce(cluster, "live")
+    # These ids hash to the three partitions of the offsets topic.
+    groups = [Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, **EAGER}) for group in "abc"]
+    for group in groups:
+        group.commit(offsets=[TopicPartition("live", 0, 1)], asynchronous=False)
+
+    offset.write_text(f"{days:+}d")
+    wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
+    assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
+    await_retention(cluster)
+
+    wrong.stop()
+    wrong.start()
+    cluster.wait_in_sync("live", "expired", "__consumer_offsets")
+    wait_for("the warning", lambda: "clock differs from the other nodes'" in wrong.log_text())
+    cluster.broker(2).stop()
+    await_retention(cluster)
+
+    assert len(read_all(cluster.bootstrap, "live", 3)) == 6
+    assert all((partition_directory(wrong, "live", index) / f"{0:020}.log").exists() for index in PARTITIONS)
+    for group in groups:
+        assert group.committed([TopicPartition("live", 0)], 30)[0].offset == 1
+        group.close()
