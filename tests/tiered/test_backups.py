@@ -11,6 +11,7 @@ from tiering import Topic, alter, metric, offloaded, spawn, vltava, wait_finding
 
 from harness import log_files
 from harness.processes import Cluster, wait_for
+from harness.recovery import offline
 
 MOVED = "no longer needs its former directories"
 
@@ -103,6 +104,30 @@ def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
     topic.written = original.written
     topic.assert_readable()
     assert {key: files.get(key) for key in before} == before
+
+
+def test_a_recovered_quorum_deletes_no_upload_that_its_log_lacks(start, files):
+    """The surviving log has the newest claim in the store, so only the recovery can make the cluster move."""
+    topic = offloaded(start(files))
+    broker = topic.cluster.broker(1)
+    broker.pause()
+    surviving = shutil.copytree(broker.data / "__cluster_metadata-0", topic.cluster.directory / "surviving")
+    claims = {key for key in files.objects() if "/claims/" in key}
+    broker.resume()
+    topic.write(10)
+    topic.wait_offloaded(0)
+    broker.kill()
+    for key in [key for key in files.objects() if "/claims/" in key]:
+        files.delete(key)
+    for key in claims:
+        files.put(key, b"")
+
+    offline(broker, "recover", "--from", str(surviving))
+    topic.cluster.start()
+    wait_logged(topic, MOVED)
+    vltava(topic.cluster, "topics", "delete", topic.name)
+    vltava(topic.cluster, "restore", "--timeout", "60")
+    topic.assert_readable()
 
 
 def test_an_original_that_loses_the_directory_keeps_its_history(start, files):

@@ -16,6 +16,7 @@ mod map;
 pub mod mirrors;
 pub mod quotas;
 mod record;
+pub mod recovery;
 pub mod remote;
 pub mod scram;
 

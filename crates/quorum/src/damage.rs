@@ -109,15 +109,21 @@ fn check_files(directory: &Path) -> io::Result<()> {
 
 /// The end of the consecutive entries from index `start` on that have a valid CRC.
 fn intact_end(directory: &Path, start: u64) -> io::Result<u64> {
-    let mut paths = fs::read_dir(directory)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
-    paths.sort();
     let mut end = start;
-    for path in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+    for path in segments(directory)? {
         for batch in batches(&fs::read(path)?).map_while(Result::ok).take_while(|batch| batch.verify_crc().is_ok()) {
             end += u64::from(u64::try_from(batch.header.base_offset.value()) == Ok(end));
         }
     }
     Ok(end)
+}
+
+/// The log's segment files, oldest first.
+pub(crate) fn segments(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    paths.sort();
+    Ok(paths)
 }
 
 /// False for a failed or full disk, which a new directory would not cure.

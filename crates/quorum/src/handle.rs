@@ -544,7 +544,7 @@ async fn start(
     let (stop_reason_sender, stop_reason) = watch::channel(None);
     let service = Arc::new(Service {
         identity: identity.clone(),
-        admission: Admission::new(identity.clone(), raft.clone(), images.clone(), stop_reason_sender),
+        admission: Admission::new(identity.clone(), raft.clone(), images.clone(), stop_reason_sender.clone()),
         raft: raft.clone(),
         joins,
         requests: requests.clone(),
@@ -571,7 +571,7 @@ async fn start(
     };
     let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
     tasks.spawn(critical("active controller", active_controller.run()));
-    tasks.spawn(critical("connections", peers::keep_connected(identity.clone())));
+    tasks.spawn(critical("connections", peers::keep_connected(identity.clone(), stop_reason_sender)));
     tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
     tasks.spawn(critical("witness", witness::run(identity.clone(), images.clone())));
     tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));

@@ -24,7 +24,7 @@ const FORMATION_ID_LEVEL: i16 = 2;
 pub(crate) const REMEDY: &str = "a node probably formed a new cluster after it lost its disk, or was restored from a \
                                  backup. If a majority of the original voters still has its logs, stop that node, empty \
                                  its directories, and list all controllers in its controller.quorum.bootstrap.servers. \
-                                 Otherwise delete nothing, and see \"Lost quorum\" in docs/quorum.md";
+                                 Otherwise delete nothing, and see `vltava quorum recover` in docs/data-directories.md";
 
 /// Identifies one formation of a cluster, whatever its cluster id.
 pub(crate) type FormationId = Uuid;

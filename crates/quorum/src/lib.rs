@@ -45,6 +45,7 @@ mod peers;
 pub mod power_loss;
 mod pre_vote;
 mod probe;
+pub mod recovery;
 mod reserve;
 mod retained;
 mod role_state;

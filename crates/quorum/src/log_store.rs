@@ -729,6 +729,11 @@ fn remove_unused(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory)
 }
 
+/// Creates the files of an empty log, without a state file.
+pub(crate) fn create_log(directory: &Path) -> io::Result<()> {
+    Log::create(directory, METADATA_TOPIC_ID, Arc::default(), LogOptions::default()).map(drop).map_err(io_error)
+}
+
 /// The approximate size of an entry in memory.
 fn size_of_entry(entry: &Entry) -> usize {
     let records = match &entry.payload {
@@ -749,7 +754,7 @@ fn encode_entry(entry: &Entry) -> Bytes {
     builder.build()
 }
 
-fn decode_entry(batch: &Bytes, leader_epoch: LeaderEpoch) -> io::Result<Entry> {
+pub(crate) fn decode_entry(batch: &Bytes, leader_epoch: LeaderEpoch) -> io::Result<Entry> {
     let record = batch::records(batch, usize::MAX)
         .map_err(io::Error::other)?
         .next()

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_metadata::Endpoint;
 use vltava_peer::raft::{DescribeResponse, RaftClient};
@@ -22,6 +23,7 @@ use vltava_types::DirectoryId;
 
 use crate::discovery::Answer;
 use crate::identity::{Identity, directory_from_wire};
+use crate::recovery::successor;
 use crate::types::{Member, StoredMembership};
 
 /// How often each connection is used at least, so that a broken one is replaced.
@@ -72,11 +74,15 @@ impl Peers {
     }
 }
 
-/// Keeps this node connected to the members that it may need at any moment. Never returns.
-pub(crate) async fn keep_connected(identity: Arc<Identity>) {
+/// Keeps this node connected to the members that it may need at any moment. Returns only if one of them belongs to a
+/// recovered quorum, which stops Raft.
+pub(crate) async fn keep_connected(identity: Arc<Identity>, stop_reason: watch::Sender<Option<String>>) {
     loop {
-        if let Some(membership) = identity.membership() {
-            connect(&identity, &membership).await;
+        if let Some(membership) = identity.membership()
+            && let Err(recovered) = successor::check_answers(&identity, &connect(&identity, &membership).await)
+        {
+            stop_reason.send_replace(Some(recovered.to_string()));
+            return;
         }
         sleep(INTERVAL).await;
     }
@@ -96,7 +102,8 @@ pub(crate) fn dial(endpoint: &Endpoint) -> (Endpoint, RaftClient) {
     (endpoint.clone(), RaftClient::new(endpoint))
 }
 
-async fn connect(identity: &Identity, membership: &StoredMembership) {
+/// Returns the answers of all nodes that it has reached.
+async fn connect(identity: &Identity, membership: &StoredMembership) -> Vec<Answer> {
     let is_voter = |node_id| membership.voter_ids().any(|voter| voter == node_id);
     let may_be_needed = |node_id| node_id != identity.node_id && (is_voter(identity.node_id) || is_voter(node_id));
     let mut missing: BTreeMap<u64, &Member> =
@@ -109,7 +116,7 @@ async fn connect(identity: &Identity, membership: &StoredMembership) {
         !answers.iter().any(|answer| is_member(&answer.description, *id, member) && is_usual(answer, *id))
     });
     if missing.is_empty() {
-        return;
+        return answers;
     }
     let announced = identity.peers.announced.lock().clone();
     let recorded = missing.iter().flat_map(|(id, member)| announced.get(id).into_iter().chain([&member.endpoint]));
@@ -130,6 +137,7 @@ async fn connect(identity: &Identity, membership: &StoredMembership) {
             identity.peers.found.lock().insert(node_id, found);
         }
     }
+    answers
 }
 
 fn is_member(description: &DescribeResponse, node_id: u64, member: &Member) -> bool {

@@ -27,6 +27,7 @@ use crate::identity::{Identity, directory_from_wire, directory_to_wire, incarnat
 use crate::membership::Join;
 use crate::metrics;
 use crate::pre_vote::{Candidacy, PreVoteLock};
+use crate::recovery::successor;
 use crate::state_machine::Raft;
 use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig};
 use crate::{status, wire};
@@ -135,6 +136,9 @@ impl RaftHandler for Service {
             committed: wire::digest_from_wire(request.committed)?,
             last: wire::digest_from_wire(request.last)?,
         };
+        if successor::predates_recovery(&self.identity, &envelope.formation_id, log) {
+            return Err(CallError::Refused("its metadata log is from before the recovery of the quorum".to_owned()));
+        }
         let directory_id = directory_from_wire(&envelope.sender_directory_id)
             .filter(|directory_id| !directory_id.is_zero())
             .ok_or_else(|| wire::malformed("a node without a directory"))?;

@@ -16,6 +16,7 @@ use crate::identity::{Identity, is_recorded_voter};
 use crate::membership::leads_with_current_image;
 use crate::metrics;
 use crate::peers::{describe, dial};
+use crate::recovery::successor;
 use crate::state_machine::Raft;
 use crate::types::broker_id;
 
@@ -52,6 +53,11 @@ pub enum SeparateCluster {
          and metadata.log.dir"
     )]
     OtherBootstrapServer(BrokerId),
+    #[error(
+        "the metadata quorum was recovered without this node, and node {0} belongs to the new one. Run `vltava quorum \
+         rejoin` with this node's settings, and start it again; it keeps its partitions"
+    )]
+    Recovered(BrokerId),
 }
 
 /// If this node is the only voter in its log, waits until a majority of the configured voters follows it.
@@ -60,6 +66,7 @@ pub(crate) async fn confirm_voters(
     raft: &Raft,
     images: &watch::Receiver<Arc<ClusterImage>>,
 ) -> Result<(), SeparateCluster> {
+    successor::check_known_nodes(identity, raft).await?;
     if identity.voters.keys().eq([&identity.node_id]) {
         return Ok(());
     }
@@ -91,7 +98,7 @@ pub(crate) async fn confirm_voters(
             .await
             .into_iter()
             .map(|answer| answer.description)
-            .filter(|other| other.leader_id.is_some());
+            .filter(|other| other.leader_id.is_some() && !successor::succeeds(identity, other));
         let (followers, separate): (Vec<_>, Vec<_>) =
             with_leader.partition(|other| other.leader_id == Some(identity.node_id));
         // Once a follower has been promoted, another leader may be this cluster's own.
@@ -119,7 +126,7 @@ async fn check_bootstrap_servers(identity: &Identity) -> Result<(), SeparateClus
     for other in describe(others).await.into_iter().map(|answer| answer.description) {
         let is_separate = history::id_from_wire(&other.formation_id) != identity.formation_id()
             || other.cluster_id != identity.cluster_id();
-        if other.leader_id == Some(other.node_id) && is_separate {
+        if other.leader_id == Some(other.node_id) && is_separate && !successor::succeeds(identity, &other) {
             return Err(SeparateCluster::OtherBootstrapServer(broker_id(other.node_id)));
         }
     }

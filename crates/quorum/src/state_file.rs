@@ -44,12 +44,9 @@ pub(crate) struct StateFile {
 }
 
 impl StateFile {
-    /// Reads the directory's state file. If there is none, creates one with a new directory id, durably.
-    pub fn open_or_create(directory: &Path, node_id: u64) -> io::Result<Self> {
-        if let Some(state) = Self::read_if_present(directory)? {
-            return Ok(state);
-        }
-        let state = Self {
+    /// The state of an empty log, with a new directory id.
+    pub fn new(node_id: u64) -> Self {
+        Self {
             node_id,
             directory_id: DirectoryId::from_random(random::bytes()),
             cluster_id: String::new(),
@@ -58,7 +55,15 @@ impl StateFile {
             committed: None,
             purged: None,
             witnessed: Witnessed::new(),
-        };
+        }
+    }
+
+    /// Reads the directory's state file. If there is none, creates one with a new directory id, durably.
+    pub fn open_or_create(directory: &Path, node_id: u64) -> io::Result<Self> {
+        if let Some(state) = Self::read_if_present(directory)? {
+            return Ok(state);
+        }
+        let state = Self::new(node_id);
         state.write(directory)?;
         Ok(state)
     }

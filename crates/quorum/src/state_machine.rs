@@ -165,7 +165,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 /// Sets the image's offset and term.
-fn stamp(image: &mut ClusterImage, log_id: Option<&LogId>) {
+pub(crate) fn stamp(image: &mut ClusterImage, log_id: Option<&LogId>) {
     if let Some(log_id) = log_id {
         image.offset = MetadataOffset(i64::try_from(log_id.index).expect("an index stays below 2^63"));
         image.term = i64::try_from(term_of(log_id)).expect("a term stays below 2^63");
@@ -173,7 +173,7 @@ fn stamp(image: &mut ClusterImage, log_id: Option<&LogId>) {
 }
 
 /// Decodes records, unless this release would lose a part of them or does not support a level that they finalize.
-fn decode_supported(bytes: &[u8]) -> io::Result<Vec<MetadataRecord>> {
+pub(crate) fn decode_supported(bytes: &[u8]) -> io::Result<Vec<MetadataRecord>> {
     let records = codec::decode_records_strictly(bytes).map_err(unsupported)?;
     for record in &records {
         if let MetadataRecord::FeatureLevel { name, level } = record {

@@ -66,6 +66,7 @@ pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspe
 pub use journal::{Commit, Journal};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
+pub use log_dir::stopped::{StoppedDirectory, StoppedLog};
 pub use log_dir::{LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, is_log_file};
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;

@@ -9,6 +9,7 @@ mod loading;
 mod lock;
 mod removal;
 mod siblings;
+pub(crate) mod stopped;
 mod survey;
 
 use std::borrow::Borrow;

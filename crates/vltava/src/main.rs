@@ -14,6 +14,7 @@ mod health;
 mod http;
 mod log_command;
 mod logging;
+mod quorum_command;
 mod ready;
 mod schema_registry;
 mod serve;
@@ -26,10 +27,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use vltava_cli::bootstrap::local_cluster;
 use vltava_cli::console::Console;
 use vltava_cli::{commands, kafka};
+
+use quorum_command::QuorumCommand;
 
 /// A Kafka-compatible event streaming cluster in one binary.
 #[derive(Parser)]
@@ -165,10 +168,15 @@ fn main() -> ExitCode {
     {
         return run_client(async |console| kafka::run(tool, &["--help".to_owned()], console).await);
     }
-    let outcome = match connect::script_command_line(&command_line)
-        .map_or_else(Arguments::parse, Arguments::parse_from)
-        .command
-    {
+    let matches = match connect::script_command_line(&command_line) {
+        Some(words) => program().get_matches_from(words),
+        None => program().get_matches(),
+    };
+    if let Some(command) = QuorumCommand::requested(&matches) {
+        return exit_code(command.run(&mut Console::of_process()));
+    }
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program()).exit());
+    let outcome = match arguments.command {
         Command::Connect(command) => connect::run(command),
         Command::Serve(arguments) if arguments.check => settings::check(&arguments),
         Command::Serve(arguments) => serve::run(&arguments),
@@ -190,11 +198,20 @@ fn main() -> ExitCode {
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
-            clap_complete::generate(shell, &mut Arguments::command().subcommands(tools), "vltava", &mut script);
+            clap_complete::generate(shell, &mut program().subcommands(tools), "vltava", &mut script);
             std::io::stdout().write_all(&script).map_err(Into::into)
         }
         Command::ManPages { directory } => man_pages(&directory),
     };
+    exit_code(outcome)
+}
+
+/// The definition of the whole command line.
+fn program() -> clap::Command {
+    QuorumCommand::add_to(Arguments::command())
+}
+
+fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -237,5 +254,5 @@ fn run_client(command: impl AsyncFnOnce(&mut Console<'static>) -> u8) -> ExitCod
 /// One page for each command.
 fn man_pages(directory: &std::path::Path) -> anyhow::Result<()> {
     vltava_host::fs::create_dir_all(directory)?;
-    Ok(clap_mangen::generate_to(Arguments::command(), directory)?)
+    Ok(clap_mangen::generate_to(program(), directory)?)
 }

@@ -17,6 +17,7 @@ pub mod metrics;
 mod preflight;
 mod quorum_contact;
 mod quorum_controller;
+mod stopped;
 mod stuck_replicas;
 mod view;
 
@@ -51,6 +52,7 @@ use late_broker::LateBroker;
 use late_replicas::LateReplicas;
 use quorum_contact::QuorumContact;
 use quorum_controller::QuorumController;
+pub use stopped::{RecoveryPlan, StoppedNode};
 use view::BrokerView;
 pub use view::{Health, NodeView, Unready};
 

@@ -28,19 +28,24 @@ const IMAGE_SETTINGS: &str = "VLTAVA_DEFAULT_SETTINGS";
 
 /// Reads the settings from all sources. Later sources take precedence.
 pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
+    read_from(arguments.file.as_deref(), &arguments.overrides)
+}
+
+/// [`read`] for another command that takes a node's file and overrides.
+pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Result<ReadConfig> {
     let mut environment = environment::properties(variables());
     image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
     let mut properties = BTreeMap::new();
     let mut image_log_dir = None;
-    if let Some(file) = file(arguments.file.clone(), !environment.is_empty()) {
+    if let Some(file) = file(named_file.map(Path::to_owned), !environment.is_empty()) {
         properties = read_properties(&file)?;
-        if arguments.file.is_none() && std::env::var_os(IMAGE_SETTINGS).is_some_and(|own| file == own) {
+        if named_file.is_none() && std::env::var_os(IMAGE_SETTINGS).is_some_and(|own| file == own) {
             // The operator did not choose this directory, so a mounted volume may replace it.
             image_log_dir = properties.remove("log.dirs");
         }
     }
     properties.extend(environment);
-    for pair in &arguments.overrides {
+    for pair in overrides {
         let (name, value) = split_override(pair)?;
         properties.insert(name, value);
     }

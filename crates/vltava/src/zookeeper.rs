@@ -53,9 +53,7 @@ impl Discovery {
         let known_id = configured_id(config).or(stored.node_id);
         let mut session = None;
         if !stored.peers.is_empty() {
-            // A sole voter starts only if it is among its bootstrap servers.
-            let servers = stored.peers.into_iter().chain([config.peer.advertised.clone()]).collect();
-            *config = with_bootstrap_servers(config, servers)?;
+            *config = with_peers(config, stored)?;
         } else if stored.is_empty {
             session = search::run(config, known_id, &ensemble, &mut host_lock).await?;
         } else if !is_first_on_host && Session::open(&ensemble).await.is_err() {
@@ -101,6 +99,14 @@ pub fn restore_node_id(config: &mut BrokerConfig) {
     }
 }
 
+/// The settings with the quorum that discovery has stored in the directories, for a command that does not start the node.
+pub fn with_stored_quorum(config: BrokerConfig) -> anyhow::Result<BrokerConfig> {
+    match Stored::read(&config) {
+        Some(stored) if uses_discovery(&config) && !stored.peers.is_empty() => with_peers(&config, stored),
+        _ => Ok(config),
+    }
+}
+
 /// Whether ZooKeeper takes the place of a named quorum in these settings.
 pub fn uses_discovery(config: &BrokerConfig) -> bool {
     setting(config, CONNECT).is_some() && named_quorum(config).is_none() && config.roles.broker
@@ -129,6 +135,11 @@ fn set_node_id(config: &mut BrokerConfig, node_id: BrokerId) {
         config.quorum.voters = BTreeMap::from([(node_id, config.peer.advertised.clone())]);
         config.properties.extend(["node.id", "broker.id"].map(|name| (name.to_owned(), node_id.to_string())));
     }
+}
+
+fn with_peers(config: &BrokerConfig, stored: Stored) -> anyhow::Result<BrokerConfig> {
+    // A sole voter starts only if it is among its bootstrap servers.
+    with_bootstrap_servers(config, stored.peers.into_iter().chain([config.peer.advertised.clone()]).collect())
 }
 
 /// Fails if the settings suit only a lone broker, such as a TLS listener that cannot tell nodes from clients.

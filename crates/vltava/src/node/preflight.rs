@@ -20,6 +20,7 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     for path in paths {
+        check_no_interrupted_recovery(path)?;
         match Survey::of(path) {
             Ok(survey) => {
                 check_format(path, &survey)?;
@@ -40,7 +41,8 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
             );
             ensure!(
                 !is_only_voter(config),
-                "{problem}; set metadata.log.dir to the directory that does, or use empty directories for a new cluster"
+                "{problem}; set metadata.log.dir to the directory that does. If it is lost, run `vltava quorum \
+                 recover --from` with another node's copy or a backup (docs/data-directories.md)"
             );
             tracing::warn!("{problem}; this node waits to copy it from the quorum and will not form a new cluster");
         }
@@ -49,7 +51,16 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some() })
 }
 
-fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
+pub fn check_no_interrupted_recovery(path: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !vltava_quorum::recovery::is_interrupted(path),
+        "`vltava quorum recover` or `vltava quorum rejoin` was interrupted in {}; run the same command again",
+        path.display()
+    );
+    Ok(())
+}
+
+pub fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
     let path = path.display();
     ensure!(
         !survey.is_apache_kafka,
@@ -62,7 +73,7 @@ fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
 }
 
 /// `found` are the directories that hold a metadata log.
-fn choose_metadata_log<'a>(config: &'a BrokerConfig, found: &[&'a Path]) -> anyhow::Result<&'a Path> {
+pub fn choose_metadata_log<'a>(config: &'a BrokerConfig, found: &[&'a Path]) -> anyhow::Result<&'a Path> {
     let configured = config.metadata_log_dir.as_path();
     let is_explicit = config.properties.get("metadata.log.dir").is_some_and(|path| !path.is_empty());
     match *found {

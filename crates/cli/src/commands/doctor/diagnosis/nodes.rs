@@ -20,8 +20,8 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
         Quorum::Lost => {
             let problem = "the metadata quorum is lost: no leader can be elected, and no topic or ISR can change";
             let fix = "Start the stopped voters on their own data with `vltava serve FILE`, until a majority runs. If they \
-                       run, check the network between their controller listeners. If their disks are gone, see \
-                       docs/quorum.md#lost-quorum.";
+                       run, check the network between their controller listeners. If their disks are gone, use \
+                       `vltava quorum recover`; see docs/quorum.md#lost-quorum.";
             return vec![Finding::critical(Check::Quorum, problem, fix)];
         }
         Quorum::Available(voters) => voters,
