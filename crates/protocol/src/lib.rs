@@ -11,5 +11,6 @@ pub mod fetch_frame;
 pub mod frame;
 pub mod messages;
 mod refusal;
+pub mod set_aside;
 pub mod share;
 pub mod versions;

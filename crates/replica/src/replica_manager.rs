@@ -10,6 +10,7 @@
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
+//! | unexplained data | `unclaimed`, `topic_recorder`, `set_aside` |
 //! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `clock_monitor` |
 //!
 //! One task applies the images, in order. No other task creates a partition, deletes it or changes its role.
@@ -39,8 +40,11 @@ mod peer_requests;
 mod repair;
 mod roles;
 mod scrub;
+mod set_aside;
 mod shutdown;
 mod tasks;
+mod topic_recorder;
+mod unclaimed;
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -79,6 +83,8 @@ use peer_requests::PeerRequests;
 use repair::Repairer;
 use roles::RoleAssigner;
 use scrub::Scrubber;
+use set_aside::SetAsideSweeper;
+pub use set_aside::SetAsideUsage;
 use shutdown::LogCloser;
 use tasks::Tasks;
 
@@ -158,6 +164,8 @@ impl ReplicaManager {
         let closer =
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
         let jobs = Jobs {
+            recorder: Arc::clone(opener.recorder()),
+            set_aside: SetAsideSweeper::new(&broker, &log_dirs, &applied),
             applier: ImageApplier::new(&broker, roles, opener, remover, &mover, assigned_sender, applied_sender),
             isolation: IsolationDetector::new(&broker, &context, &partitions, &applied),
             maintenance: Maintenance::new(&broker, &config, &context, &log_dirs, &partitions, repairer, &assigned),
@@ -222,6 +230,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {
         &self.context.clock
+    }
+
+    /// The set-aside data of each directory, by reason. It is measured every ten seconds.
+    #[must_use]
+    pub fn set_aside_usage(&self) -> Vec<SetAsideUsage> {
+        self.jobs.set_aside.usage()
     }
 
     /// Lets fetches read from the object store. Only the first call has an effect.

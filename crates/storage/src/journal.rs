@@ -61,6 +61,7 @@ use crate::{Flush, StorageError};
 
 pub(crate) use contents::JournalContents;
 use file::JournalFile;
+pub(crate) use format::decode_appends;
 pub(crate) use live_files::was_left_open;
 use write_behind::WriteBehind;
 

@@ -7,6 +7,7 @@
 //! - [`Flusher`] makes the dirty logs of a directory durable together (group commit), through the directory's
 //!   [`Journal`].
 //! - [`CleaningPass`] compacts a log.
+//! - [`SetAsideStore`] keeps the data that a broker can neither use nor explain.
 //! - [`inspect`] checks the files of a stopped broker.
 //!
 //! This crate does not know which broker leads a partition, and the caller supplies the high watermark. Batches are
@@ -18,6 +19,7 @@
 //! Each module that must survive a crash opens with its argument: `journal`, `log_dir::loading`, `recovery`,
 //! `log_dir::incomplete_logs`, `truncation`, `cleaner::swap` and `relocation`.
 
+mod checked_file;
 mod checkpoint;
 mod cleaner;
 mod compat;
@@ -67,7 +69,9 @@ pub use journal::{Commit, Journal};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
 pub use log_dir::stopped::{StoppedDirectory, StoppedLog};
-pub use log_dir::{LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, is_log_file};
+pub use log_dir::{
+    HostedTopics, LoadFailure, LoadedLog, LogDir, Removal, Survey, UnsyncedLog, is_log_file, request_adoption,
+};
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
 pub use partition_name::{ParsePartitionNameError, PartitionName};
@@ -79,7 +83,10 @@ pub use relocation::{Copied, DuplicateLog, FutureLog, is_newer};
 pub use retention::{DeletedFile, DeletedSegments};
 pub use scrub::SegmentScrub;
 pub use segment::SegmentInfo;
-pub use set_aside::{SetAsideReason, set_aside, set_aside_bytes};
+pub use set_aside::{
+    Redundancy, Salvage, SalvagedBatch, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, set_aside,
+    set_aside_bytes,
+};
 pub use tail::RecentRecords;
 pub use transaction_index::AbortedTransaction;
 

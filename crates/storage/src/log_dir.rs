@@ -1,8 +1,10 @@
 //! One entry of `log.dirs`: the partitions' directories and the checkpoint files beside them.
 
+mod adoption;
 mod checkpoints;
 mod creation;
 mod entries;
+mod hosted_topics;
 mod incomplete_logs;
 mod last_epoch;
 mod loading;
@@ -31,9 +33,13 @@ use crate::{
     meta_properties,
 };
 
+pub use adoption::request_adoption;
 pub use creation::UnsyncedLog;
 pub use entries::is_log_file;
-pub(crate) use entries::{Entry, name_of, name_with_id, parse_unique_name, split_log_file, unique_name};
+pub(crate) use entries::{
+    Entry, name_of, name_with_id, parse_unique_name, split_log_file, strip_unique_suffix, unique_name,
+};
+pub use hosted_topics::HostedTopics;
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use lock::Lock;
 pub use removal::Removal;

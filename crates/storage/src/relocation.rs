@@ -3,7 +3,7 @@
 //! `<topic>-<partition>.<uuid>-future` copies the source log like a follower. When it has caught up, appends pause, the
 //! future log is renamed to the partition's name, and the source is deleted.
 //!
-//! - A crash before the rename leaves an unfinished future log. The next start removes it, and the move starts again.
+//! - A crash before the rename leaves an unfinished future log. The next start sets it aside, and moves again.
 //! - A crash after the rename leaves two logs with the partition's name. The new one has a `vltava-replaces` file that
 //!   names the source's directory, until the source is deleted. [`is_newer`] uses it to choose the new log.
 //! - If the target disk fails after the rename, the source stays in use. It gets a `vltava-stays` file, which overrides

@@ -4,28 +4,45 @@
 //! Start-up ignores these. A file in the item states the reason. A crash or a full disk may leave an item without that
 //! file, and it then counts as a possible last copy.
 
+mod item;
 mod reason;
 mod records;
+mod salvage;
+mod store;
 
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs::{self, Directory};
 use vltava_types::mutation;
 
-use crate::StorageError;
 use crate::error::AtPath;
 use crate::log::ignore_if_full;
 use crate::log_dir::{DELETE_SUFFIX, STRAY_SUFFIX, name_of, name_with_id, unique_name};
+use crate::{PartitionName, StorageError};
 
+pub use item::SetAsideItem;
 pub use reason::SetAsideReason;
 pub(crate) use records::set_aside_segments;
+pub use salvage::{Salvage, SalvagedBatch};
+pub use store::{Redundancy, SetAsideLimits, SetAsideStore};
 
 const REASON_FILE: &str = "vltava-set-aside-reason";
+/// Start-up deletes only directories that are named like a partition.
+const PARTIAL_NAME: &str = "vltava-set-aside-0";
 
 /// Sets aside a file or directory that is directly in a data directory, and returns the item's directory. Durable on
 /// return. After a retriable error `path` is unchanged.
 pub fn set_aside(path: &Path, reason: SetAsideReason) -> Result<PathBuf, StorageError> {
-    let item = path.with_file_name(unique_name(name_of(path), STRAY_SUFFIX));
+    set_aside_as(path, name_of(path), reason)
+}
+
+/// Keeps a future log until its source is known to have survived. On a full disk it stays for the next start.
+pub(crate) fn set_future_aside(path: &Path, partition: &PartitionName) -> Result<(), StorageError> {
+    ignore_if_full(set_aside_as(path, &partition.to_string(), SetAsideReason::InterruptedMove).map(drop))
+}
+
+fn set_aside_as(path: &Path, name: &str, reason: SetAsideReason) -> Result<PathBuf, StorageError> {
+    let item = path.with_file_name(unique_name(name, STRAY_SUFFIX));
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let directory = Directory::open(parent).at(parent)?;
     if fs::metadata(path).at(path)?.is_dir() {
@@ -71,7 +88,7 @@ fn build(
 ) -> Result<PathBuf, StorageError> {
     let item = directory.join(name_with_id(name, id, STRAY_SUFFIX));
     if fs::metadata(&item).is_err() {
-        let partial = directory.join(unique_name(name, DELETE_SUFFIX));
+        let partial = directory.join(unique_name(PARTIAL_NAME, DELETE_SUFFIX));
         fs::create_dir(&partial).at_or_full(&partial)?;
         fill(&partial)
             // This also syncs the directory's other entries.

@@ -1,6 +1,6 @@
 //! `vltava log`: lists and verifies the segments of a log directory, without a broker.
 
-mod discovery;
+pub mod discovery;
 
 use std::path::{Path, PathBuf};
 

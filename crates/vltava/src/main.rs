@@ -18,6 +18,7 @@ mod quorum_command;
 mod ready;
 mod schema_registry;
 mod serve;
+mod set_aside_command;
 mod settings;
 mod signals;
 mod zookeeper;
@@ -56,6 +57,9 @@ enum Command {
     /// Inspect log directories without a broker.
     #[command(subcommand)]
     Log(log_command::LogCommand),
+    /// List, export, adopt or drop the data that a broker on this machine has set aside.
+    #[command(subcommand)]
+    SetAside(set_aside_command::SetAsideCommand),
     #[command(flatten)]
     Connect(connect::Command),
     #[command(flatten)]
@@ -194,6 +198,9 @@ fn main() -> ExitCode {
             Ok(code) => return ExitCode::from(code),
             Err(error) => Err(error),
         },
+        Command::SetAside(command) => {
+            return run_client(async |console| set_aside_command::run(command, console).await);
+        }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];

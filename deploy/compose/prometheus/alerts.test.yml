@@ -260,3 +260,18 @@ tests:
         exp_alerts:
           - exp_annotations:
               summary: "uploads will fail at the limit of remote segments; raise the upload interval or shorten retention"
+
+  - name: set-aside data alerts only if it stays the last copy
+    interval: 1m
+    input_series:
+      - series: vltava_set_aside_last_copies{instance="a", log_dir="/data", reason="diverged"}
+        values: 1 1 1 1 1 1
+      - series: vltava_set_aside_last_copies{instance="a", log_dir="/data", reason="corrupt-log"}
+        values: 0 0 0 0 1 1
+    alert_rule_test:
+      - alertname: SetAsideLastCopy
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: a, log_dir: /data, reason: diverged}
+            exp_annotations:
+              summary: "a has set aside what may be the last copy (diverged); run vltava set-aside list /data"

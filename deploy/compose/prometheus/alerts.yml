@@ -50,6 +50,12 @@ groups:
         annotations:
           summary: "{{ $labels.log_dir }} of {{ $labels.instance }} has {{ $value | humanize1024 }}B left"
 
+      - alert: SetAsideLastCopy
+        expr: vltava_set_aside_last_copies > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} has set aside what may be the last copy ({{ $labels.reason }}); run vltava set-aside list {{ $labels.log_dir }}"
+
       - alert: LogLinesDropped
         expr: increase(vltava_logging_dropped_lines_total[5m]) > 0
         annotations:

@@ -8,6 +8,7 @@ use vltava_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use vltava_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use vltava_protocol::set_aside::encode_last_copies;
 use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
@@ -30,7 +31,16 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeLogDirsReques
         partitions.collect()
     });
     let directories = context.broker.replicas.log_dirs();
-    let results = directories.iter().map(|directory| describe(context.version, directory, &wanted));
+    let set_aside = context.broker.replicas.set_aside_usage();
+    let results = directories.iter().map(|directory| {
+        let mut result = describe(context.version, directory, &wanted);
+        // Earlier versions have no tagged fields.
+        if context.version >= 2 {
+            let here = set_aside.iter().filter(|usage| usage.directory == directory.path);
+            result.unknown_tagged_fields = encode_last_copies(here.map(|usage| usage.last_copies).sum());
+        }
+        result
+    });
     make!(DescribeLogDirsResponse { results: results.collect() })
 }
 

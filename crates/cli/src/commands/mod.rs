@@ -20,6 +20,7 @@ mod quotas;
 mod rebalance;
 mod registry;
 pub mod report;
+pub mod republish;
 mod restore;
 mod schemas;
 mod stall;

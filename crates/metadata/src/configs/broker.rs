@@ -561,6 +561,18 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .honoured()
         .doc("Produce requests are refused while a log directory has less free space."),
+    long("vltava.set.aside.retention.ms", "604800000", Low)
+        .at_least(-1)
+        .honoured()
+        .doc("The running time for which replaced set-aside data is kept. -1 is unlimited."),
+    long("vltava.set.aside.last.copy.retention.ms", "2592000000", Low)
+        .at_least(-1)
+        .honoured()
+        .doc("The running time for which set-aside data that may be the last copy is kept. -1 is unlimited."),
+    long("vltava.set.aside.max.bytes", "10737418240", Low)
+        .at_least(-1)
+        .honoured()
+        .doc("Replaced set-aside data is deleted while a log directory has more set aside. -1 is unlimited."),
     string("vltava.durability", "flush", High)
         .one_of(&["flush", "page-cache"])
         .cluster_wide()

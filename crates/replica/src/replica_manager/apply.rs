@@ -97,6 +97,9 @@ impl ImageApplier {
             }
             if has_seen_registration {
                 applier.opener.forget_missing_directories_if_all_open().await;
+                if applier.remover.is_idle() {
+                    applier.opener.recorder().on_settled(&assigned);
+                }
             }
             let is_done = applier.opener.deferred_logs().is_empty() && applier.remover.is_idle();
             let pause = if is_done { Duration::MAX } else { RETRY_PAUSE };

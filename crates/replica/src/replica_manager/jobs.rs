@@ -16,7 +16,9 @@ use super::log_dir_failure::LogDirFailureHandler;
 use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
 use super::maintenance::Maintenance;
 use super::scrub::Scrubber;
+use super::set_aside::SetAsideSweeper;
 use super::tasks::every;
+use super::topic_recorder::TopicRecorder;
 use crate::isr;
 use crate::partition::PartitionContext;
 
@@ -40,6 +42,8 @@ pub(super) struct Jobs {
     pub maintenance: Arc<Maintenance>,
     pub cleaner: Arc<LogCleaner>,
     pub checkpointer: Arc<Checkpointer>,
+    pub recorder: Arc<TopicRecorder>,
+    pub set_aside: Arc<SetAsideSweeper>,
     pub scrubber: Arc<Scrubber>,
     pub log_dir_failures: Arc<LogDirFailureHandler>,
 }
@@ -53,7 +57,7 @@ impl Jobs {
         log_dirs: &Arc<LogDirs>,
         partitions: &Arc<HostedPartitions>,
     ) -> Vec<JoinHandle<()>> {
-        let Self { applier, isolation, maintenance, cleaner, checkpointer, scrubber, log_dir_failures } = self;
+        let Self { applier, isolation, maintenance, cleaner, checkpointer, scrubber, log_dir_failures, .. } = self;
         let storage = &broker.config.storage;
         let tick_interval = (broker.config.replication.replica_lag_time_max / 2).clamp(MIN_TICK, MAX_TICK);
         let checkpoint_interval =
@@ -85,6 +89,8 @@ impl Jobs {
             spawn(high_watermarks),
             spawn(checkpoints),
             spawn(complete_logs),
+            spawn(TopicRecorder::run(Arc::downgrade(&self.recorder))),
+            spawn(every(self.set_aside.interval(), &self.set_aside, |job| blocking(move || job.sweep()))),
             spawn(critical("log starts", log_starts)),
             spawn(critical("space", free_space)),
             spawn(critical("flushes", hung_disks)),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use vltava_host::clock;
 use vltava_host::task::{self, JoinHandle};
 use vltava_storage::{
-    LoadFailure, LoadedLog, LogDir, LogManager, PartitionName, RecoveryReport, StorageError, is_newer,
+    LoadFailure, LoadedLog, LogDir, LogManager, PartitionName, RecoveryReport, SetAsideReason, StorageError, is_newer,
 };
 use vltava_types::{BrokerEpoch, DirectoryId, TopicId};
 
@@ -144,7 +144,7 @@ fn report_lost_logs(loaded: &Loaded) {
 }
 
 /// Adds `log`. A log that was being moved when the last run ended may exist twice; then the newer one is used. The
-/// older one is deleted if the newer one is known to replace it, and set aside otherwise.
+/// older one is deleted if the newer one is intact and known to replace it, and set aside otherwise.
 pub(super) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
     let key = (log.partition.clone(), log.log.topic_id());
     let Some(other) = found.remove(&key) else {
@@ -157,11 +157,14 @@ pub(super) fn add_or_resolve_duplicate(found: &mut FoundLogs, log: LoadedLog) {
         partition = %name, used = %newer.log.directory().display(), left = %older.log.directory().display(),
         "found two logs of the same partition"
     );
-    let removed = if newer.as_duplicate().replaces == Some(older.log_dir.directory_id()) {
+    let is_intact = newer.recovery.lost_below.is_none() && newer.recovery.hole_from.is_none();
+    let removed = if is_intact && newer.as_duplicate().replaces == Some(older.log_dir.directory_id()) {
         older.log_dir.delete(older.log, clock::now()).and_then(|()| newer.log_dir.forget_replaced(name))
     } else {
         let directory = older.log.directory().to_owned();
-        older.log_dir.set_aside(&directory).map(|_| ())
+        // The older log may have the only copy of what the newer one has lost.
+        let reason = if is_intact { SetAsideReason::Duplicate } else { SetAsideReason::Diverged };
+        older.log_dir.set_aside_directory(&directory, reason).map(drop)
     };
     if let Err(error) = removed {
         tracing::error!(partition = %name, %error, "cannot remove the duplicate log");

@@ -3,6 +3,8 @@
 //! The opener owns the logs that start-up found until an image claims them. It also remembers which logs start-up
 //! missed, so that it never creates an empty log for a replica that the controller may still elect (see `absent`).
 
+mod topic_ids;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{fs, task};
-use vltava_metadata::{ClusterImage, TopicImage};
+use vltava_metadata::ClusterImage;
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError, UnsyncedLog};
 use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
 
@@ -20,7 +22,8 @@ use super::image_diff::changed_partitions;
 use super::loading::{FoundLogs, add_or_resolve_duplicate};
 use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
-use super::log_remover::{LogRemover, UnwantedLog};
+use super::log_remover::LogRemover;
+use super::topic_recorder::TopicRecorder;
 use crate::partition::{Partition, PartitionContext};
 use crate::partition_config::PartitionConfig;
 
@@ -46,6 +49,7 @@ pub(super) struct LogOpener {
     log_dirs: Arc<LogDirs>,
     partitions: Arc<HostedPartitions>,
     remover: Arc<LogRemover>,
+    recorder: Arc<TopicRecorder>,
     /// Logs that start-up found and that no image has claimed yet. `None` once a shutdown has taken them.
     found: Mutex<Option<FoundLogs>>,
     /// Logs that start-up expected and did not find, or could not open.
@@ -70,6 +74,8 @@ struct Replica {
     may_have_existed: bool,
     /// The current leader epoch, if a reassignment is adding the replica.
     added_in: Option<LeaderEpoch>,
+    /// The current leader epoch, if the partition has no other replica.
+    sole_in: Option<LeaderEpoch>,
 }
 
 enum Opened {
@@ -100,6 +106,7 @@ impl LogOpener {
             log_dirs: Arc::clone(log_dirs),
             partitions: Arc::clone(partitions),
             remover: Arc::clone(remover),
+            recorder: TopicRecorder::new(broker.id(), log_dirs, partitions),
             found: Mutex::new(Some(found)),
             absent: Mutex::new(absent),
             log_counts: Mutex::default(),
@@ -183,24 +190,8 @@ impl LogOpener {
         }
     }
 
-    /// Passes the logs that the first image did not claim to the remover.
-    ///
-    /// Such a replica was reassigned or its topic was deleted while this broker was down. But the cluster may also have
-    /// lost its metadata, and then the log is all that is left. So the log of an unknown topic is only set aside.
-    pub fn discard_unclaimed(&self, image: &ClusterImage) {
-        let unclaimed = self.found.lock().as_mut().map(std::mem::take).unwrap_or_default();
-        for ((partition, topic_id), LoadedLog { log, log_dir, .. }) in unclaimed {
-            // Topics are never renamed and never shrink, so the broker did not create this directory.
-            let is_copy = |topic: &Arc<TopicImage>| {
-                topic.name != partition.topic || topic.partition(partition.partition).is_none()
-            };
-            if image.topic(topic_id).is_some_and(is_copy) {
-                tracing::warn!(path = %log.directory().display(), "ignoring a copy of another partition's directory");
-            } else if let Some(disk) = self.log_dirs.disk_of(&log_dir).cloned() {
-                let is_stray = image.topic(topic_id).is_none();
-                self.remover.enqueue(UnwantedLog { partition, log, disk, is_stray });
-            }
-        }
+    pub const fn recorder(&self) -> &Arc<TopicRecorder> {
+        &self.recorder
     }
 
     /// Once every replica has its log, a missing directory can hold nothing that this broker needs.
@@ -228,6 +219,7 @@ impl LogOpener {
             config: self.broker.partition_config(image, id.topic_id),
             is_leader_candidate: self.broker.is_leader_candidate(assignment),
             may_have_existed: may_have_existed || known_from_last_attempt,
+            sole_in: (assignment.replicas.len() == 1).then_some(assignment.leader_epoch),
             added_in: assignment.adding_replicas.contains(&self.broker.id()).then_some(assignment.leader_epoch),
         })
     }
@@ -238,15 +230,8 @@ impl LogOpener {
         // The name may still be taken by an earlier log of this replica, or of a deleted topic.
         self.remover.remove_queued(name);
         self.load_if_space_was_lacking(&replica)?;
-        let (found, of_deleted_topics) = self.take_found(name, replica.id.topic_id).ok_or(replica.not_created())?;
-        self.remover.remove_or_enqueue(of_deleted_topics.into_iter().filter_map(
-            |LoadedLog { log, log_dir, .. }| {
-                // A recreated topic must not inherit records.
-                tracing::warn!(partition = %name, topic_id = %log.topic_id(), "removing a deleted topic's log");
-                let disk = self.log_dirs.disk_of(&log_dir).cloned()?;
-                Some(UnwantedLog { partition: name.clone(), log, disk, is_stray: false })
-            },
-        ));
+        let (found, others) = self.take_found(name, replica.id.topic_id).ok_or(replica.not_created())?;
+        let found = self.resolve_topic_ids(&replica, found, others);
         let corruption = found.as_ref().and_then(LoadedLog::corruption);
         let is_stale = found.as_ref().is_some_and(|found| replica.may_have_missed_tombstones(found));
         let (log, high_watermark, log_dir, is_reset) = match found {
@@ -257,7 +242,7 @@ impl LogOpener {
             }
             None => {
                 let is_reset = self.check_creation(&replica)? == MissingLogAction::Reset;
-                self.set_unreadable_log_aside(name)?;
+                self.set_unreadable_log_aside(&replica)?;
                 let log_dir = self.choose_log_dir()?;
                 if shares_sync && !replica.starts_incomplete() {
                     let created = log_dir.create_unsynced(name, replica.id.topic_id, Arc::clone(&replica.config.log));
@@ -317,7 +302,7 @@ impl LogOpener {
         Ok(Partition::new(id, name, log, high_watermark, config, disk, Arc::clone(&self.context)))
     }
 
-    /// Takes the logs of this name that start-up found: that of the topic, and those of deleted topics. Returns `None`
+    /// Takes the logs of this name that start-up found: that of the topic, and those with other ids. Returns `None`
     /// during a shutdown, when the found logs are closed and must not be mistaken for missing.
     fn take_found(&self, name: &PartitionName, topic_id: TopicId) -> Option<(Option<LoadedLog>, Vec<LoadedLog>)> {
         let mut found = self.found.lock();
@@ -357,24 +342,6 @@ impl LogOpener {
             MissingLogCause::PossiblyLost
         } else {
             MissingLogCause::NewReplica
-        }
-    }
-
-    /// Renames the directory of a log that could not be opened, so that a new log can take its name.
-    fn set_unreadable_log_aside(&self, name: &PartitionName) -> Result<(), NotOpened> {
-        let Some(Absent::Unreadable(failure)) = self.absent.lock().remove(name) else { return Ok(()) };
-        let mut log_dirs = self.log_dirs.disks().iter().map(|disk| &disk.log_dir);
-        let log_dir = log_dirs.find(|log_dir| failure.directory.starts_with(log_dir.path()));
-        match log_dir.ok_or(NotOpened::Unusable)?.set_aside(&failure.directory) {
-            Ok(path) => {
-                let (error, path) = (&failure.error, path.display());
-                tracing::warn!(partition = %name, %error, %path, "set a corrupt log aside");
-                Ok(())
-            }
-            Err(error) => {
-                tracing::error!(partition = %name, %error, "cannot set a corrupt log aside");
-                Err(NotOpened::Unusable)
-            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Deletes the logs of replicas that are no longer assigned to this broker.
 //!
-//! The queue is in memory only. After a crash the next start finds the remaining logs, and no image claims them. A log
-//! whose topic is unknown by then is set aside instead of deleted, because it may be the last copy.
+//! The queue is in memory only. After a crash the next start finds the remaining logs, and no image claims them (see
+//! `unclaimed`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use vltava_host::{clock, task};
 use vltava_storage::{Log, PartitionName, Removal, StorageError};
 
 use super::log_dirs::LogDirs;
+use super::unclaimed::Disposal;
 use crate::disk::Disk;
 
 /// A batch ends after this many logs or this time, so that the image task can look for a newer image.
@@ -38,8 +39,7 @@ pub(super) struct UnwantedLog {
     pub partition: PartitionName,
     pub log: Log,
     pub disk: Arc<Disk>,
-    /// No other broker is known to have had these records, so the log is set aside instead of deleted.
-    pub is_stray: bool,
+    pub disposal: Disposal,
 }
 
 impl LogRemover {
@@ -165,16 +165,12 @@ fn remove_from(
 
 /// Returns the log for a retry if the disk was full or too many files were open.
 fn add_to(removal: &mut Removal<'_>, unwanted: UnwantedLog) -> Option<UnwantedLog> {
-    let UnwantedLog { partition, log, disk, is_stray } = &unwanted;
-    let removed = if *is_stray {
-        removal.set_aside(log).map(|path| {
-            tracing::warn!(
-                %partition, path = %path.display(),
-                "set aside the log of an unknown topic, which may have been deleted while this broker was down"
-            );
-        })
-    } else {
-        removal.delete(log, clock::now()).map(|()| tracing::info!(%partition, "deleted the replica"))
+    let UnwantedLog { partition, log, disk, disposal } = &unwanted;
+    let removed = match disposal {
+        Disposal::SetAside(reason) => removal.set_aside_as(log, *reason).map(drop),
+        Disposal::Delete => {
+            removal.delete(log, clock::now()).map(|()| tracing::info!(%partition, "deleted the replica"))
+        }
     };
     if let Err(error) = &removed {
         if error.is_full() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use vltava_host::task;
 use vltava_metadata::{ClusterImage, ConfigResource, ElectionState, PartitionImage};
 use vltava_replication::{BrokerStatus, DiscardPolicy, PartitionAssignment};
+use vltava_storage::SetAsideReason;
 use vltava_types::{BrokerId, TopicId, TopicPartition};
 
 use super::hosted_partitions::HostedPartitions;
@@ -13,6 +14,7 @@ use super::image_diff::{changed_brokers, changed_partitions};
 use super::local_broker::LocalBroker;
 use super::log_ends::LogEndReporter;
 use super::log_remover::{LogRemover, UnwantedLog};
+use super::unclaimed::{Disposal, continues};
 use crate::partition::{Partition, Tier};
 use crate::partition_config::PartitionConfig;
 use crate::replica_fetcher::Fetchers;
@@ -80,7 +82,9 @@ impl RoleAssigner {
     fn assign_changed(&self, changed: BTreeSet<TopicPartition>, before: &ClusterImage, image: &ClusterImage) {
         let (assigned, unassigned): (BTreeSet<_>, BTreeSet<_>) =
             changed.into_iter().partition(|id| self.broker.assignment(*id, image).is_some());
-        self.stop_replicas(&unassigned);
+        let is_removal = continues(before.offset, image.offset);
+        let disposal = if is_removal { Disposal::Delete } else { Disposal::SetAside(SetAsideReason::Unassigned) };
+        self.stop_replicas(&unassigned, disposal);
         self.mark_stale_replicas(&assigned, before, image);
         let configs = self.changed_configs(before, image);
         self.set_roles(&assigned, image, &configs);
@@ -90,14 +94,14 @@ impl RoleAssigner {
     }
 
     /// Stops serving the replicas and queues their logs for deletion.
-    fn stop_replicas(&self, ids: &BTreeSet<TopicPartition>) {
+    fn stop_replicas(&self, ids: &BTreeSet<TopicPartition>, disposal: Disposal) {
         let partitions = self.partitions.remove_all(ids);
         ids.iter().for_each(|id| self.log_ends.forget(*id));
         for partition in partitions {
             self.fetchers.unfollow(partition.id());
             if let Some(log) = partition.take_log() {
                 let (partition, disk) = (partition.name().clone(), partition.disk());
-                self.remover.enqueue(UnwantedLog { partition, log, disk, is_stray: false });
+                self.remover.enqueue(UnwantedLog { partition, log, disk, disposal });
             }
         }
     }

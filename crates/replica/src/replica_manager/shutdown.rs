@@ -20,6 +20,7 @@ use super::local_broker::LocalBroker;
 use super::log_dirs::{LogDirs, report_to_disk};
 use super::log_opener::LogOpener;
 use super::log_remover::{LogRemover, UnwantedLog};
+use super::unclaimed::Disposal;
 use crate::partition::{Partition, ReplicaOffline};
 
 /// How many logs are closed concurrently.
@@ -85,6 +86,7 @@ impl LogCloser {
         let closer = Arc::clone(self);
         task::blocking(move || {
             let is_clean = closer.write_checkpoints_and_markers(closed, offsets);
+            closer.opener.recorder().record();
             closer.remover.delete_all(to_delete);
             is_clean
         })
@@ -92,7 +94,7 @@ impl LogCloser {
     }
 
     /// Closes the logs that no image has claimed and those that are queued for removal. Also returns the logs to
-    /// delete, each of which the next start would otherwise keep as the last copy of an unknown topic.
+    /// delete, each of which the next start would otherwise set aside.
     fn close_unhosted_logs(&self) -> (Vec<ClosedLog>, Vec<UnwantedLog>) {
         let mut closed = vec![];
         for mut found in self.opener.close().into_values() {
@@ -107,7 +109,7 @@ impl LogCloser {
             let outcome = close(partition, log).map(|()| None);
             closed.push(ClosedLog { partition: partition.clone(), log_dir: disk.log_dir.directory_id(), outcome });
         }
-        unwanted.retain(|unwanted| !unwanted.is_stray);
+        unwanted.retain(|unwanted| unwanted.disposal == Disposal::Delete);
         (closed, unwanted)
     }
 

@@ -143,8 +143,7 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
             }
             Entry::Log(name) | Entry::Unfinished(name) => found.push((name, path)),
             Entry::Deleted => inspection.note(&path, "deleted; the next start removes it"),
-            Entry::Stray => inspection
-                .note(&path, "a log that was set aside because it could not be opened; the broker does not use it"),
+            Entry::Stray => inspection.note(&path, "set aside; see `vltava set-aside list`"),
             Entry::Future(_) => inspection
                 .note(&path, "an unfinished copy from another log directory; the next start restarts the move"),
             Entry::Empty | Entry::Foreign => {

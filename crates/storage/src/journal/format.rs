@@ -204,3 +204,13 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     *bytes = rest;
     Some(*first)
 }
+
+/// The log and the batches of each live append, and whether a part of the file was unreadable.
+pub(crate) fn decode_appends(file: &Bytes) -> (Vec<(String, Bytes)>, bool) {
+    // If the header is destroyed, the first entry still has the salt.
+    let salt = file.get(FIRST_ENTRY_POSITION..).and_then(|mut entry| take(&mut entry)).map(u64::from_be_bytes);
+    let decoded = decode_with(file, salt.filter(|salt| *salt != 0));
+    let logs = decoded.entries.iter();
+    let appends = logs.flat_map(|(log, entries)| entries.iter().map(|entry| (log.clone(), entry.bytes.clone())));
+    (appends.collect(), decoded.is_corrupt)
+}

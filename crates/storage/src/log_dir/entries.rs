@@ -50,7 +50,7 @@ impl Entry {
             Self::by_contents(path, partition)?
         } else if parse_unique_name(name, DELETE_SUFFIX).is_some() {
             Self::Deleted
-        } else if parse_unique_name(name, STRAY_SUFFIX).is_some() {
+        } else if strip_unique_suffix(name, STRAY_SUFFIX).is_some() {
             Self::Stray
         } else {
             future_of(path).map_or(Self::Foreign, Self::Future)
@@ -82,7 +82,8 @@ impl Entry {
 pub fn is_log_file(name: &str) -> bool {
     const TEMPORARY: [&str; 4] = [".tmp", ".deleted", ".cleaned", ".swap"];
     const PER_SEGMENT: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
-    const PER_LOG: [&str; 6] = [
+    const PER_LOG: [&str; 7] = [
+        "vltava-adopt",
         "partition.metadata",
         "leader-epoch-checkpoint",
         "vltava-begins-anew",
@@ -118,7 +119,12 @@ pub(crate) fn name_of(directory: &Path) -> &str {
 
 /// The partition in a name made by [`unique_name`].
 pub(crate) fn parse_unique_name(name: &str, suffix: &str) -> Option<PartitionName> {
-    let (partition, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
+    strip_unique_suffix(name, suffix)?.parse().ok()
+}
+
+/// The name that was passed to [`unique_name`].
+pub(crate) fn strip_unique_suffix<'a>(name: &'a str, suffix: &str) -> Option<&'a str> {
+    let (original, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
     let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    partition.parse().ok().filter(|_| is_id)
+    is_id.then_some(original)
 }

@@ -24,6 +24,7 @@ use crate::error::AtPath;
 use crate::log::LogOptions;
 use crate::recovery::drop_caches;
 use crate::relocation::{self, DuplicateLog};
+use crate::segment::LOG_SUFFIX;
 use crate::{Flush, Log, LogConfig, PartitionName, RecoveryReport, StorageError};
 
 /// A log that was found at start-up.
@@ -229,7 +230,7 @@ impl LogDir {
                 Entry::Deleted => remove(&path, "a deleted log")?,
                 Entry::Unfinished(_) => remove(&path, "an empty log whose creation was interrupted")?,
                 Entry::Future(partition) => {
-                    remove(&path, "the incomplete copy of a log")?;
+                    crate::set_aside::set_future_aside(&path, &partition)?;
                     self.interrupted_moves.lock().push(partition);
                 }
                 Entry::Empty | Entry::Stray | Entry::Foreign => {
@@ -249,6 +250,8 @@ impl LogDir {
         let entry = Entry::at(path).and_then(|entry| match entry {
             // The failed sync may have been that of a new log, whose topic id is then only in the page cache.
             Entry::Log(_) if self.distrusts_cache && !is_known => drop_caches(path).and_then(|()| Entry::at(path)),
+            // Only a completed creation gets a recovery point, so this empty log has lost its topic id.
+            Entry::Unfinished(partition) if is_known && has_segment(path) => Ok(Entry::Log(partition)),
             entry => Ok(entry),
         });
         match entry {
@@ -261,7 +264,7 @@ impl LogDir {
         }
     }
 
-    fn load_one(
+    pub(super) fn load_one(
         self: &Arc<Self>,
         partition: &PartitionName,
         directory: &Path,
@@ -305,6 +308,11 @@ impl LogDir {
         let high_watermark = trusted.clamp(log.log_start_offset(), log.log_end_offset());
         Ok(LoadedLog { partition: partition.clone(), log, recovery, high_watermark, log_dir: Arc::clone(self) })
     }
+}
+
+fn has_segment(directory: &Path) -> bool {
+    let is_segment = |file: fs::DirEntry| file.path().extension().is_some_and(|extension| extension == LOG_SUFFIX);
+    fs::read_dir(directory).is_ok_and(|files| files.flatten().any(is_segment))
 }
 
 fn remove(directory: &Path, what: &str) -> Result<(), StorageError> {

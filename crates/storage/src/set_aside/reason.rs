@@ -6,6 +6,10 @@ use std::fmt;
 pub enum SetAsideReason {
     /// The metadata has no topic with the log's id, and nothing shows that the topic was deleted.
     UnknownTopicId,
+    /// The topic was deleted while the broker was down.
+    DeletedTopic,
+    /// The partial copy of a log that was moving between log directories.
+    InterruptedMove,
     /// `partition.metadata` is missing or malformed.
     MissingTopicId,
     /// The metadata assigns the partition to other brokers, and nothing shows that it was moved there.
@@ -32,6 +36,8 @@ impl SetAsideReason {
     pub const fn name(self) -> &'static str {
         match self {
             Self::UnknownTopicId => "unknown-topic-id",
+            Self::DeletedTopic => "deleted-topic",
+            Self::InterruptedMove => "interrupted-move",
             Self::MissingTopicId => "missing-topic-id",
             Self::Unassigned => "unassigned",
             Self::Unreadable => "unreadable",
@@ -47,6 +53,8 @@ impl SetAsideReason {
     /// Every reason of this release.
     pub const ALL: &[Self] = &[
         Self::UnknownTopicId,
+        Self::DeletedTopic,
+        Self::InterruptedMove,
         Self::MissingTopicId,
         Self::Unassigned,
         Self::Unreadable,

@@ -18,5 +18,6 @@ mod regions;
 mod relocating;
 mod retaining;
 mod scrubbing;
+mod setting_aside;
 mod skipping;
 mod truncating;

@@ -7,6 +7,7 @@ mod kafka_names;
 mod mirrors;
 mod out;
 mod remote;
+mod set_aside;
 mod shares;
 mod state;
 
@@ -89,6 +90,7 @@ impl Collector for Scrape {
             partitions(out, broker, replicas)?;
             traffic(out, broker)?;
             log_directories(out, &replicas.log_dirs)?;
+            set_aside::encode(out, &broker.replicas.set_aside_usage())?;
             cleaner(out, broker)?;
             group_lags(out, broker)?;
             shares::encode(out, broker)?;

@@ -23,6 +23,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         tiering::stores,
         tiering::objects,
         nodes::disks,
+        nodes::set_aside_data,
         partitions::replication,
         schemas::topic,
         partitions::transactions,

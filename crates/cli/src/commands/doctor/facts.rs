@@ -117,6 +117,8 @@ pub struct Directory {
     pub largest_replicas: BTreeMap<String, i64>,
     /// Whether a replica is being moved here from another directory.
     pub has_future_replica: bool,
+    /// The set-aside items that may be the last copy of their records.
+    pub last_copies: u64,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -1099,6 +1099,9 @@ async fn a_restarted_broker_removes_the_logs_that_are_no_longer_assigned_to_it()
     let topics = ["kept", "moved", "deleted"].map(|name| cluster.create_topic(name, &[&[2]], &[]));
     let [kept, moved, deleted] = topics.map(partition_of);
     produce(&cluster.leader(kept).await, &["a"]).await.expect("the replica is the leader");
+    for id in [moved, deleted] {
+        produce(&cluster.leader(id).await, &["a"]).await.expect("the replica is the leader");
+    }
     let directories =
         [cluster.leader(moved).await, cluster.leader(deleted).await].map(|partition| directory_of(&partition));
     cluster.reassign(moved, &[1, 2]);

@@ -7,6 +7,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use vltava_protocol::messages::describe_producers_response::ProducerState;
+use vltava_protocol::set_aside::decode_last_copies;
 use vltava_types::ErrorCode;
 
 use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates, value};
@@ -158,6 +159,7 @@ fn directory(described: &DescribeLogDirsResult) -> Directory {
         space: (described.usable_bytes >= 0 && described.total_bytes > 0)
             .then_some((described.usable_bytes, described.total_bytes)),
         largest_replicas: largest.collect(),
+        last_copies: decode_last_copies(&described.unknown_tagged_fields),
         has_future_replica: replicas.any(|replica| replica.is_future_key),
     }
 }

@@ -129,6 +129,22 @@ pub fn disks(facts: &Facts) -> Vec<Finding> {
     directories.filter_map(|(id, reserve_bytes, directory)| disk(id, reserve_bytes, directory, facts)).collect()
 }
 
+pub fn set_aside_data(facts: &Facts) -> Vec<Finding> {
+    let finding = |id, Directory { path, last_copies, .. }: &Directory| {
+        let problem = format!(
+            "log directory {path} of broker {id} has set-aside data that may be the last copy (items: {last_copies})"
+        );
+        let fix = format!(
+            "Run `vltava set-aside list {path}` on its host. Export or adopt each item before it expires, then drop it."
+        );
+        (*last_copies > 0).then(|| Finding::warning(Check::Disks, problem, fix))
+    };
+    let brokers = facts.brokers.iter();
+    brokers
+        .flat_map(|(id, broker)| broker.directories.iter().flatten().filter_map(move |it| finding(*id, it)))
+        .collect()
+}
+
 fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Option<Finding> {
     let subject = format!("log directory {} of broker {id}", directory.path);
     if directory.is_offline {

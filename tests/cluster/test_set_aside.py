@@ -1,0 +1,157 @@
+"""A log that a broker cannot explain is kept and reported, and its records can be served again."""
+
+import json
+import re
+import shutil
+import subprocess
+
+from confluent_kafka import Producer
+from conftest import create_topic
+from harness.history import read_all
+from harness.processes import binary, wait_for
+from harness.startup import command
+
+FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
+DAMAGE = {
+    "missing": lambda file: file.unlink(),
+    "empty": lambda file: file.write_bytes(b""),
+    "corrupt": lambda file: file.write_bytes(b"\xff" * 44),
+    "other": lambda file: file.write_text("version: 0\ntopic_id: aQtuj0TATe6ohU9LVnyhsw\n"),
+}
+
+
+def set_aside(*words, code=0):
+    done = subprocess.run([binary(), "set-aside", *words], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == code, done.stderr
+    return done.stderr if code else done.stdout
+
+
+def items(broker):
+    return json.loads(set_aside("list", broker.data, "--output", "json"))
+
+
+def export(path):
+    return [json.loads(line) for line in set_aside("export", path).splitlines()]
+
+
+def last_copies(broker):
+    series = re.findall(r'vltava_set_aside_last_copies\{.*reason="(.*)"\} (\d+)', broker.get("/metrics")[1])
+    return {reason: int(count) for reason, count in series}
+
+
+def fill(cluster, topics):
+    """Each topic gets its name as its only record."""
+    for topic in topics:
+        create_topic(cluster, topic, replicas=len(cluster.brokers))
+        command(cluster.brokers[0], "produce", topic, topic)
+
+
+def assert_served(cluster, topics):
+    cluster.wait_in_sync(*topics)
+    for topic in topics:
+        assert read_all(cluster.bootstrap, topic, 1) == {(0, 0): topic.encode()}
+
+
+def damage_topic_ids(broker):
+    for topic, damage in DAMAGE.items():
+        damage(broker.data / f"{topic}-0" / "partition.metadata")
+
+
+def test_a_replica_without_its_topic_id_is_kept_and_fetched_again(make_cluster):
+    cluster = make_cluster(min_insync_replicas="2", **FREQUENT_SWEEPS)
+    fill(cluster, DAMAGE)
+    victim = cluster.broker(1)
+    cluster.stop()
+    damage_topic_ids(victim)
+    topic_id = (cluster.broker(2).data / "other-0" / "partition.metadata").read_text().split()[-1]
+    # The broker must ignore this for a replicated partition.
+    set_aside("adopt", victim.data / "other-0", f"--topic-id={topic_id}")
+    cluster.start()
+    wait_for("all items", lambda: len(items(victim)) == len(DAMAGE))
+    wait_for("the metric", lambda: last_copies(victim) == {"missing-topic-id": 0, "unknown-topic-id": 1})
+    assert_served(cluster, DAMAGE)
+    assert {record["value"] for item in items(victim) for record in export(item["path"])} == set(DAMAGE)
+
+    victim.stop()
+    victim.settings["vltava.set.aside.max.bytes"] = "0"
+    cluster.start()
+    wait_for("the limit", lambda: [item["reason"] for item in items(victim)] == ["unknown-topic-id"])
+
+
+def test_a_sole_replica_returns_by_itself_or_with_the_logged_command(make_cluster):
+    cluster = make_cluster(1)
+    (broker,) = cluster.brokers
+    fill(cluster, DAMAGE)
+    create_topic(cluster, "unused", replicas=1)
+    cluster.stop()
+    damage_topic_ids(broker)
+    (broker.data / "unused-0" / "partition.metadata").unlink()
+    broker.start()
+    advice = wait_for("advice", lambda: re.search(r"run `vltava set-aside (adopt [^`]*)`", broker.log_text()))
+    command(broker, "produce", "unused", "unused")
+    assert_served(cluster, ["missing", "empty", "corrupt", "unused"])
+    set_aside(*advice[1].split())
+    cluster.stop()
+    assert_served(cluster.start(), DAMAGE)
+    assert items(broker) == []
+
+
+def test_topics_deleted_during_an_outage_raise_no_alert(make_cluster):
+    cluster = make_cluster(**FREQUENT_SWEEPS)
+    fill(cluster, ["deleted", "recreated"])
+    absent, other, _ = cluster.brokers
+    absent.stop()
+    command(other, "topics", "delete", "deleted", "recreated")
+    command(other, "topics", "create", "recreated", "--replication-factor", "3")
+    cluster.start().wait_in_sync("recreated")
+    wait_for("both items", lambda: [item["replaced"] for item in items(absent)] == [True, True])
+    wait_for("the metric", lambda: last_copies(absent) == {"deleted-topic": 0})
+    assert items(other) == []
+    assert export(absent.data / "recreated-0") == []
+
+
+def test_a_stray_log_is_reported_exported_adopted_and_dropped(make_cluster):
+    cluster = make_cluster(1, transaction_state_log_num_partitions="1", **FREQUENT_SWEEPS)
+    (broker,) = cluster.brokers
+    create_topic(cluster, "orders", replicas=1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "t", "compression.type": "lz4"})
+    producer.init_transactions(30)
+    for end in (producer.abort_transaction, producer.commit_transaction, producer.flush):
+        producer.begin_transaction()
+        producer.produce("orders", None, b"\xff", headers=[("h", b"v")])
+        assert producer.flush(30) == 0
+        end(30)
+    cluster.stop()
+    item = shutil.copytree(broker.data / "orders-0", broker.data / f"orders-0.{7:032x}-stray")
+    cluster.start()
+    wait_for("the metric", lambda: last_copies(broker) == {"unknown": 1})
+    doctor = subprocess.run([binary(), "doctor", "-b", broker.address], capture_output=True, text=True, check=False)
+    assert f"vltava set-aside list {broker.data}" in doctor.stdout
+
+    records = export(item)
+    assert [record["transaction"] for record in records] == ["aborted", "committed", "open"]
+    assert [records[1][field] for field in ("key", "value", "headers")] == [{"base64": "/w=="}, None, [["h", "v"]]]
+    fill(cluster, ["target"])
+    command(broker, "set-aside", "adopt", str(item), "--topic", "target")
+    assert "--topic copies" in set_aside("adopt", item, "--topic-id=aQtuj0TATe6ohU9LVnyhsw", code=1)
+    assert "not a set-aside directory" in set_aside("drop", item, broker.data / "orders-0", code=1)
+    set_aside("drop", item)
+    wait_for("the end of the alert", lambda: last_copies(broker) == {})
+    cluster.stop()
+    first, adopted = export(broker.data / "target-0")
+    assert first["value"] == "target"
+    assert adopted == records[1] | {"log": "target-0", "offset": 1, "transaction": None}
+
+
+def test_unreplayed_journal_entries_are_adopted(make_cluster):
+    cluster = make_cluster(1)
+    (broker,) = cluster.brokers
+    fill(cluster, ["orders"])
+    command(broker, "produce", "orders", "journaled")
+    broker.kill()
+    shutil.rmtree(broker.data / "orders-0")
+    broker.start()
+    (item,) = wait_for("the item", lambda: [it for it in items(broker) if it["reason"] == "unreplayed-journal"])
+    create_topic(cluster, "target", replicas=1)
+    command(broker, "set-aside", "adopt", item["path"], "--from", "orders-0", "--topic", "target")
+    assert b"journaled" in read_all(cluster.bootstrap, "target", 1).values()
