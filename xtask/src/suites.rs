@@ -225,6 +225,7 @@ impl Suite {
                 .and_then(|()| {
                     run(sim_cargo("test", "sim").args(["--test", "tiering"]).env("VLTAVA_TIERING_SEEDS", "0..40"))
                 })
+                .and_then(|()| run(sim_cargo("test", "sim").args(["--test", "damage"]).env("VLTAVA_DAMAGE", "matrix")))
                 .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
             Self::LongChaos => {
                 chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"].map(str::to_owned))

@@ -171,7 +171,8 @@ impl Cluster {
                     match (exit, allows_broker_failures) {
                         (Err(failure), false) => Err(failure.into()),
                         (exit, _) => {
-                            let exit = exit.map_or_else(|failure| Exit::Failed(failure.to_string()), |()| Exit::Clean);
+                            let exit =
+                                exit.map_or_else(|failure| Exit::Failed(format!("{failure:#}")), |()| Exit::Clean);
                             process.view.take();
                             process.exit.replace(Some(exit));
                             std::future::pending().await
