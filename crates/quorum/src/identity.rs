@@ -78,7 +78,7 @@ impl Identity {
             log_store,
             refused_leader: Mutex::new(None),
             commits: Mutex::default(),
-            voter_logs: Mutex::default(),
+            voter_logs: Mutex::new(VoterLogs::new(state.committed)),
             configured_cluster_id,
             raft,
             images: OnceLock::new(),

@@ -54,6 +54,7 @@ impl RaftHandler for Service {
         let response = self.raft.append_entries(request).await.map_err(failed)?;
         if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
             self.leader_contact.record_contact(envelope.sender_id);
+            self.identity.voter_logs.lock().on_leader_contact();
         }
         Ok(wire::appended_to_wire(&response))
     }

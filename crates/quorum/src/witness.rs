@@ -8,7 +8,8 @@
 //! The vote does count if every voter has answered and none has a more up-to-date log than the candidate. Waiting
 //! could then gain nothing, and voters that were all restored from copies of different ages would wait forever.
 //!
-//! A voter knows nothing of the time when it was down. [`crate::history`] protects the committed entries of that time.
+//! A voter knows nothing of the time when it was down. After a restart it therefore waits a few seconds for all voters
+//! to answer. If one returns later with committed entries that the leader lacks, [`crate::history`] protects them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,41 +34,72 @@ const DEADLINE: Duration = Duration::from_millis(250);
 /// How long a vote response stands for the voter's log. It spans several election attempts.
 const RESPONSE_LIFETIME: Duration = Duration::from_secs(10);
 
+/// How long a restarted candidate waits for the remaining voters once the first has answered.
+const START_WAIT: Duration = Duration::from_secs(5);
+
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// For each other voter's directory, a committed entry that both it and this node have held on disk.
 pub(crate) type Witnessed = BTreeMap<DirectoryId, LogId>;
 
-/// The last entry of each voter, from its latest response to this candidate.
-#[derive(Default)]
+/// What a candidate has learned from the responses to its vote and pre-vote requests.
 pub(crate) struct VoterLogs {
+    /// The commit index when this process started. `None` once the node has followed a leader.
+    committed_at_start: Option<LogId>,
+    first_response_at: Option<Instant>,
+    /// The last entry of each voter, and when it was reported.
     responses: BTreeMap<u64, (Option<LogId>, Instant)>,
     reported_at: Option<Instant>,
 }
 
 impl VoterLogs {
+    pub const fn new(committed_at_start: Option<LogId>) -> Self {
+        Self { committed_at_start, first_response_at: None, responses: BTreeMap::new(), reported_at: None }
+    }
+
+    /// A leader has reached this node, so a later election is an ordinary failover.
+    pub const fn on_leader_contact(&mut self) {
+        self.committed_at_start = None;
+    }
+
+    fn record(&mut self, voter: u64, last: Option<LogId>, now: Instant) {
+        self.first_response_at.get_or_insert(now);
+        self.responses.insert(voter, (last, now));
+    }
+
     fn is_at_most(&self, voter: u64, candidate_last: Option<LogId>, now: Instant) -> bool {
         self.responses.get(&voter).is_some_and(|(last, at)| *last <= candidate_last && now < *at + RESPONSE_LIFETIME)
+    }
+
+    /// Whether this node has neither led nor followed since its restart, and still waits for all voters.
+    fn is_starting(&self, committed: Option<LogId>, now: Instant) -> bool {
+        committed.is_some()
+            && committed == self.committed_at_start
+            && self.first_response_at.is_none_or(|at| now < at + START_WAIT)
+            && !mutation::is_off("voter-comparison")
     }
 }
 
 /// Records a voter's response to this node's vote or pre-vote request, and returns whether a grant may count.
 pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candidate_last: Option<LogId>) -> bool {
-    let (voters, now) = (other_voters(identity), Instant::now());
-    let witnessed = voters.get(&voter).and_then(|id| identity.log_store.state().witnessed.remove(id));
+    let (voters, state, now) = (other_voters(identity), identity.log_store.state(), Instant::now());
     let mut logs = identity.voter_logs.lock();
-    logs.responses.insert(voter, (last, now));
-    let counts = witnessed <= last
-        || voters.keys().all(|other| logs.is_at_most(*other, candidate_last, now))
-        || mutation::is_off("witnessed-commits");
-    if !counts && logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
+    logs.record(voter, last, now);
+    if voters.keys().all(|other| logs.is_at_most(*other, candidate_last, now)) {
+        return true;
+    }
+    let witnessed = voters.get(&voter).and_then(|id| state.witnessed.get(id)).copied();
+    if witnessed <= last || mutation::is_off("witnessed-commits") {
+        return !logs.is_starting(state.committed, now);
+    }
+    if logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
         logs.reported_at = Some(now);
         tracing::warn!(
             "voter {voter} has lost committed metadata, as after a restore from a backup, so its vote does not count \
              until it has caught up. Start the other voters; if they are lost, see `vltava quorum recover`"
         );
     }
-    counts
+    false
 }
 
 /// Keeps the record up to date. Sends nothing while the metadata is idle and all voters have caught up.

@@ -65,8 +65,10 @@ fn disabling_any_rule_is_detected() {
 }
 
 /// Each rule, a case that needs it, and the failure without it.
-const RULES: &[(&str, &str, &str)] =
-    &[("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/short", "FAILED")];
+const RULES: &[(&str, &str, &str)] = &[
+    ("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/idle", "FAILED"),
+    ("voter-comparison", "disk/samerun/voters/crash-abv/start-vab/short", "FAILED"),
+];
 
 fn select(selection: &str) -> Vec<Case> {
     let mut words = selection.split_whitespace();

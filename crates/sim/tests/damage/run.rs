@@ -75,7 +75,7 @@ pub fn run(case: Case) -> Outcome {
 }
 
 impl Run {
-    /// Writes several segments, and returns a copy of the victim's files from halfway. The metadata changes after it.
+    /// Writes several segments, and returns a copy of the victim's files from halfway.
     fn fill(&mut self) -> Files {
         self.wait_for("no transaction commits", |run| {
             run.world.committed.borrow().first().cloned().ok_or_else(String::new)
@@ -89,7 +89,10 @@ impl Run {
             self.cluster.restart(self.victim);
             self.wait_for("an intact broker does not return", |run| check_ready(&run.cluster));
         }
-        self.world.wanted_topics.borrow_mut().push("after-backup");
+        // While the metadata is idle, the first broker to crash has no evidence of a rollback. It needs all voters.
+        if (self.case.stop, self.case.gap) != (Stop::Crash, Gap::Short) {
+            self.world.wanted_topics.borrow_mut().push("after-backup");
+        }
         self.advance(SHORT_GAP);
         backup
     }
