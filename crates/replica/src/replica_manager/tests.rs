@@ -3,6 +3,7 @@
 mod catching_up;
 mod cluster;
 mod compaction;
+mod damage;
 mod disks;
 mod flushing;
 mod last_copy;

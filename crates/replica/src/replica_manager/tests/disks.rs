@@ -920,8 +920,8 @@ async fn after_unclean_shutdowns_the_replica_with_the_longest_log_is_elected() {
     until("broker 1 stops reporting log ends", || cluster.broker(1).manager.log_ends().is_empty()).await;
 }
 
-/// The last in-sync replica returns with an empty disk in place of the one that held its log. The acknowledged records
-/// may be on the removed disk, and the other replica may have all of them.
+/// The last in-sync replica returns with an empty disk in place of the one that held its log. An acknowledged record
+/// is only on the removed disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_disk_does_not_turn_the_last_copy_into_an_empty_log() {
     let mut cluster = Cluster::start(2, &["log.dirs=a,b"]).await;
@@ -932,8 +932,10 @@ async fn a_replaced_disk_does_not_turn_the_last_copy_into_an_empty_log() {
     cluster.until_equal(id, &["a"]).await;
     let log_dir = directory_of(&leader).parent().expect("a log directory").to_owned();
     assert!(log_dir.ends_with("b"), "the other topic is in directory a");
-    drop(leader);
     cluster.kill_and_fence(1).await;
+    produce(&leader, &["b"]).await.expect("one replica is enough");
+    drop(leader);
+    cluster.report_offline(2);
     cluster.kill_and_fence(2).await;
     fs::remove_dir_all(&log_dir).expect("removed");
     // The second start finds a directory that the first start created.
@@ -950,7 +952,7 @@ async fn a_replaced_disk_does_not_turn_the_last_copy_into_an_empty_log() {
     until("broker 2 reports the log as offline", || cluster.broker(2).manager.offline_partitions() == [id]).await;
     cluster.report_offline(2);
     cluster.report_offline(1);
-    assert_eq!(cluster.image_of(id).leader, None, "broker 2 may have acknowledged more");
+    assert_eq!(cluster.image_of(id).leader, None, "broker 2 has acknowledged more");
     cluster.elect_unclean(id);
     assert_eq!(cluster.image_of(id).leader, Some(BrokerId(1)));
     until("broker 2 has fetched the log again", || {
@@ -1012,8 +1014,7 @@ async fn an_in_sync_replicas_log_is_soon_marked_complete() {
     until("the log is marked as complete", || !disk.log_dir.is_possibly_incomplete(leader.name())).await;
 }
 
-/// In `flush` mode the first replica to return can lead, unless recovery truncated its log in this start or an earlier
-/// one.
+/// In `flush` mode a log is complete, unless recovery truncated it in this start or an earlier one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_reports_whether_its_log_is_complete() {
     let mut cluster = Cluster::start(2, &["log.flush.offset.checkpoint.interval.ms=100"]).await;
