@@ -9,6 +9,7 @@ from conftest import create_topic
 from harness import certificates
 from harness.history import read_all
 from harness.processes import Cluster, free_ports, wait_for
+from harness.recovery import offline
 from harness.startup import command, formation_id, refusal
 from harness.zookeeper import ZooKeeper
 from test_startup import METADATA, write_record
@@ -60,6 +61,12 @@ def start_until(message, *brokers):
         broker.log_file.unlink(missing_ok=True)
         broker.start()
     wait_for(message, lambda: all(message in broker.log_text() for broker in brokers), timeout=60)
+
+
+def start_without_ids(cluster):
+    start_until("ready for clients", *cluster.brokers)
+    for broker in cluster.brokers:
+        broker.node_id = int(re.search(r"KafkaServer id=(\d+)", broker.log_text())[1])
 
 
 def wait_for_voters(cluster, count=3):
@@ -123,9 +130,7 @@ def test_a_new_cluster_forms_only_when_no_listed_broker_has_data(tutorial, zooke
 def test_five_brokers_without_ids_get_and_keep_them(tutorial, zookeeper):
     zookeeper.start()
     cluster = tutorial(5, {"broker.id": "-1"})
-    start_until("ready for clients", *cluster.brokers)
-    for broker in cluster.brokers:
-        broker.node_id = int(re.search(r"KafkaServer id=(\d+)", broker.log_text())[1])
+    start_without_ids(cluster)
     assert {broker.node_id for broker in cluster.brokers} == set(range(1001, 1006))
     wait_for_voters(cluster.start())
     write_record(cluster, replicas=5)
@@ -139,6 +144,22 @@ def test_five_brokers_without_ids_get_and_keep_them(tutorial, zookeeper):
     (cluster.brokers[1].data / "vltava-discovered-brokers").unlink()
     assert_record_is_kept(cluster.start())
     wait_for_voters(cluster)
+
+
+@pytest.mark.long
+def test_a_recovered_quorum_is_found_and_grows_again(tutorial, zookeeper):
+    zookeeper.start()
+    cluster = tutorial(3, {"broker.id": "-1"})
+    start_without_ids(cluster)
+    wait_for_voters(cluster.start())
+    write_record(cluster, replicas=3)
+    cluster.destroy()
+    survivor, *lost = cluster.brokers
+    for broker in lost:
+        broker.wipe()
+    offline(survivor, "recover")
+    wait_for_voters(cluster.start())
+    assert_record_is_kept(cluster)
 
 
 @pytest.mark.long
