@@ -5,7 +5,7 @@ import subprocess
 import time
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from conftest import create_topic
 from harness.history import EAGER, read_all
@@ -34,6 +34,17 @@ def await_retention(cluster: Cluster) -> None:
     wait_for("retention", lambda: not any(segment.exists() for segment in segments))
 
 
+def ask_coordinator(call, *arguments, **options) -> list[TopicPartition]:
+    """Retries while the coordinator loads or moves."""
+    def attempt():
+        try:
+            return call(*arguments, **options)
+        except KafkaException:
+            return None
+
+    return wait_for("the coordinator", attempt)
+
+
 def skew_days(broker: Broker) -> list[int]:
     values = re.findall(r"^vltava_clock_skew_seconds (\S+)", broker.get("/metrics")[1], re.M)
     return [round(int(value) / DAY) for value in values]
@@ -55,7 +66,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     # These ids hash to the three partitions of the offsets topic.
     groups = [Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, **EAGER}) for group in "abc"]
     for group in groups:
-        group.commit(offsets=[TopicPartition("live", 0, 1)], asynchronous=False)
+        ask_coordinator(group.commit, offsets=[TopicPartition("live", 0, 1)], asynchronous=False)
 
     offset.write_text(f"{days:+}d")
     wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
@@ -72,5 +83,5 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     assert len(read_all(cluster.bootstrap, "live", 3)) == 6
     assert all((partition_directory(wrong, "live", index) / f"{0:020}.log").exists() for index in PARTITIONS)
     for group in groups:
-        assert group.committed([TopicPartition("live", 0)], 30)[0].offset == 1
+        assert ask_coordinator(group.committed, [TopicPartition("live", 0)], 30)[0].offset == 1
         group.close()

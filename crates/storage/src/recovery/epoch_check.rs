@@ -22,6 +22,9 @@ impl Recovery<'_> {
         let starts: Vec<Offset> = self.checkpointed_epochs.entries().iter().map(|entry| entry.start_offset).collect();
         let mut probes: Vec<Offset> = starts.iter().flat_map(|start| [start.plus(-1), *start]).collect();
         probes.push(self.flushed_below.plus(-1));
+        probes.extend(segments.first().map(|first| first.base_offset.max(self.log_start_offset)));
+        probes.sort_unstable();
+        probes.dedup();
         let mut contradicted = BTreeMap::new();
         while let Some(offset) = probes.pop() {
             let Some(segment) = segments.iter().rfind(|segment| segment.base_offset <= offset) else { continue };

@@ -25,7 +25,7 @@ fn segment(root: &Path) -> PathBuf {
 }
 
 fn journal_files(root: &Path) -> Vec<String> {
-    list(root).into_iter().filter(|name| name.starts_with("vltava-journal")).collect()
+    list(root).into_iter().filter(|name| name.starts_with("vltava-journal") && !name.ends_with("-stray")).collect()
 }
 
 fn create(log_dir: &LogDir) -> Log {

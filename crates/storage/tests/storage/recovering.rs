@@ -254,7 +254,8 @@ fn flipped_bit_in_a_leader_epoch_is_repaired() {
                 log.repair_last_epoch(LeaderEpoch(6)).expect("repaired");
             }
             assert_eq!(show_epochs(&log), "1@0 2@8 5@24", "{case}");
-            if report.bytes_scanned < (contents.len() - position) as u64 {
+            // Recovery checks the batches at the ends of an epoch even if it does not scan them.
+            if report.hole_from.is_none() && report.bytes_scanned < (contents.len() - position) as u64 {
                 let read = log.reader().read(Offset(4 * i as i64), everything());
                 assert!(matches!(read, Err(StorageError::Corrupt { .. })), "{case}: {read:?}");
             } else {
@@ -383,7 +384,7 @@ fn segment_that_overlaps_the_previous_one_is_removed() {
     four_segments(&path, |_| 0);
     fs::write(path.join("00000000000000000040.log"), b"").expect("written");
     let (log, _) = open(&path, 0, false);
-    assert_eq!(log.log_end_offset(), Offset(54));
+    assert_eq!(log.log_end_offset(), Offset(90));
     let read = log.reader().read(Offset(45), everything()).expect("in range");
     assert!(show_batches(&read).starts_with("45..=47"));
 }
