@@ -272,3 +272,17 @@ def test_other_nodes_in_zookeeper_are_left_alone(tutorial, zookeeper):
     assert "does not join their cluster" in tutorial(1).start().brokers[0].log_text()
     assert "/other/vltava is not a list of brokers" in refusal(tutorial(1, chroot="/other").brokers[0])
     assert versions() == before
+
+
+@pytest.mark.long
+def test_the_quorum_is_recovered_with_the_same_settings(tutorial, zookeeper):
+    zookeeper.start()
+    cluster = tutorial(3).start()
+    wait_for_voters(cluster)
+    write_record(cluster, replicas=3)
+    cluster.destroy()
+    cluster.broker(1).wipe()
+    offline(cluster.broker(2), "recover")
+    offline(cluster.broker(3), "rejoin")
+    wait_for_voters(cluster.start())
+    assert_record_is_kept(cluster)
