@@ -1,5 +1,6 @@
 """`vltava quorum recover`, after a majority of the voters has lost its disks."""
 
+import re
 import shutil
 import struct
 import tarfile
@@ -99,6 +100,7 @@ def test_stale_metadata_elects_the_longest_log_and_reuses_no_epoch_or_producer_i
     assert log_end(stale) < log_end(current)
     risks = offline(current, "recover", "--dry-run", "--from", str(stale.data)).stderr
     assert "not served: later-0" in risks
+    assert "later epochs" not in offline(stale, "recover", "--dry-run").stderr
 
     offline(stale, "recover")
     stale.start()
@@ -185,13 +187,15 @@ def test_a_dedicated_controller_is_recovered_in_place(make_cluster):
     offline(controller, "recover")
     offline(broker, "rejoin")
     assert_serves(cluster, written)
-    properties = dict(line.split("=") for line in (controller.data / "meta.properties").read_text().splitlines())
-    assert properties["directory.id"] in command(broker, "quorum")
+    (directory_id,) = re.findall(r"directory.id=(\S+)", (controller.data / "meta.properties").read_text())
+    assert directory_id in command(broker, "quorum")
 
 
 @pytest.mark.long
 def test_an_old_quorum_that_runs_stops_when_the_recovered_node_starts(cluster):
     written, (survivor, *old) = filled(cluster), cluster.brokers
+    survivor.kill()
+    written |= write(cluster)
     cluster.destroy()
     offline(survivor, "recover")
     for node in old:

@@ -86,7 +86,20 @@ fn partition_risks(node_id: BrokerId, plan: &RecoveryPlan) -> impl Iterator<Item
         ("Logs that this metadata does not assign to this node. They are kept, but not served", unassigned),
         ("Elections, which shows that a newer metadata log existed. These logs have later epochs", newer),
     ];
-    lists.into_iter().filter(|(_, names)| !names.is_empty()).map(|(risk, names)| format!("{risk}: {}.", list(&names)))
+    lists
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty())
+        .map(|(risk, names)| format!("{risk}: {}.", list(&by_topic(names))))
+}
+
+/// One name for each topic, so that a topic with many partitions does not hide the others.
+fn by_topic(partitions: BTreeSet<PartitionName>) -> BTreeSet<String> {
+    let partitions = Vec::from_iter(partitions);
+    let names = partitions.chunk_by(|one, next| one.topic == next.topic).map(|of_topic| match of_topic {
+        [only] => only.to_string(),
+        _ => format!("{} ({} partitions)", of_topic[0].topic, of_topic.len()),
+    });
+    names.collect()
 }
 
 pub fn kept(old_log: Option<PathBuf>) -> String {
