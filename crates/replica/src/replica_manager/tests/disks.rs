@@ -42,7 +42,7 @@ fn flip_bit(path: &PathBuf, position: usize) {
 fn corrupt_last_batch(segment: &PathBuf) {
     flip_bit(segment, fs::read(segment).expect("the segment").len() - 1);
     let log_dir = segment.ancestors().nth(2).expect("the segment is in a log directory");
-    for name in ["vltava-journal-0", "vltava-journal-1"] {
+    for name in ["vltava-journal-0", "vltava-journal-1", "vltava-live-journals"] {
         fs::remove_if_present(&log_dir.join(name)).expect("the disk works");
     }
 }
