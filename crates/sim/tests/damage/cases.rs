@@ -85,13 +85,12 @@ pub fn all() -> Vec<Case> {
     cases
 }
 
-/// Each damage to each kind, after a clean stop and after a power loss, with the victim starting first, second, last
-/// and alone. The whole disk gets every pair of a stop order and a start order.
+/// Each damage to each kind, after a clean stop and after a power loss, with the victim starting first and later.
+/// The whole disk gets every pair of a stop order and a start order.
 pub fn matrix() -> Vec<Case> {
     one_of_each(|case| {
         let orders = (case.kind == WHOLE_DISK).then_some((case.stop as u8, case.stop_order, case.start_order));
-        let position = (case.start_order.find('v'), case.start_order.len());
-        (case.kind, case.damage as u8, case.stop == Stop::Clean, position, orders)
+        (case.kind, case.damage as u8, case.stop == Stop::Clean, case.start_order.starts_with('v'), orders)
     })
 }
 

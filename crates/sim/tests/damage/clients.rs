@@ -54,7 +54,7 @@ pub struct World {
     pub is_slow: Cell<bool>,
     /// Ends the writers, each after one more acknowledgement.
     pub is_over: Cell<bool>,
-    /// The victim may be the only replica of what is acknowledged now, and has yet to be damaged.
+    /// Pauses the writes that the victim could commit alone before it is damaged.
     pub is_victim_alone: Cell<bool>,
     /// Topics for the clients to create.
     pub wanted_topics: RefCell<Vec<&'static str>>,
@@ -110,6 +110,9 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
             let batch = builder.build();
             let (offset, is_last) = loop {
                 let is_last = world.pace().await;
+                if topic.min_insync_replicas == 1 && world.is_victim_alone.get() {
+                    continue;
+                }
                 match client.produce(topic.name, index, batch.clone(), -1, SECOND).await {
                     Ok(produced) => break (produced.base_offset, is_last),
                     Err(ClientError::Refused(ErrorCode::OutOfOrderSequenceNumber)) => {
@@ -119,9 +122,7 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
                     Err(error) => assert!(error.is_retriable(), "a write failed: {partition:?}: {error}"),
                 }
             };
-            if topic.min_insync_replicas > 1 || !world.is_victim_alone.get() {
-                world.records.borrow_mut().push(Acknowledged { partition, offset, key, value });
-            }
+            world.records.borrow_mut().push(Acknowledged { partition, offset, key, value });
             if is_last {
                 return;
             }

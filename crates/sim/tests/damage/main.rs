@@ -66,8 +66,11 @@ fn disabling_any_rule_is_detected() {
 
 /// Each rule, a case that needs it, and the failure without it.
 const RULES: &[(&str, &str, &str)] = &[
-    ("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/idle", "FAILED"),
-    ("voter-comparison", "disk/samerun/voters/crash-abv/start-vab/short", "FAILED"),
+    ("log-evidence", "disk/samerun/controller/crash-abv/start-vab/short", "a record is no longer served"),
+    ("keep-committed", "disk/samerun/controller/crash-abv/start-vba/idle", "a record is"),
+    ("set-aside", "disk/samerun/controller/crash-abv/start-vba/long", "a record is lost"),
+    ("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/idle", "a topic is lost"),
+    ("voter-comparison", "disk/samerun/voters/crash-abv/start-avb/short", "FAILED"),
 ];
 
 fn select(selection: &str) -> Vec<Case> {

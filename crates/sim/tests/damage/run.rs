@@ -102,6 +102,7 @@ impl Run {
         for (position, &broker) in order.iter().enumerate() {
             if order[position + 1..] == [self.victim] {
                 self.world.is_victim_alone.set(true);
+                self.advance(SECOND);
             }
             match self.case.stop {
                 Stop::Clean => self.shut_down(broker),
@@ -158,7 +159,7 @@ impl Run {
             assert!(self.continued.contains(&record.partition), "a record is no longer served: {place}");
             self.outcome = Outcome::Diverged;
         }
-        for partition in self.world.sequence_errors.borrow().iter().filter(|(topic, _)| !topic.ends_with("min1")) {
+        for partition in self.world.sequence_errors.borrow().iter() {
             assert!(self.case.gap == Gap::Long, "a producer's sequence is lost: {partition:?}");
         }
         served.check_duplicates();
