@@ -2,6 +2,7 @@
 
 mod completeness;
 mod journaling;
+mod setting_aside;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,8 @@ pub const ALL: &[fn()] = &[
     truncated_records_never_replace_later_appends,
     a_producer_is_known_after_its_records_are_deleted,
     a_move_leaves_one_log_whenever_the_power_fails,
+    setting_aside::batches_after_a_cut_survive_a_power_loss,
+    setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,
     completeness::a_power_loss_without_the_flushed_marker_leaves_logs_possibly_incomplete,
     completeness::a_truncated_log_stays_possibly_incomplete_across_restarts,

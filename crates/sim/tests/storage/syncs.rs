@@ -98,6 +98,11 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),
+    ("vltava-set-aside-reason.tmp", "write_reason: ", "an item without a reason counts as a possible last copy"),
+    ("directory", "write_reason: ", "these items' other entries were synced with their last file"),
+    ("directory", "set_aside_bytes: ", ANOTHER_FOLLOWS),
+    ("directory", "set_aside_as: directory.sync()", "the next start sets the directory aside again"),
+    ("log", "records.rs link: ", "it matters only for records that were never flushed"),
     ("vltava-journal-0", "grow_to: ", ZEROS_ONLY),
     ("vltava-journal-1", "grow_to: ", ZEROS_ONLY),
     (

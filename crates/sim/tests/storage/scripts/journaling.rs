@@ -9,7 +9,7 @@ use super::*;
 const SETUPS: u64 = 32;
 
 /// Builds a directory whose last commit is only in the journal. Returns it with its logs and their end offset.
-fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
+pub fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
     let disk = mount(seed);
     let log_dir = open();
     let create = |index: u64| {
