@@ -80,7 +80,10 @@ impl Admission {
         let node_id = envelope.sender_id;
         let leader = RefusedLeader { node_id, directory_id: envelope.sender_directory_id.clone(), term };
         if !is_deposed {
-            let is_contradicted = history::contradicted_index(request, required).is_some();
+            // Two leaders of one term mean that a voter has forgotten its vote.
+            let is_other_leader = |own: Vote| own.committed && own.leader_id.term == term && own != request.vote;
+            let is_contradicted = history::contradicted_index(request, required).is_some()
+                || self.identity.log_store.state().vote.is_some_and(is_other_leader);
             let mut refused = self.identity.refused_leader.lock();
             if is_contradicted || refused.as_ref() == Some(&leader) {
                 *refused = Some(leader);
