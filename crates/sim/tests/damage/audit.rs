@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use vltava_broker::Broker;
 use vltava_broker::partition::Partition;
 use vltava_client::admin::LATEST;
 use vltava_client::{ConsumeError, Consumer, Start, TopicPartition};
@@ -100,6 +101,16 @@ pub fn check_equal(cluster: &Cluster) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Reads every replica as a consumer would. Only a read finds a flipped bit in an active segment, because the scrub
+/// covers closed ones.
+pub fn read_replicas(broker: &Broker) {
+    for partition in broker.replicas.partitions() {
+        if let Err(error @ StorageError::Corrupt { .. }) = read_replica(&partition) {
+            partition.on_read_error(&error);
+        }
+    }
 }
 
 fn is_compacted(name: &str) -> bool {

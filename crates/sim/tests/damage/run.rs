@@ -10,7 +10,7 @@ use vltava_sim::{Cluster, ClusterOptions, Exit};
 use vltava_storage::SetAsideReason;
 
 use crate::SECOND;
-use crate::audit::{Served, check_equal, check_ready};
+use crate::audit::{Served, check_equal, check_ready, read_replicas};
 use crate::cases::{Case, Gap, Layout, Order, Stop};
 use crate::clients::{self, World};
 use crate::files::{Damage, Files, METADATA, WHOLE_DISK};
@@ -70,6 +70,7 @@ pub fn run(case: Case) -> Outcome {
     run.world.is_over.set(true);
     let served = run.wait_for("the clients do not finish", |_| served.take().ok_or_else(String::new));
     run.audit(&served);
+    read_replicas(run.cluster.view(victim).unwrap().broker().unwrap());
     run.wait_for("the replicas differ", |run| check_equal(&run.cluster));
     run.outcome
 }
