@@ -16,7 +16,7 @@ pub struct ElectionState {
     pub missing_below: Offset,
     /// Out-of-sync replicas that lost an election, and may discard the records that the leader lacks.
     pub overruled: Vec<BrokerId>,
-    /// Out-of-sync replicas whose broker returned with an outdated disk, or with one that had lost flushed records.
+    /// Out-of-sync replicas whose broker returned with an outdated disk, without flushed records, or without the log.
     pub damaged: Vec<BrokerId>,
     /// The replica that has committed records which no other replica has.
     pub sole_copy: Option<BrokerId>,

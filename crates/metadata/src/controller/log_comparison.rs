@@ -96,8 +96,15 @@ impl<'a> Comparison<'a> {
         self.best().filter(|_| self.have_all_reported()).or(likeliest.map(|replica| replica.id))
     }
 
+    /// Whether an unclean election may run unasked. The replacement of a lost log would erase the whole partition, so it
+    /// is not elected while a member may return.
+    pub(super) fn is_ready_for_unclean_election(&self) -> bool {
+        let has_log = |replica: &Replica<'_>| replica.is_available() && (replica.is_member || !replica.is_damaged);
+        self.have_all_reported() && (self.replicas.iter().any(has_log) || !self.has_members())
+    }
+
     /// Whether all available replicas have reported their logs. A single one need not report.
-    pub(super) fn have_all_reported(&self) -> bool {
+    fn have_all_reported(&self) -> bool {
         !self.has(Presence::Available) || self.replicas.iter().filter(|replica| replica.is_available()).count() == 1
     }
 

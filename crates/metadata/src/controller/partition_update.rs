@@ -92,6 +92,7 @@ impl PartitionUpdate {
     pub(super) fn on_log_lost(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
         self.lost.push(broker_id);
+        self.state.damaged.push(broker_id);
     }
 
     /// A follower has records that the leader lacks. No replica stays eligible, so that all logs are compared.
@@ -196,7 +197,7 @@ impl PartitionUpdate {
             return Some(leader);
         }
         let may_be_unclean = self.election == Election::Unclean
-            || (draft.allows_unclean_election(self.partition.topic_id) && comparison.have_all_reported())
+            || (draft.allows_unclean_election(self.partition.topic_id) && comparison.is_ready_for_unclean_election())
             || mutation::is_off("clean-election");
         let leader = comparison.best_available().filter(|_| may_be_unclean)?;
         // The new leader may lack committed records, so the other replicas' eligibility ends.

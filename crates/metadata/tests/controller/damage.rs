@@ -137,3 +137,11 @@ fn an_unclean_election_overrules_the_absent_replicas() {
     world.run("delete t");
     assert!(world.image.elections.is_empty());
 }
+
+#[test]
+fn enabled_unclean_elections_do_not_elect_a_wiped_replica_while_a_member_may_return() {
+    let mut world = after_outage(2);
+    world.run("config topic:t unclean.leader.election.enable=true");
+    assert_eq!(start(&mut world, 1, "wiped end=t-0:-1:0"), None);
+    assert_eq!(start(&mut world, 2, INTACT), Some(2));
+}

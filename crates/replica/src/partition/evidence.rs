@@ -69,7 +69,7 @@ impl Partition {
                 self.context.refusals.lock().remove(&self.id);
                 self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
                 tracing::error!(
-                    partition = %self.name, from = %offsets.start, end = %offsets.end,
+                    partition = %self.name, from = %offsets.start, end = %offsets.end, %leader_high_watermark,
                     "set aside records that the leader lacks and that may have been committed; see `vltava set-aside list`"
                 );
                 Ok(())
