@@ -6,6 +6,8 @@
 //!
 //! [`Comparison::can_decide`] says whom the election waits for, and [`Comparison::best`] who wins.
 
+use std::cmp::Ordering;
+
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::draft::Draft;
@@ -17,6 +19,9 @@ use crate::image::PartitionImage;
 pub(super) struct Comparison<'a> {
     /// The least preferred first, because `max_by_key` returns the last of equal elements.
     replicas: Vec<Replica<'a>>,
+    unverified_epoch: LeaderEpoch,
+    /// Whether the metadata log has the [`ElectionState`].
+    is_recorded: bool,
     is_replaceable: bool,
 }
 
@@ -69,8 +74,9 @@ impl<'a> Comparison<'a> {
             is_overruled: state.overruled.contains(&replica),
             presence: presence(replica),
         });
-        let is_replaceable = ElectionState::is_recorded(&draft.image) && state.is_replaceable(partition);
-        Self { replicas: replicas.collect(), is_replaceable }
+        let is_recorded = ElectionState::is_recorded(&draft.image);
+        let is_replaceable = is_recorded && state.is_replaceable(partition);
+        Self { replicas: replicas.collect(), unverified_epoch: state.unverified_epoch, is_recorded, is_replaceable }
     }
 
     /// The winner, if the election can be decided yet.
@@ -123,6 +129,10 @@ impl<'a> Comparison<'a> {
             state.unverified_epoch = leader_epoch;
             state.missing_below = state.missing_below.max(log.history.missing_below);
         }
+        if log.is_empty() && !winner.is_member {
+            // Nothing proves that the records which it has deleted are the other replicas'.
+            state.missing_below = state.missing_below.max(log.end.log_end_offset);
+        }
         let losers = self.reported().filter(|(_, other)| other.history.has_refused || !log.contains(other));
         state.overruled.extend(losers.map(|(loser, _)| loser.id));
     }
@@ -152,29 +162,40 @@ impl<'a> Comparison<'a> {
 
     /// The most up-to-date member, unless another log proves to be better.
     fn best(&self) -> Option<BrokerId> {
-        // An empty log has no last epoch, but retention may have emptied it. A member's counts by its end offset.
-        let emptied = self.reported_members().filter(|(_, log)| log.is_empty());
-        let emptied_end = emptied.map(|(_, log)| log.end.log_end_offset).max().unwrap_or_default();
-        let rank = |(replica, log): &Candidate<'_>| {
-            let has_first_records = log.history.missing_below == Offset(0);
-            (emptied_end <= log.end.log_end_offset, log.position(), has_first_records, !replica.is_damaged)
-        };
-        let incumbent = self.reported_members().max_by_key(rank);
+        let incumbent = most_up_to_date(&self.reported_members().collect::<Vec<_>>());
         let challengers = self.reported().filter(|other| incumbent.is_none_or(|best| self.beats(*other, best)));
-        challengers.max_by_key(rank).or(incumbent).map(|(winner, _)| winner.id)
+        most_up_to_date(&challengers.collect::<Vec<_>>()).or(incumbent).map(|(winner, _)| winner.id)
     }
 
-    /// A higher epoch alone proves nothing, because a leader can commit older records without appending any.
+    /// Whether the challenger has committed records, or deletions, that the best member has lost.
     fn beats(&self, (challenger, log): Candidate<'_>, incumbent: Candidate<'_>) -> bool {
-        let (is_complete, best) = (self.is_complete(incumbent), incumbent.1);
+        let best = incumbent.1;
         // The challenger may be the damaged one. If both histories have committed records, the members' stands.
-        if !self.reported_members().all(|(_, member)| log.contains_committed(member)) || (is_complete && log.is_empty())
-        {
+        if challenger.is_overruled || !self.reported_members().all(|(_, member)| log.contains_committed(member)) {
             return false;
         }
-        let has_more_committed = !challenger.is_overruled && !best.contains_committed(log);
-        let is_newer = !is_complete && self.reported_members().count() == 1 && best.position() < log.position();
-        has_more_committed || (best.end.log_end_offset < log.end.log_end_offset && (log.contains(best) || is_newer))
+        // An emptied log has no epoch that would show its history, so it does not outvote two logs that agree.
+        let agreeing = || self.reported().filter(|(_, other)| !other.is_empty() && other.contains(best)).count();
+        if log.is_empty() && (!self.is_recorded || agreeing() > 1) {
+            return false;
+        }
+        if !best.contains_committed(log) {
+            return true;
+        }
+        // The challenger's high watermark lags. That matters only if the members' logs may all come from one disk.
+        let is_alone = self.reported_members().count() == 1;
+        let may_be_committed = is_alone || log.end.last_epoch < self.unverified_epoch;
+        let is_longer = best.end.log_end_offset < log.end.log_end_offset;
+        let continues = log.contains(best)
+            && match log.history.deleted_below.cmp(&best.history.deleted_below) {
+                // It has missed a deletion, so it is the older log.
+                Ordering::Less => false,
+                Ordering::Equal => is_longer,
+                Ordering::Greater => is_longer || (is_alone && log.history.is_original),
+            };
+        // A higher epoch alone proves nothing, because a leader can commit older records without appending any.
+        let is_newer = is_alone && !self.is_complete(incumbent) && is_longer && best.position() < log.position();
+        (may_be_committed && continues) || is_newer
     }
 
     /// Whether the broker vouches for the log, and nothing contradicts it.
@@ -201,6 +222,20 @@ impl<'a> Comparison<'a> {
     fn reported_members(&self) -> impl Iterator<Item = Candidate<'_>> {
         self.reported().filter(|(replica, _)| replica.is_member)
     }
+}
+
+fn most_up_to_date<'a>(candidates: &[Candidate<'a>]) -> Option<Candidate<'a>> {
+    // A log that retention or DeleteRecords has emptied has no last epoch, and counts by its end offset.
+    let is_emptied = |(replica, log): &&Candidate<'_>| {
+        log.is_empty() && !replica.is_overruled && log.history.missing_below == Offset(0)
+    };
+    let emptied_end = candidates.iter().filter(is_emptied).map(|(_, log)| log.end.log_end_offset).max();
+    candidates.iter().copied().max_by_key(|(replica, log)| {
+        let is_outdated = emptied_end
+            .is_some_and(|end| log.end.log_end_offset < end || (log.end.log_end_offset == end && !log.is_empty()));
+        let has_first_records = log.history.missing_below == Offset(0);
+        (!is_outdated, log.position(), has_first_records, !replica.is_damaged, log.history.deleted_below)
+    })
 }
 
 impl<'a> Replica<'a> {

@@ -25,8 +25,11 @@ pub struct LogEvidence {
 pub struct LogHistory {
     /// The last [`LogHistory::MAX_EPOCHS`] epochs that have records, with their start offsets, oldest first.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The high watermark, after the epoch of the record below it. `None` if the log has no such record.
+    /// The high watermark, after the epoch of the record below it. The epoch is [`LeaderEpoch::NONE`] if that record
+    /// is deleted.
     pub committed: Option<(LeaderEpoch, Offset)>,
+    /// The records below this offset were deleted on purpose.
+    pub deleted_below: Offset,
     /// The log's first offset if it may have lost the records below. Otherwise 0.
     pub missing_below: Offset,
     /// The log has not been reset or replaced since the replica was last in sync.

@@ -113,6 +113,7 @@ fn a_lost_log_is_replaced_unless_it_has_committed_records_alone() {
             start(&mut world, 1, loss);
             assert_eq!(start(&mut world, 3, SNAPSHOT), None);
             assert_eq!(wait_a_minute(&mut world), None);
+            world.run(&format!("heartbeat 1 {loss}"));
             assert_eq!(start(&mut world, 2, INTACT), winner);
         }
     }
@@ -144,4 +145,38 @@ fn enabled_unclean_elections_do_not_elect_a_wiped_replica_while_a_member_may_ret
     world.run("config topic:t unclean.leader.election.enable=true");
     assert_eq!(start(&mut world, 1, "wiped end=t-0:-1:0"), None);
     assert_eq!(start(&mut world, 2, INTACT), Some(2));
+}
+
+#[test]
+fn an_election_undoes_no_deletion() {
+    let uncommitted_tail = "end=t-0:0:150:complete epochs=0@0 committed=0@30";
+    let partly = "end=t-0:0:30:complete epochs=0@20 committed=0@30 start=20";
+    for deleted in [partly, &emptied(30), &emptied(80)] {
+        for min_isr in [1, 2] {
+            for (outdated, report) in [(3, uncommitted_tail), (2, SNAPSHOT), (1, SNAPSHOT)] {
+                let mut world = after_outage(min_isr);
+                let [.., leader] =
+                    [3, 2, 1].map(|id| start(&mut world, id, if id == outdated { report } else { deleted }));
+                assert!(leader.is_some_and(|leader| leader != outdated), "{min_isr} {outdated} {deleted}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_emptied_log_of_another_history_erases_nothing() {
+    let mut world = after_outage(1);
+    start(&mut world, 3, &emptied(150));
+    start(&mut world, 2, INTACT);
+    assert_eq!(start(&mut world, 1, "end=t-0:0:100 epochs=0@0"), Some(1));
+
+    let mut world = after_outage(1);
+    start(&mut world, 2, SNAPSHOT);
+    leader_after(&mut world, "elect unclean t-0; down 2; register 2 run=3; heartbeat 2 end=t-0:4:70 epochs=0@0,4@30");
+    start(&mut world, 3, SNAPSHOT);
+    assert_eq!(start(&mut world, 1, &emptied(150)), Some(2));
+}
+
+fn emptied(offset: i64) -> String {
+    format!("end=t-0:-1:{offset}:complete epochs= committed=-1@{offset} start={offset}")
 }

@@ -341,7 +341,8 @@ impl World {
         }
     }
 
-    /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, and for the log end `epochs=0@0,2@50`, `committed=2@60`, `missing=N`.
+    /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, and for the log end `epochs=0@0,2@50`, `committed=2@60`,
+    /// `start=N`, `missing=N`.
     fn evidence(&self, flags: &[&str]) -> LogEvidence {
         let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         let partitions = |name| option(name).map(|word| self.find(word)).into_iter();
@@ -356,9 +357,10 @@ impl World {
         evidence.refusals = partitions("refuse").map(|id| (id, self.partition(id).leader_epoch)).collect();
         evidence.histories.extend(option("epochs").map(|epochs| {
             let mut history = LogHistory::default();
-            history.epochs = epochs.split(',').map(position).collect();
+            history.epochs = epochs.split_terminator(',').map(position).collect();
             history.committed = option("committed").map(position);
             history.missing_below = option("missing").map_or(Offset(0), offset);
+            history.deleted_below = option("start").map_or(Offset(0), offset);
             history.is_original = true;
             history
         }));

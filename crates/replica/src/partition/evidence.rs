@@ -32,7 +32,10 @@ impl Partition {
         let mut history = LogHistory::default();
         history.epochs = written.take(LogHistory::MAX_EPOCHS).map(|entry| (entry.epoch, entry.start_offset)).collect();
         history.epochs.reverse();
-        history.committed = log.epochs().epoch_of(high_watermark.plus(-1)).map(|epoch| (epoch, high_watermark));
+        history.deleted_below = log.missing_from().unwrap_or(log.log_start_offset());
+        let committed_epoch = log.epochs().epoch_of(high_watermark.plus(-1));
+        history.committed =
+            Some(committed_epoch.map_or((LeaderEpoch::NONE, history.deleted_below), |epoch| (epoch, high_watermark)));
         history.missing_below = state.missing_from().map_or(Offset(0), |_| log.log_start_offset());
         history.is_original = !log_dir.is_marked_reset(&self.name);
         history.has_refused = state.refused_in.is_some_and(|epoch| epoch.value() + 1 == leader_epoch.value());

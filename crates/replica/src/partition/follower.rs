@@ -142,7 +142,7 @@ impl Partition {
                 if high_watermark < log.log_end_offset()
                     && state.discard_policy.predates_unverified_election(high_watermark, log.epochs()) =>
             {
-                self.set_aside(log, high_watermark..log.log_end_offset(), SetAsideReason::Duplicate)
+                self.set_aside(log, high_watermark..log.log_end_offset(), SetAsideReason::Diverged)
             }
             _ => Ok(()),
         };

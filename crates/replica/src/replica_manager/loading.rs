@@ -91,16 +91,17 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
     if epochs.len() == 1 {
         loaded.previous_broker_epoch = epochs.pop_first().expect("the set has one epoch");
     }
-    loaded.last_broker_epoch = last_broker_epoch(logs, &loaded.found);
+    loaded.last_broker_epoch = last_broker_epoch(&loaded.found);
     tracing::info!(
         partitions = loaded.found.len(), previous_broker_epoch = %loaded.previous_broker_epoch, "logs are open"
     );
     Ok(loaded)
 }
 
-/// The epoch of the last run, if all directories agree on it and no log has lost flushed records at its end.
-fn last_broker_epoch(logs: &LogManager, found: &FoundLogs) -> BrokerEpoch {
-    let epochs: BTreeSet<BrokerEpoch> = logs.online().iter().map(|log_dir| log_dir.last_broker_epoch()).collect();
+/// The epoch of the last run, if all directories with logs agree on it and no log has lost its flushed end.
+fn last_broker_epoch(found: &FoundLogs) -> BrokerEpoch {
+    let log_dirs: BTreeMap<_, _> = found.values().map(|log| (log.log_dir.path(), &log.log_dir)).collect();
+    let epochs: BTreeSet<BrokerEpoch> = log_dirs.values().map(|log_dir| log_dir.last_broker_epoch()).collect();
     let is_intact = epochs.len() == 1 && found.values().all(|log| log.recovery.lost_below.is_none());
     epochs.first().copied().filter(|_| is_intact).unwrap_or(BrokerEpoch::NONE)
 }
