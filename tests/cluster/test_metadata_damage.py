@@ -33,7 +33,8 @@ def test_a_damaged_voter_waits_for_a_leader_and_then_rejoins(make_cluster):
     victim.stop()
     cluster.destroy()
     damaged = corrupt_log(victim)
-    (victim.data / "meta.properties").write_text("")
+    identity = victim.data / "meta.properties"
+    identity.write_bytes(identity.read_bytes() + b"\xff")
     victim.start()
     wait_for("the voter to wait", lambda: "waits to copy the metadata" in victim.log_text())
     assert fingerprint(victim.data / METADATA) == damaged

@@ -51,7 +51,8 @@ impl Survey {
             None => properties.starts_with('#') || properties.contains("broker.id=") || exists("bootstrap.checkpoint"),
         };
         let required_features = meta_properties::parse_features(&properties);
-        let meta_properties = MetaProperties::parse(&properties).ok();
+        let meta_properties =
+            MetaProperties::parse(&properties).ok().filter(|_| !properties.contains(char::REPLACEMENT_CHARACTER));
         let has_malformed_meta_properties = meta_properties.is_none()
             && exists(MetaProperties::FILE_NAME)
             && !meta_properties::is_later_version(&properties);
