@@ -47,16 +47,39 @@ impl Served {
         }
     }
 
-    pub fn check_transactions_and_groups(&self, world: &World) {
+    /// `is_set_aside` tells whether a value is in the losing tail of a log that has diverged.
+    pub fn check_transactions(&self, world: &World, is_set_aside: impl Fn(&[u8]) -> bool) {
         let found = BTreeSet::from_iter(self.transactional.iter().cloned());
         assert!(found.len() == self.transactional.len(), "a record is duplicated: {TRANSACTIONS}");
-        assert!(world.committed.borrow().is_subset(&found), "a committed transaction is lost");
-        let whole = world.requested.borrow().iter().filter(|values| values.is_subset(&found)).flatten().count();
-        assert!(whole == found.len(), "an aborted or partial transaction is shown");
+        let mut requested = 0;
+        for values in world.requested.borrow().iter() {
+            let shown = values.intersection(&found).count();
+            requested += shown;
+            if shown < values.len() && !values.iter().any(|value| is_set_aside(value)) {
+                assert!(shown == 0, "a transaction is shown in part");
+                assert!(values.is_disjoint(&world.committed.borrow()), "a committed transaction is lost");
+            }
+        }
+        assert!(requested == found.len(), "an aborted record is shown");
+    }
+
+    pub fn check_groups(&self, is_set_aside: impl Fn(&[u8]) -> bool) {
         for (number, offset) in (0..).zip(&self.group_offsets) {
-            assert!(*offset == Some(number), "a committed offset is lost: group {number} has {offset:?}");
+            let is_kept = *offset == Some(number) || is_set_aside(format!("{GROUP}-{number}\0").as_bytes());
+            assert!(is_kept, "a committed offset is lost: group {number} has {offset:?}");
         }
     }
+}
+
+/// Whether a running replica of the topic's first partition has a committed record that follows a long gap.
+pub fn has_continued(cluster: &Cluster, topic: &str) -> bool {
+    let brokers = BROKERS.into_iter().filter_map(|broker| cluster.view(broker)?.broker().cloned());
+    let replicas = brokers.flat_map(|broker| broker.replicas.partitions());
+    replicas.filter(|replica| replica.name().to_string() == format!("{topic}-0")).any(|replica| {
+        let (log, high_watermark) =
+            (read_replica(&replica).unwrap_or_default(), replica.inspect().offsets.high_watermark);
+        log.iter().any(|record| record.offset < high_watermark && log[0].timestamp.0 + 60_000 < record.timestamp.0)
+    })
 }
 
 /// Succeeds if all brokers are ready and all replicas are in sync.

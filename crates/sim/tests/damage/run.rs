@@ -10,13 +10,14 @@ use vltava_sim::{Cluster, ClusterOptions, Exit};
 use vltava_storage::SetAsideReason;
 
 use crate::SECOND;
-use crate::audit::{Served, check_equal, check_ready, read_replicas};
+use crate::audit::{Served, check_equal, check_ready, has_continued, read_replicas};
 use crate::cases::{Case, Gap, Layout, Order, Stop};
-use crate::clients::{self, World};
+use crate::clients::{self, TRANSACTIONS, World};
 use crate::files::{Damage, Files, METADATA, WHOLE_DISK};
 
 pub const BROKERS: [i32; 3] = [1, 2, 3];
 const CONTROLLER: i32 = 4;
+const OFFSETS: &str = "__consumer_offsets";
 
 /// Enough for an election and a registration, or for a session to expire.
 const SHORT_GAP: Duration = Duration::from_secs(3);
@@ -127,14 +128,14 @@ impl Run {
         let order = self.brokers(self.case.start_order);
         let late = if self.case.layout == Layout::Controller { 1 } else { 2 }.min(order.len() - 1);
         self.world.is_paused.set(self.case.gap == Gap::Idle);
-        let mut acknowledged = usize::MAX;
+        let mut acknowledged = None;
         for (position, &broker) in order.iter().enumerate() {
             if position == late && self.case.gap != Gap::Short {
                 self.world.is_slow.set(true);
                 self.advance(LONG_GAP - SHORT_GAP);
                 self.world.is_slow.set(false);
                 if order[..late].contains(&self.victim) {
-                    acknowledged = self.world.records.borrow().len();
+                    acknowledged = Some(self.world.records.borrow().len());
                 }
             }
             if position > 0 {
@@ -142,7 +143,14 @@ impl Run {
             }
             self.cluster.restart(broker);
         }
-        self.continued = self.world.records.borrow().iter().skip(acknowledged).map(|record| record.partition).collect();
+        // The last broker compares its logs with the leaders' only once it has registered.
+        self.advance(SECOND);
+        if let Some(acknowledged) = acknowledged {
+            self.continued.extend(self.world.records.borrow()[acknowledged..].iter().map(|record| record.partition));
+            // A coordinator also writes without a client, when it aborts an expired transaction.
+            let topics = [TRANSACTIONS, OFFSETS].into_iter().filter(|topic| has_continued(&self.cluster, topic));
+            self.continued.extend(topics.map(|topic| (topic, 0)));
+        }
         if self.world.is_paused.get() {
             self.wait_for("the cluster does not heal", |run| check_ready(&run.cluster));
             self.world.is_paused.set(false);
@@ -164,7 +172,11 @@ impl Run {
             assert!(self.case.gap == Gap::Long, "a producer's sequence is lost: {partition:?}");
         }
         served.check_duplicates();
-        served.check_transactions_and_groups(&self.world);
+        let is_set_aside = |topic, value: &[u8]| {
+            self.continued.contains(&(topic, 0)) && disks.iter().any(|files| files.has_set_aside(value))
+        };
+        served.check_transactions(&self.world, |value| is_set_aside(TRANSACTIONS, value));
+        served.check_groups(|key| is_set_aside(OFFSETS, key));
         let image = self.cluster.view(self.victim).unwrap().image();
         for topic in self.world.created_topics.borrow().iter() {
             assert!(image.topic_id(topic).is_some(), "a topic is lost: {topic}");
