@@ -22,6 +22,10 @@ use crate::types::{SnapshotMeta, TypeConfig, Vote};
 /// Limits the error log, because a refused leader retries many times a second.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// A broker without a configured id has the default one, unless it can reach ZooKeeper to get a generated one.
+const DEFAULT_NODE_ID: u64 = 1;
+const FIRST_GENERATED_ID: u64 = 1001;
+
 pub(crate) struct Admission {
     identity: Arc<Identity>,
     raft: Raft,
@@ -100,21 +104,26 @@ impl Admission {
         let checked = self.identity.check(envelope);
         let is_foreign = |envelope: &&Envelope| {
             let (own, other) = (self.identity.formation_id(), history::id_from_wire(&envelope.formation_id));
-            checked.is_err() && envelope.target_id == self.identity.node_id && !history::may_join(own, other)
+            checked.is_err() && self.may_have_been(envelope.target_id) && !history::may_join(own, other)
         };
         if let Some(Envelope { sender_id, target_id, .. }) = envelope.filter(is_foreign) {
             let conflict = format!("node {sender_id} leads another cluster that has node {target_id} at this address");
             if self.has_just_formed_alone() {
                 self.stop_reason.send_replace(Some(format!(
                     "this node has formed a new cluster, but {conflict}. To rejoin that cluster, empty this node's \
-                     directories and list all controllers in controller.quorum.bootstrap.servers. To run a separate \
-                     cluster, use another node id or port"
+                     directories and list all controllers in controller.quorum.bootstrap.servers (with \
+                     zookeeper.connect, start ZooKeeper instead). To run a separate cluster, use another node id or port"
                 )));
             } else {
                 self.report(format_args!("{conflict}"));
             }
         }
         checked
+    }
+
+    /// Whether this node may have had that id before it lost its disk.
+    fn may_have_been(&self, node_id: u64) -> bool {
+        node_id == self.identity.node_id || (self.identity.node_id == DEFAULT_NODE_ID && node_id >= FIRST_GENERATED_ID)
     }
 
     /// Whether this node formed a cluster by accident. Any record that it acknowledges is lost when it rejoins its real

@@ -52,9 +52,7 @@ pub(crate) fn decide(own: &LocalNode<'_>, answers: &[Answer]) -> Step {
         answers.iter().partition(|answer| history::may_join(own.formation_id, formation_of(answer)));
     let formations: BTreeSet<_> = related.iter().copied().filter(leads).filter_map(formation_of).collect();
     if formations.len() > 1 {
-        return Step::Wait(
-            "the configured nodes lead different clusters; remove the wrong one from the settings".to_owned(),
-        );
+        return Step::Wait("the other nodes lead different clusters; stop the nodes of the wrong one".to_owned());
     }
     if let Some(leader) = find_leader(own, &related) {
         return Step::Join(leader);
@@ -271,11 +269,7 @@ mod tests {
     #[test]
     fn an_empty_node_does_not_choose_between_two_clusters() {
         let split = [formed(1, 1, 2, 9), formed(2, 2, 1, 4)];
-        check(
-            (3, true),
-            &split,
-            "wait: the configured nodes lead different clusters; remove the wrong one from the settings",
-        );
+        check((3, true), &split, "wait: the other nodes lead different clusters; stop the nodes of the wrong one");
         check((3, true), &[formed(1, 7, 2, 9), formed(2, 2, 1, 4)], "join node2");
     }
 }

@@ -25,7 +25,8 @@ pub(crate) const REMEDY: &str = "if the quorum was recovered, run `vltava quorum
                                  Otherwise a node probably formed a new cluster after it lost its disk, or was restored \
                                  from a backup. If a majority of the original voters still has its logs, stop that node, \
                                  empty its directories, and list all controllers in its \
-                                 controller.quorum.bootstrap.servers. If not, delete nothing, and see \
+                                 controller.quorum.bootstrap.servers (with zookeeper.connect, start ZooKeeper \
+                                 instead). If not, delete nothing, and see \
                                  `vltava quorum recover` in docs/data-directories.md";
 
 /// Identifies one formation of a cluster, whatever its cluster id.

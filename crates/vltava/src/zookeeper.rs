@@ -34,7 +34,7 @@ const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// What remains to be done once the node has started.
 pub struct Discovery {
     node_id: BrokerId,
-    metadata_log_dir: PathBuf,
+    directories: BTreeSet<PathBuf>,
     view: watch::Sender<ClusterView>,
     /// The brokers that had a ZooKeeper session at the last contact.
     running: watch::Receiver<BTreeSet<BrokerId>>,
@@ -49,8 +49,13 @@ impl Discovery {
         if !uses_discovery(config) {
             return Ok(None);
         }
-        let Some(stored) = task::block_in_place(|| Stored::read(config)) else { return Ok(None) };
+        let Some(mut stored) = task::block_in_place(|| Stored::read(config)) else { return Ok(None) };
         let known_id = configured_id(config).or(stored.node_id);
+        if let Some(cluster_id) = stored.cluster_id.as_ref().filter(|_| stored.peers.is_empty() && !stored.has_metadata)
+        {
+            stored.peers = search::listed_members(&ensemble, cluster_id).await;
+            stored.peers.retain(|peer| *peer != config.peer.advertised);
+        }
         let mut session = None;
         if !stored.peers.is_empty() {
             *config = with_peers(config, stored)?;
@@ -63,7 +68,8 @@ impl Discovery {
         let (view, views) = watch::channel(ClusterView::default());
         let (running_sender, running) = watch::channel(BTreeSet::new());
         task::spawn(Publisher { node_id, address, ensemble, host_lock, views, running: running_sender }.run(session));
-        Ok(Some(Self { node_id, metadata_log_dir: config.metadata_log_dir.clone(), view, running }))
+        let directories = config.log_dirs.iter().chain([&config.metadata_log_dir]).cloned().collect();
+        Ok(Some(Self { node_id, directories, view, running }))
     }
 
     /// Adds voters, and records the cluster's brokers on disk and in ZooKeeper, until the future is dropped.
@@ -76,9 +82,9 @@ impl Discovery {
         loop {
             let view = ClusterView::of(&images.borrow_and_update());
             if self.view.borrow().ne(&view) {
-                let (directory, node_id, brokers) = (self.metadata_log_dir.clone(), self.node_id, view.brokers.clone());
+                let (paths, node_id, brokers) = (self.directories.clone(), self.node_id, view.brokers.clone());
                 self.view.send_replace(view);
-                if let Err(error) = task::blocking(move || stored::write_peers(&directory, node_id, brokers)).await {
+                if let Err(error) = task::blocking(move || stored::write_peers(&paths, node_id, brokers)).await {
                     tracing::warn!(%error, "cannot store the addresses of the other brokers");
                 }
             }
@@ -110,6 +116,11 @@ pub fn with_stored_quorum(config: BrokerConfig) -> anyhow::Result<BrokerConfig> 
 /// Whether ZooKeeper takes the place of a named quorum in these settings.
 pub fn uses_discovery(config: &BrokerConfig) -> bool {
     setting(config, CONNECT).is_some() && named_quorum(config).is_none() && config.roles.broker
+}
+
+/// Whether brokers on other hosts may find this one through ZooKeeper.
+pub fn may_span_hosts(properties: &BTreeMap<String, String>) -> bool {
+    properties.get(CONNECT).is_some_and(|connect| !Ensemble::parse(connect).is_local())
 }
 
 fn setting<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {

@@ -37,7 +37,10 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, is_confluent_style: bo
     }
     let is_alone =
         values.list("controller.quorum.voters").len() + values.list("controller.quorum.bootstrap.servers").len() == 0;
-    if is_alone && !properties.keys().any(|name| name.starts_with("advertised.")) {
+    if is_alone
+        && !crate::zookeeper::may_span_hosts(properties)
+        && !properties.keys().any(|name| name.starts_with("advertised."))
+    {
         properties.insert("advertised.listeners".to_owned(), format!("PLAINTEXT://localhost:{default_port}"));
     }
     let listeners: Vec<String> = ports.iter().map(|(name, port)| format!("{name}://:{port}")).collect();
@@ -69,6 +72,15 @@ mod tests {
     use vltava_cli::properties::parse;
 
     use super::fill_in;
+
+    #[test]
+    fn localhost_is_not_advertised_to_brokers_on_other_hosts() {
+        for (connect, is_advertised) in [("", true), ("localhost:2181", true), ("zookeeper:2181", false)] {
+            let mut properties = parse(&format!("zookeeper.connect={connect}")).unwrap();
+            fill_in(&mut properties, true);
+            assert_eq!(properties.contains_key("advertised.listeners"), is_advertised, "{connect}");
+        }
+    }
 
     #[test]
     fn unset_listeners_bind_all_interfaces() {

@@ -78,6 +78,11 @@ impl Roster {
         self.0.values().filter(|entry| entry.state != State::Empty).map(|entry| entry.address.clone()).collect()
     }
 
+    pub fn members_of(&self, cluster_id: &str) -> Vec<HostPort> {
+        let state = State::Member(Some(cluster_id.to_owned()));
+        self.0.values().filter(|entry| entry.state == state).map(|entry| entry.address.clone()).collect()
+    }
+
     /// The running members of other clusters.
     pub fn separate_from(&self, cluster_id: &str, running: &BTreeSet<BrokerId>) -> Vec<HostPort> {
         let is_separate = |entry: &&Entry| matches!(&entry.state, State::Member(Some(other)) if other != cluster_id);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_broker::security::Security;
 use vltava_host::task;
@@ -27,6 +27,9 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(18);
 const MAX_CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// How long ZooKeeper's name may take to resolve. A container has no name until it starts.
+const NAME_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Lets the members of a running cluster list themselves in a ZooKeeper that has only just started.
 const FORMATION_DELAY: Duration = REFRESH_INTERVAL.saturating_mul(3);
 
@@ -42,6 +45,7 @@ pub async fn run(
 ) -> anyhow::Result<Option<Session>> {
     task::block_in_place(|| Security::load(config))?.install();
     let connection_timeout = connection_timeout(config);
+    let (started_at, mut expects_zookeeper) = (Instant::now(), asks_for_replicas(config));
     let mut search = Search { config, known_id, ensemble, session: None, has_seen_others: false };
     // The current reason to wait, since when it applies, and when it was last logged.
     let mut waiting: Option<(Wait, Instant, Instant)> = None;
@@ -58,10 +62,12 @@ pub async fn run(
         let previous = waiting.filter(|(last, ..)| std::mem::discriminant(last) == std::mem::discriminant(&wait));
         let (since, reported_at) = previous.map_or((now, None), |(_, since, at)| (since, Some(at)));
         let has_timed_out = now - since >= connection_timeout;
+        expects_zookeeper = expects_zookeeper || search.session.is_some() || resolves(ensemble).await;
+        let is_removed = !expects_zookeeper && started_at.elapsed() >= NAME_TIMEOUT;
         match &wait {
             Wait::ZooKeeper(_) if search.has_seen_others => {}
             // The host lock keeps the other brokers of a local ZooKeeper from running alone too.
-            Wait::ZooKeeper(error) if is_first_on_host && (has_timed_out || ensemble.is_local()) => {
+            Wait::ZooKeeper(error) if is_first_on_host && (has_timed_out || is_removed || ensemble.is_local()) => {
                 tracing::warn!(
                     "{error:#}; this broker runs alone. For one cluster of several brokers, start ZooKeeper before \
                      the others, or give all of them the same controller.quorum.voters"
@@ -70,10 +76,15 @@ pub async fn run(
             }
             Wait::ZooKeeper(_) | Wait::BrokerOnHost if has_timed_out => return Err(host_lock.refusal(config).await),
             Wait::Duplicate(_) if now - since >= CONFLICT_TIMEOUT => bail!(wait),
+            Wait::Predecessor { .. } if has_timed_out => bail!(wait),
             _ => {}
         }
         let reported_at = reported_at.filter(|at| now - *at < REPORT_INTERVAL).unwrap_or_else(|| {
-            tracing::info!("looking for the cluster: {wait}");
+            if reported_at.is_some() || matches!(wait, Wait::Predecessor { .. }) {
+                tracing::warn!("looking for the cluster: {wait}");
+            } else {
+                tracing::info!("looking for the cluster: {wait}");
+            }
             now
         });
         waiting = Some((wait, since, reported_at));
@@ -91,6 +102,13 @@ pub async fn run(
         *config = with_bootstrap_servers(config, members)?;
     }
     Ok(Some(session))
+}
+
+/// The brokers of this cluster, for one that has lost its metadata log. Empty if ZooKeeper cannot be used.
+pub async fn listed_members(ensemble: &Ensemble, cluster_id: &str) -> Vec<HostPort> {
+    let listing = async { Session::open(ensemble).await?.read().await }.await;
+    let listing = listing.inspect_err(|error| tracing::warn!("cannot look for other brokers: {error:#}"));
+    listing.map(|listing| listing.roster.members_of(cluster_id)).unwrap_or_default()
 }
 
 struct Search<'a> {
@@ -124,9 +142,14 @@ enum Wait {
     Duplicate(BrokerId),
     #[error(
         "ZooKeeper lists brokers that may hold data at {members}, but none reports a controller. Start them, and \
-         check that this broker can reach those addresses. If their data is gone for good, delete {path} in ZooKeeper"
+         check that this broker can reach those addresses. If their data is gone for good, run {reset}"
     )]
-    Members { members: String, path: String },
+    Members { members: String, reset: String },
+    #[error(
+        "ZooKeeper lists only broker {id} at {address}, which may hold data and is not running. Start it first. If this \
+         broker replaces it, set broker.id={id} (KAFKA_BROKER_ID={id}), or run {reset}"
+    )]
+    Predecessor { id: BrokerId, address: HostPort, reset: String },
 }
 
 impl Search<'_> {
@@ -171,7 +194,7 @@ impl Search<'_> {
                 return Ok(Step::Fail(error));
             }
             let has_leader = self.describe(&members).await.iter().any(|answer| answer.leader_id.is_some());
-            (!has_leader).then(|| Wait::Members { members: format_addresses(&members), path: session.path.clone() })
+            (!has_leader).then(|| self.wait_for_members(&members, listing, &session.path))
         } else if session.opened_at.elapsed() < FORMATION_DELAY {
             Some(Wait::Registration)
         } else {
@@ -187,6 +210,18 @@ impl Search<'_> {
         roster.set(node_id, Entry { address, state: State::Member(None) });
         let is_written = session.write(listing, &roster).await?;
         Ok(if is_written { Step::Start(node_id, members) } else { Step::Wait(Wait::Registration) })
+    }
+
+    /// A broker without an id cannot tell whether a single stopped member is itself at an earlier address.
+    fn wait_for_members(&self, members: &[HostPort], listing: &Listing, path: &str) -> Wait {
+        let arguments = format!("{} deleteall {path}", format_addresses(&self.ensemble.servers));
+        let reset = format!("ZooKeeper's `zkCli.sh -server {arguments}` or `zookeeper-shell {arguments}`");
+        if let ([address], None) = (members, self.known_id)
+            && let Some(id) = listing.roster.id_at(address).filter(|id| !listing.running.contains(id))
+        {
+            return Wait::Predecessor { id, address: address.clone(), reset };
+        }
+        Wait::Members { members: format_addresses(members), reset }
     }
 
     /// Fails if this broker could never connect to the members.
@@ -205,13 +240,30 @@ impl Search<'_> {
     }
 }
 
-/// How long to wait for ZooKeeper. Settings that ask for several replicas were hardly written for a lone broker.
+/// Whether any server's name has an address.
+async fn resolves(ensemble: &Ensemble) -> bool {
+    let lookups = ensemble.servers.iter().cloned().map(|HostPort { host, port }| async move {
+        matches!(timeout(NAME_TIMEOUT, tokio::net::lookup_host((host, port))).await, Ok(Ok(_)))
+    });
+    join_all(lookups).await.contains(&true)
+}
+
+/// Such settings were hardly written for a lone broker.
+fn asks_for_replicas(config: &BrokerConfig) -> bool {
+    let factors =
+        ["default.replication.factor", "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    factors.into_iter().any(|name| number(config, name) > Some(1))
+}
+
+fn number(config: &BrokerConfig, name: &str) -> Option<u64> {
+    setting(config, name)?.parse().ok()
+}
+
+/// How long to wait for ZooKeeper.
 fn connection_timeout(config: &BrokerConfig) -> Duration {
-    let number = |name| setting(config, name)?.parse::<u64>().ok();
-    let factors = ["default.replication.factor", "offsets.topic.replication.factor"];
-    match number("zookeeper.connection.timeout.ms") {
+    match number(config, "zookeeper.connection.timeout.ms") {
         Some(millis) => Duration::from_millis(millis).min(MAX_CONNECTION_TIMEOUT),
-        None if factors.into_iter().any(|name| number(name) > Some(1)) => MAX_CONNECTION_TIMEOUT,
+        None if asks_for_replicas(config) => MAX_CONNECTION_TIMEOUT,
         None => DEFAULT_CONNECTION_TIMEOUT,
     }
 }
