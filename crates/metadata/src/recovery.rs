@@ -11,6 +11,9 @@ use crate::features::CONTROLLER_VERSION;
 use crate::remote::{Claim, RemoteRecord};
 use crate::{ClusterImage, ElectionState, MetadataRecord, PartitionRecord};
 
+/// The broker config with which a recovery pauses retention and compaction, whose settings may be out of date.
+pub const CLEANUP_PAUSED_UNTIL: &str = "vltava.log.cleanup.paused.until.ms";
+
 /// A recovery adds this to the term, and to each leader epoch and partition epoch.
 const EPOCH_MARGIN: i64 = 1_000_000;
 

@@ -34,6 +34,7 @@ use crate::metrics;
 use crate::network::Network;
 use crate::peers;
 use crate::pre_vote::PreVoteLock;
+use crate::recovery::duplicate;
 use crate::retained::{self, MAX_RETAINED_BYTES};
 use crate::role_state::RoleState;
 use crate::service::Service;
@@ -571,6 +572,8 @@ async fn start(
     };
     let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
     tasks.spawn(critical("active controller", active_controller.run()));
+    let duplicates = duplicate::run(identity.clone(), images.clone(), stop_reason_sender.clone());
+    tasks.spawn(critical("duplicate recovery", duplicates));
     tasks.spawn(critical("connections", peers::keep_connected(identity.clone(), stop_reason_sender)));
     tasks.spawn(critical("membership", membership::run(identity.clone(), raft.clone(), images.clone(), join_queue)));
     tasks.spawn(critical("witness", witness::run(identity.clone(), images.clone())));

@@ -9,6 +9,7 @@
 //! A node refuses to start while a staging directory exists. Before step 2 the old log is unchanged, and the next attempt
 //! starts over. After it, [`complete_interrupted`] performs step 3.
 
+pub(crate) mod duplicate;
 pub(crate) mod successor;
 mod surviving_log;
 

@@ -16,7 +16,7 @@ use crate::identity::{Identity, is_recorded_voter};
 use crate::membership::leads_with_current_image;
 use crate::metrics;
 use crate::peers::{describe, dial};
-use crate::recovery::successor;
+use crate::recovery::{duplicate, successor};
 use crate::state_machine::Raft;
 use crate::types::broker_id;
 
@@ -48,7 +48,7 @@ pub enum SeparateCluster {
     )]
     NotAVoter,
     #[error(
-        "this node has run alone, and node {0} of controller.quorum.bootstrap.servers belongs to a separate cluster; \
+        "this node has run alone, and node {0} belongs to a separate cluster; \
          clusters cannot be merged. Keep the data of one cluster, and start the nodes of the other with empty log.dirs \
          and metadata.log.dir"
     )]
@@ -58,6 +58,11 @@ pub enum SeparateCluster {
          rejoin` with this node's settings, and start it again; it keeps its partitions"
     )]
     Recovered(BrokerId),
+    #[error(
+        "the metadata quorum was recovered twice, and node {0} belongs to the other result. Keep the one that clients \
+         have used, or else either. Run `vltava quorum rejoin` on the nodes of the other, and start all nodes again"
+    )]
+    RecoveredTwice(BrokerId),
 }
 
 /// If this node is the only voter in its log, waits until a majority of the configured voters follows it.
@@ -67,6 +72,7 @@ pub(crate) async fn confirm_voters(
     images: &watch::Receiver<Arc<ClusterImage>>,
 ) -> Result<(), SeparateCluster> {
     successor::check_known_nodes(identity, raft).await?;
+    duplicate::check(identity, images).await?;
     if identity.voters.keys().eq([&identity.node_id]) {
         return Ok(());
     }

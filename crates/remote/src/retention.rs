@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use vltava_host::task;
 use vltava_metadata::controller::remote::RemoteChange;
+use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
 use vltava_replica::partition::Partition;
 use vltava_types::{ErrorCode, Offset, TopicPartition};
 
@@ -18,8 +19,12 @@ const FOLLOWER_CHECK_PAUSE: Duration = Duration::from_millis(250);
 pub async fn run(node: &Node) {
     loop {
         tokio::time::sleep(node.task_interval()).await;
-        let changes = node.survey(|partition, position| {
+        let paused_until_ms = node.number(CLEANUP_PAUSED_UNTIL);
+        let changes = node.survey(move |partition, position| {
             let now = partition.clock().deletion_time();
+            if now.value().unsigned_abs() < paused_until_ms {
+                return None;
+            }
             let (remote, pending) = (position.tier.log.clone().unwrap_or_default(), plan::pending(position));
             let start_offset =
                 plan::retention_start(&remote, &pending, &position.config, position.high_watermark, now)?;

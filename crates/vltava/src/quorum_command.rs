@@ -36,7 +36,8 @@ pub struct RecoverArguments {
     /// Use this copy of a __cluster_metadata-0 directory instead of the node's own.
     #[arg(long, value_name = "DIRECTORY")]
     from: Option<PathBuf>,
-    /// Brokers that will not start again, not even with empty disks. Partitions wait for all other replicas.
+    /// Brokers and controllers that will not start again, not even with empty disks. They leave the voters. Partitions
+    /// wait for all other replicas.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     lost_brokers: Vec<i32>,
     /// How to show results.

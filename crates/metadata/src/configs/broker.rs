@@ -592,6 +592,11 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(2)
         .honoured()
         .doc("How many audit log files are kept, including the current one."),
+    long("vltava.log.cleanup.paused.until.ms", "0", Low)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("No retention or compaction runs before this Unix time. A recovery of the quorum sets it."),
     long("vltava.metadata.reserve.bytes", "16777216", Medium)
         .at_least(0)
         .honoured()

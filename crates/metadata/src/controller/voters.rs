@@ -91,8 +91,10 @@ impl VoterChange {
                 }
             }
         }
-        let live = voters.iter().filter(|id| members.get(id).is_some_and(|member| member.is_live)).count();
-        if live * 2 <= voters.len() {
+        // A voter that has not joined since a recovery is no part of Raft's majority.
+        let joined = Vec::from_iter(voters.iter().filter_map(|id| members.get(id)));
+        let live = joined.iter().filter(|member| member.is_live).count();
+        if live * 2 <= joined.len() {
             let message = format!(
                 "The quorum would lose its majority: only {live} of the {} voters after this change are running. \
                  Remove the voters that are gone first.",

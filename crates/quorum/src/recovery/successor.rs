@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use vltava_metadata::{ClusterImage, Endpoint, recovery};
+use vltava_metadata::{Endpoint, recovery};
 use vltava_peer::raft::DescribeResponse;
 use vltava_types::BrokerId;
 
+use super::SurvivingLog;
 use crate::discovery::Answer;
 use crate::history::{self, LogSummary};
 use crate::identity::Identity;
@@ -32,9 +33,11 @@ pub enum RunningQuorum {
     Survivor(BrokerId),
 }
 
-/// Fails if a node that the settings name runs with a log of this cluster. Empty nodes may run.
-pub async fn check_quorum_is_down(config: &QuorumConfig, surviving: &ClusterImage) -> Result<(), RunningQuorum> {
-    let answers = ask(config.voters.values().chain(&config.bootstrap_servers)).await;
+/// Fails if a node that the settings or the log name runs with a log of this cluster. Empty nodes may run.
+pub async fn check_quorum_is_down(config: &QuorumConfig, log: &SurvivingLog) -> Result<(), RunningQuorum> {
+    let surviving = &log.image;
+    let recorded = surviving.brokers.values().map(|broker| &broker.peer).chain(&log.members);
+    let answers = ask(config.voters.values().chain(&config.bootstrap_servers).chain(recorded)).await;
     let others = answers.iter().map(|answer| &answer.description);
     let with_log = others.filter(|other| other.cluster_id == surviving.cluster_id && other.term > 0);
     match with_log.max_by_key(|other| other.term) {
@@ -75,20 +78,20 @@ pub(crate) fn predates_recovery(identity: &Identity, formation_id: &[u8], log: L
         && terms.is_some_and(|(joining, own)| has_recovery_between(joining, own))
 }
 
-async fn ask<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Vec<Answer> {
+pub(super) async fn ask<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Vec<Answer> {
     let clients: Vec<_> = BTreeSet::from_iter(endpoints).into_iter().map(dial).collect();
     describe(clients).await
 }
 
-fn own_term(identity: &Identity) -> Option<u64> {
+pub(super) fn own_term(identity: &Identity) -> Option<u64> {
     identity.log_store.state().vote.map(|vote| vote.leader_id.term)
 }
 
-fn is_other_formation(identity: &Identity, other: &DescribeResponse) -> bool {
+pub(super) fn is_other_formation(identity: &Identity, other: &DescribeResponse) -> bool {
     other.cluster_id == identity.cluster_id() && history::id_from_wire(&other.formation_id) != identity.formation_id()
 }
 
-fn has_recovery_between(earlier_term: u64, later_term: u64) -> bool {
+pub(super) fn has_recovery_between(earlier_term: u64, later_term: u64) -> bool {
     let signed = |term| i64::try_from(term).unwrap_or(i64::MAX);
     recovery::count_between(signed(earlier_term), signed(later_term)) > 0
 }

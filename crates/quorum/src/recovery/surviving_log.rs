@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use vltava_host::fs;
-use vltava_metadata::ClusterImage;
+use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_protocol::batch::{self, BatchView};
 use vltava_types::{BrokerId, TimestampMs};
 
@@ -15,7 +15,7 @@ use crate::log_store::decode_entry;
 use crate::snapshot::Snapshots;
 use crate::state_file::StateFile;
 use crate::state_machine::{decode_supported, stamp};
-use crate::types::{Entry, LogId, Payload, broker_id, term_of};
+use crate::types::{Entry, LogId, Membership, Payload, broker_id, term_of};
 
 /// The metadata that one node has stored.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +29,8 @@ pub struct SurvivingLog {
     pub written_at: Option<TimestampMs>,
     /// The node once had later entries, which cannot be read.
     pub is_damaged: bool,
+    /// The voters and learners of the last membership.
+    pub(super) members: Vec<Endpoint>,
     last: Option<LogId>,
 }
 
@@ -58,7 +60,7 @@ impl SurvivingLog {
         match Snapshots::new(directory.to_owned()).read_newest() {
             Ok(Some(snapshot)) => {
                 log.image.replay_all(&decode_supported(&snapshot.snapshot)?);
-                log.voters = snapshot.meta.last_membership.voter_ids().map(broker_id).collect();
+                log.set_membership(snapshot.meta.last_membership.membership());
                 log.last = snapshot.meta.last_log_id;
                 stamp(&mut log.image, log.last.as_ref());
             }
@@ -79,13 +81,18 @@ impl SurvivingLog {
         (entry.log_id.index == index && (begins_term || term == term_of(&entry.log_id))).then_some(entry)
     }
 
+    fn set_membership(&mut self, membership: &Membership) {
+        self.voters = membership.voter_ids().map(broker_id).collect();
+        self.members = membership.nodes().map(|(_, member)| member.endpoint.clone()).collect();
+    }
+
     fn apply(&mut self, entry: &Entry, written_at: TimestampMs) -> io::Result<()> {
         match &entry.payload {
             Payload::Normal(set) if set.term == term_of(&entry.log_id) => {
                 self.image.replay_all(&decode_supported(&set.records)?);
             }
             Payload::Normal(_) | Payload::Blank => {}
-            Payload::Membership(membership) => self.voters = membership.voter_ids().map(broker_id).collect(),
+            Payload::Membership(membership) => self.set_membership(membership),
         }
         (self.last, self.written_at) = (Some(entry.log_id), Some(written_at));
         stamp(&mut self.image, Some(&entry.log_id));

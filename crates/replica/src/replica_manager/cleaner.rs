@@ -130,13 +130,14 @@ impl Scheduler {
         if !config.is_enabled || !time.is_confirmed {
             return None;
         }
+        let is_paused = cleaner.config.is_cleanup_paused(time.deletion_time);
         let (uncleanable, mut partitions): (Vec<_>, Vec<_>) =
             cleaner.partitions.all().into_iter().partition(|partition| self.is_uncleanable(partition));
         self.uncleanable.retain(|id, _| uncleanable.iter().any(|partition| partition.id() == *id));
         let now = Instant::now();
         self.backing_off.retain(|_, until| now < *until);
         let is_available = |id| !self.in_progress.contains_key(&id) && !self.backing_off.contains_key(&id);
-        partitions.retain(|partition| is_available(partition.id()));
+        partitions.retain(|partition| !is_paused && is_available(partition.id()));
         let status = Arc::clone(&self.status);
         task::blocking(move || {
             let now = time.now;

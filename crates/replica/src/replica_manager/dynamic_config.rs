@@ -6,7 +6,8 @@ use tokio::sync::watch;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::Configs;
-use vltava_types::BrokerId;
+use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
+use vltava_types::{BrokerId, TimestampMs};
 
 use crate::cleaner_config::CleanerConfig;
 
@@ -38,6 +39,13 @@ impl DynamicConfig {
         let image = self.applied.borrow().clone();
         let configs = Configs { image: &image, broker_id, properties: &self.config.properties };
         configs.broker_number(name).unwrap_or(i64::MAX).max(0).unsigned_abs()
+    }
+
+    /// Whether retention and compaction must wait. Logs open before their first image counts as applied, and that
+    /// image may hold a pause.
+    pub fn is_cleanup_paused(&self, now: TimestampMs) -> bool {
+        let has_no_topics = self.applied.borrow().topics.is_empty();
+        has_no_topics || now.value() < self.number(CLEANUP_PAUSED_UNTIL)
     }
 
     pub fn cleaner(&self) -> CleanerConfig {

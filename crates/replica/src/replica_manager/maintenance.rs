@@ -63,7 +63,8 @@ impl Maintenance {
         let producer_expiration_ms = self.config.number("producer.id.expiration.ms");
         task::blocking(move || {
             let (now, deletion_time) = (clock::now(), self.context.clock.deletion_time());
-            for partition in self.partitions.all() {
+            let partitions = if self.config.is_cleanup_paused(deletion_time) { vec![] } else { self.partitions.all() };
+            for partition in partitions {
                 if let Err(error) = partition.clean_up(deletion_time, producer_expiration_ms) {
                     tracing::error!(partition = %partition.name(), %error, "retention failed");
                 }

@@ -233,10 +233,10 @@ impl LogDir {
                     crate::set_aside::set_future_aside(&path, &partition)?;
                     self.interrupted_moves.lock().push(partition);
                 }
-                Entry::Empty | Entry::Stray | Entry::Foreign => {
+                Entry::Empty | Entry::Foreign => {
                     tracing::warn!(path = %path.display(), "ignoring a directory that is not a partition's log");
                 }
-                Entry::MetadataLog | Entry::NoDirectory => {}
+                Entry::Stray | Entry::MetadataLog | Entry::NoDirectory => {}
             }
         }
         found.sort();

@@ -53,7 +53,7 @@ impl Directories {
     }
 
     /// Writes the node id and the cluster id to new directories, and rejects directories of another node or cluster. A
-    /// new directory that holds only the metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum
+    /// directory that holds only the metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum
     /// add-controller` reads from it.
     pub async fn claim(
         self,
@@ -64,8 +64,8 @@ impl Directories {
         task::blocking(move || {
             for log_dir in self.all() {
                 let path = log_dir.path().display();
-                let Some(found) = log_dir.meta_properties() else {
-                    let is_metadata_only = self.metadata.as_ref().is_some_and(|dir| Arc::ptr_eq(dir, &log_dir));
+let is_metadata_only = self.metadata.as_ref().is_some_and(|dir| Arc::ptr_eq(dir, &log_dir));
+let Some(found) = log_dir.meta_properties() else {
                     log_dir.write_meta_properties(&MetaProperties {
                         node_id: config.node_id,
                         cluster_id: cluster_id.clone(),
@@ -89,11 +89,28 @@ impl Directories {
                      check log.dirs, and the directory's meta.properties",
                     found.cluster_id
                 );
+                if is_metadata_only && found.directory_id != quorum_directory_id {
+                    update_directory_id(&log_dir, &MetaProperties { directory_id: quorum_directory_id, ..found })?;
+                }
             }
             Ok(self)
         })
         .await
     }
+}
+
+/// A replaced metadata log has a new id. A former log directory keeps the id under which its partitions are known.
+fn update_directory_id(log_dir: &LogDir, properties: &MetaProperties) -> anyhow::Result<()> {
+    let survey = Survey::of(log_dir.path())?;
+    if survey.has_partitions {
+        return Ok(());
+    }
+    // The node works with the old id, so a full disk must not stop it.
+    match log_dir.write_meta_properties(properties) {
+        Ok(()) => log_dir.require_features(&survey.required_features)?,
+        Err(error) => tracing::warn!(%error, "cannot update directory.id, which add-controller reads"),
+    }
+    Ok(())
 }
 
 /// Sets aside each malformed `meta.properties` whose directory is known to be this node's: it holds this node's metadata

@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use vltava_host::{fs, random};
-use vltava_metadata::ClusterImage;
+use vltava_host::{clock, fs, random};
 use vltava_metadata::features::CONTROLLER_VERSION;
-use vltava_metadata::recovery::Recovery;
+use vltava_metadata::recovery::{CLEANUP_PAUSED_UNTIL, Recovery};
+use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord};
 use vltava_quorum::QuorumConfig;
 use vltava_quorum::recovery::{self, SurvivingLog};
-use vltava_storage::{
-    METADATA_TOPIC_DIRECTORY, MetaProperties, SetAsideReason, StoppedDirectory, StoppedLog, StorageError, Survey,
-};
+use vltava_storage::{METADATA_TOPIC_DIRECTORY, MetaProperties, StoppedDirectory, StoppedLog, StorageError, Survey};
 use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
 use super::{preflight, quorum_config};
@@ -34,6 +32,11 @@ pub struct RecoveryPlan {
     pub voters: BTreeSet<BrokerId>,
     /// This node's partition logs.
     pub logs: Vec<StoppedLog>,
+}
+
+impl RecoveryPlan {
+    /// How long retention and compaction pause, so that the operator can correct their settings.
+    pub const CLEANUP_PAUSE_HOURS: i64 = 24;
 }
 
 impl StoppedNode {
@@ -61,21 +64,27 @@ impl StoppedNode {
     /// Plans a recovery from the metadata log in `source`, or else from the node's own. Writes nothing.
     pub fn plan(&self, source: Option<&Path>, lost_brokers: &[BrokerId]) -> anyhow::Result<RecoveryPlan> {
         let surviving = self.read_metadata(source)?;
+        let mut voters = self.intended_voters(&surviving);
         for id in lost_brokers {
             ensure!(
                 *id != self.config.node_id,
                 "--lost-brokers names this node; list only brokers that will not return"
             );
             ensure!(
-                surviving.image.broker(*id).is_some() || surviving.image.partitions_hosted_by(*id).next().is_some(),
-                "--lost-brokers names {id}, which is not a broker in this metadata log"
+                voters.contains(id)
+                    || surviving.image.broker(*id).is_some()
+                    || surviving.image.partitions_hosted_by(*id).next().is_some(),
+                "--lost-brokers names {id}, which is not a broker or voter in this metadata log"
             );
         }
         let logs = self.directories.iter().map(StoppedDirectory::logs).collect::<Result<Vec<_>, _>>()?.concat();
-        let voters = self.intended_voters(&surviving);
+        voters.retain(|id| !lost_brokers.contains(id));
+        if voters.is_empty() {
+            voters.insert(self.config.node_id);
+        }
         let mut recovery = Recovery::default();
         // Recorded voters let the node serve before the others have joined. A node that runs alone needs none.
-        if !self.config.is_alone() {
+        if !self.config.is_alone() || !surviving.image.voters.is_empty() {
             recovery.voters.clone_from(&voters);
         }
         recovery.lost_brokers.extend(lost_brokers);
@@ -83,7 +92,13 @@ impl StoppedNode {
             Some((TopicPartition { topic_id: log.topic_id?, partition: log.partition.partition }, log.last_epoch?))
         }));
         recovery.nonce = random::u64();
-        Ok(RecoveryPlan { recovered: recovery.image(&surviving.image)?, surviving, voters, logs })
+        let mut recovered = recovery.image(&surviving.image)?;
+        recovered.replay(&MetadataRecord::Config {
+            resource: ConfigResource::ClusterDefault,
+            name: CLEANUP_PAUSED_UNTIL.to_owned(),
+            value: Some((clock::now().value() + RecoveryPlan::CLEANUP_PAUSE_HOURS * 3_600_000).to_string()),
+        });
+        Ok(RecoveryPlan { recovered, surviving, voters, logs })
     }
 
     /// Makes this node the only voter of a recovered quorum. Returns where its old metadata log is kept.
@@ -95,7 +110,7 @@ impl StoppedNode {
         );
         let security = Security::load(&self.config)?;
         security.install();
-        recovery::check_quorum_is_down(&self.member(), &plan.surviving.image).await?;
+        recovery::check_quorum_is_down(&self.member(), &plan.surviving).await?;
         self.prepare_directories()?;
         recovery::install_image(&self.member(), &plan.recovered).context(NOT_REPLACED)
     }
@@ -123,11 +138,7 @@ impl StoppedNode {
             _ => source.unwrap_or(&self.config.metadata_log_dir).join(METADATA_TOPIC_DIRECTORY),
         };
         let surviving = SurvivingLog::read(&path).map_err(|error| {
-            anyhow::anyhow!(
-                "cannot read a metadata log in {}: {error}. Check that the settings are those of `vltava serve`, or use \
-                 another node's log",
-                path.display()
-            )
+            anyhow::anyhow!("cannot read a metadata log in {}: {error}. {}", path.display(), self.other_sources())
         })?;
         let found = &surviving.image.cluster_id;
         let stored =
@@ -138,6 +149,21 @@ impl StoppedNode {
             );
         }
         Ok(surviving)
+    }
+
+    /// Advice for a node without a readable log. Names the most recent log that was set aside, as by [`Self::rejoin`].
+    fn other_sources(&self) -> String {
+        let prefix = format!("{METADATA_TOPIC_DIRECTORY}.");
+        let paths = fs::read_dir(&self.config.metadata_log_dir).into_iter().flatten().flatten().map(|it| it.path());
+        let copies = paths.filter(|path| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(&prefix)));
+        let ends = copies.filter_map(|path| {
+            let image = SurvivingLog::read(&path).ok()?.image;
+            Some((image.term, image.offset, path))
+        });
+        match ends.max() {
+            Some((.., path)) => format!("An earlier log was set aside; to use it, pass --from {}", path.display()),
+            None => "Check that the settings are those of `vltava serve`, or use another node's log".to_owned(),
+        }
     }
 
     fn intended_voters(&self, surviving: &SurvivingLog) -> BTreeSet<BrokerId> {
@@ -155,9 +181,6 @@ impl StoppedNode {
             let (path, config) = (directory.path(), &self.config);
             if config.roles.broker && config.log_dirs.iter().any(|log_dir| log_dir == path) {
                 directory.distrust_logs()?;
-            } else if path == config.metadata_log_dir && matches!(directory.meta_properties(), Ok(Some(_))) {
-                // It repeats the old log's directory id. The next start writes it again.
-                vltava_storage::set_aside(&path.join(MetaProperties::FILE_NAME), SetAsideReason::Metadata)?;
             }
         }
         Ok(())

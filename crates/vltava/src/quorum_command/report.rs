@@ -8,6 +8,7 @@ use vltava::node::RecoveryPlan;
 use vltava_broker::config::BrokerConfig;
 use vltava_cli::commands::report::Report;
 use vltava_metadata::controller::TRANSACTION_STATE_TOPIC;
+use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
 use vltava_storage::{PartitionName, StoppedLog};
 use vltava_types::BrokerId;
 
@@ -114,7 +115,7 @@ pub fn next_steps(config: &BrokerConfig, plan: &RecoveryPlan) -> String {
          3. Start the other nodes, the empty ones too. A partition has no leader until all its brokers have started.",
         config.node_id
     );
-    if !plan.voters.contains(&config.node_id) {
+    if !plan.voters.contains(&config.node_id) && !crate::zookeeper::uses_discovery(config) {
         text += &format!(
             "\n   This node is not one of the voters ({}). Add {} to their controller.quorum.bootstrap.servers first, or \
              they will not find it.",
@@ -122,7 +123,11 @@ pub fn next_steps(config: &BrokerConfig, plan: &RecoveryPlan) -> String {
             config.peer.advertised
         );
     }
-    text
+    text + &format!(
+        "\n4. Check the topics' retention and cleanup.policy. Retention and compaction are paused for {} hours from now, \
+         so disks fill up. To resume sooner, run `vltava configs unset broker default {CLEANUP_PAUSED_UNTIL}`.",
+        RecoveryPlan::CLEANUP_PAUSE_HOURS
+    )
 }
 
 fn list(names: &BTreeSet<impl ToString>) -> String {
