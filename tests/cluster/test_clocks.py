@@ -73,8 +73,10 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
     await_retention(cluster)
 
+    create_topic(cluster, "single", 3, replicas=1, message_timestamp_type="LogAppendTime")
     wrong.stop()
     wrong.start()
+    assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "single"))
     cluster.wait_in_sync("live", "expired", "__consumer_offsets")
     wait_for("the warning", lambda: "clock differs from the other nodes'" in wrong.log_text())
     cluster.broker(2).stop()

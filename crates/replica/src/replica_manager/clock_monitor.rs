@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::sync::oneshot;
 use vltava_metadata::Endpoint;
 use vltava_types::BrokerId;
 
@@ -32,6 +33,8 @@ pub(super) struct ClockMonitor {
     last_answer_ms: i64,
     /// The state that was logged last.
     state: State,
+    /// Dropped when the first comparison ends.
+    first_comparison: Option<oneshot::Sender<()>>,
 }
 
 struct Reading {
@@ -56,15 +59,26 @@ impl ClockMonitor {
             readings: BTreeMap::new(),
             last_answer_ms: clock.monotonic_ms(),
             state: State::Right,
+            first_comparison: None,
         };
         monitor.publish();
         monitor
     }
 
+    /// Completes once another clock agrees with the local one, or every node has answered or exceeded [`TIMEOUT`].
+    pub fn first_comparison(&mut self) -> impl Future<Output = ()> + use<> {
+        let (sender, receiver) = oneshot::channel();
+        self.first_comparison = Some(sender);
+        receiver.map(drop)
+    }
+
     pub async fn run(mut self) {
+        // An earlier image may lack the other brokers.
+        drop(self.broker.controller.images().wait_for(|image| self.broker.is_registered_in(image)).await);
         loop {
             let nodes = self.nodes();
             self.read_clocks(&nodes).await;
+            self.first_comparison = None;
             self.log_change();
             tokio::time::sleep(if self.readings.len() < nodes.len().min(2) { RETRY_INTERVAL } else { INTERVAL }).await;
         }
@@ -96,6 +110,9 @@ impl ClockMonitor {
                 self.readings.insert(id, Reading { at_ms, offset_ms });
                 self.last_answer_ms = at_ms;
                 self.publish();
+                if offset_ms.is_some() && self.clock.read().skew_ms.saturating_abs() <= TOLERANCE_MS {
+                    self.first_comparison = None;
+                }
             }
         }
     }

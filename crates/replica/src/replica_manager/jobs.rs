@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use vltava_host::task::{JoinHandle, blocking, critical, spawn};
 
 use super::apply::ImageApplier;
@@ -77,10 +78,13 @@ impl Jobs {
         // A task of its own, because the others may be waiting for the disk that hangs.
         let hung_disks = every(HUNG_DISK_INTERVAL, maintenance, |job| async move { job.step_down_on_hung_disks() });
         let failed_disks = LogDirFailureHandler::run(Arc::downgrade(log_dir_failures), log_dirs.disk_failure());
+        // A leader whose clock is behind would write records that expire at once, so roles wait for the other clocks.
+        let (mut clocks, applier) = (ClockMonitor::new(broker, &context.clock), Arc::downgrade(applier));
+        let images = clocks.first_comparison().then(move |()| ImageApplier::run(applier));
 
         vec![
-            spawn(critical("clocks", ClockMonitor::new(broker, &context.clock).run())),
-            spawn(critical("images", ImageApplier::run(Arc::downgrade(applier)))),
+            spawn(critical("clocks", clocks.run())),
+            spawn(critical("images", images)),
             spawn(critical("isr", isr_changes)),
             spawn(IsolationDetector::run(Arc::downgrade(isolation))),
             spawn(critical("replicas", ticks)),
