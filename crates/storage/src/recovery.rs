@@ -21,7 +21,8 @@
 //! The log directory has already replayed its journal into the segments.
 //!
 //! 1. Complete or discard interrupted compaction swaps, and remove temporary and deleted files. Set aside the segments
-//!    that a compacted one replaces (see [`leftovers`]), and check the epoch checkpoint (see [`epoch_check`]).
+//!    of an earlier log (see [`foreign_segments`]) and those that a compacted one replaces (see [`leftovers`]), and
+//!    check the epoch checkpoint (see [`epoch_check`]).
 //! 2. Verify the segments, oldest first. A scan starts at the last index entry below the recovery point if that leads
 //!    to a valid batch, and otherwise at the start of the segment, so it reads little more than the unflushed data. It
 //!    rebuilds the indexes of what it reads (see [`rebuild`]).
@@ -35,6 +36,7 @@
 
 mod epoch_check;
 mod epochs;
+mod foreign_segments;
 mod leftovers;
 mod producers;
 mod rebuild;
@@ -123,7 +125,11 @@ impl Log {
             end_offset: Offset(0),
             bytes_since_index_entry: 0,
         };
-        recovery.recover(&contents.segments)?;
+        // A high watermark above the recovery point shows that the recovery point is outdated.
+        let is_end_known = options.clean_shutdown
+            && options.recovery_points.is_some()
+            && options.high_watermark <= options.recovery_point;
+        recovery.recover(&contents, is_end_known)?;
         let checkpointed_epochs = checkpointed_epochs.filter(|_| !recovery.epochs_are_missing);
 
         // A log that ends below its start offset has no readable record, and is replaced by an empty one.
@@ -317,9 +323,12 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn recover(&mut self, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
+    fn recover(&mut self, contents: &Contents, is_end_known: bool) -> Result<(), StorageError> {
         let open = |base_offset: &Offset| Segment::open(self.directory, *base_offset);
-        let segments = base_offsets.iter().map(open).collect::<Result<_, _>>()?;
+        let mut segments = contents.segments.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        if is_end_known && segments.len() > 1 {
+            segments = self.remove_foreign(segments, &contents.snapshots)?;
+        }
         let segments = self.remove_superseded(segments)?;
         segments.iter().for_each(Segment::distrust_largest_timestamp);
         let disputed = self.check_epochs(&segments)?;

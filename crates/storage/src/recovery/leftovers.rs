@@ -40,7 +40,7 @@ impl Recovery<'_> {
     }
 
     /// Keeps the intact batches of `tail` and `segments`, then removes `segments`, newest first.
-    fn set_aside(
+    pub(super) fn set_aside(
         &mut self,
         tail: Option<(&Segment, u64)>,
         segments: &[Segment],
