@@ -5,9 +5,10 @@ import re
 import shutil
 import subprocess
 
+import pytest
 from confluent_kafka import Producer
 from conftest import create_topic
-from harness.history import read_all
+from harness.history import EAGER, read_all
 from harness.processes import binary, wait_for
 from harness.startup import command
 
@@ -155,3 +156,86 @@ def test_unreplayed_journal_entries_are_adopted(make_cluster):
     create_topic(cluster, "target", replicas=1)
     command(broker, "set-aside", "adopt", item["path"], "--from", "orders-0", "--topic", "target")
     assert b"journaled" in read_all(cluster.bootstrap, "target", 1).values()
+
+
+def append(broker, topic, values):
+    """Writes a batch for each value."""
+    producer = Producer({"bootstrap.servers": broker.address, "enable.idempotence": True, **EAGER})
+    for value in values:
+        producer.produce(topic, value)
+        assert producer.flush(30) == 0
+
+
+def write_alone(cluster, topics):
+    """Broker 1 commits two more records to each topic while the others are down, and stops."""
+    victim = cluster.broker(1)
+    fill(cluster, topics)
+    for other in cluster.others(victim):
+        other.stop()
+    for topic in topics:
+        append(victim, topic, [b"first alone", b"last alone"])
+    victim.stop()
+    return victim
+
+
+@pytest.mark.long
+def test_a_leader_that_wrote_alone_gets_its_topic_id_back(make_cluster):
+    cluster = make_cluster(separate_controller=True, min_insync_replicas="1")
+    victim = write_alone(cluster, DAMAGE)
+    damage_topic_ids(victim)
+    victim.start()
+    advice = wait_for("advice", lambda: re.search(r"run `vltava set-aside (adopt [^`]*)`", victim.log_text()))
+    set_aside(*advice[1].split())
+    victim.stop()
+    cluster.start().wait_in_sync(*DAMAGE)
+    for topic in DAMAGE:
+        assert list(read_all(cluster.bootstrap, topic, 1).values()) == [topic.encode(), b"first alone", b"last alone"]
+
+
+@pytest.mark.long
+def test_records_that_an_in_sync_replica_lacks_stay_a_last_copy(make_cluster):
+    cluster = make_cluster(separate_controller=True, min_insync_replicas="1", vltava_set_aside_max_bytes="0",
+                           **FREQUENT_SWEEPS)
+    victim = write_alone(cluster, ["tail"])
+    segment = victim.data / "tail-0" / f"{0:020}.log"
+    damaged = bytearray(segment.read_bytes())
+    # The magic byte of the second batch.
+    damaged[12 + int.from_bytes(damaged[8:12], "big") + 16] ^= 0xFF
+    segment.write_bytes(damaged)
+    cluster.start().wait_in_sync("tail")
+    append(victim, "tail", [b"same offset, later epoch"] * 3)
+    victim.stop()
+    victim.settings["vltava.disk.reserve.bytes"] = str(1 << 60)
+    victim.start()
+    wait_for("the alert", lambda: last_copies(victim) == {"unreadable": 1})
+    assert [record["value"] for item in items(victim) for record in export(item["path"])] == ["last alone"]
+
+
+@pytest.mark.long
+def test_a_copy_without_deletions_serves_only_the_recreated_topic(make_cluster, tmp_path):
+    cluster = make_cluster(1, log_segment_bytes="1048576")
+    (broker,) = cluster.brokers
+    # The old segments begin at 0, 2, 4 and 6.
+    old, counts = [bytes(400_000)] * 7, {f"new{count}": count for count in (0, 1, 2, 3, 9)}
+    for topic in ["kept", *counts]:
+        create_topic(cluster, topic, replicas=1)
+        append(broker, topic, old)
+    broker.pause()
+    copy = shutil.copytree(broker.data, tmp_path / "copy")
+    broker.resume()
+    command(broker, "topics", "delete", *counts)
+    for topic, count in counts.items():
+        create_topic(cluster, topic, replicas=1)
+        append(broker, topic, [b"new"] * count)
+    cluster.stop()
+    shutil.copytree(broker.data, copy, dirs_exist_ok=True)
+    shutil.rmtree(broker.data)
+    shutil.move(copy, broker.data)
+    for name in ("recovery-point-offset-checkpoint", "replication-offset-checkpoint"):
+        checkpoint = broker.data / name
+        assert "kept 0 7" in checkpoint.read_text()
+        checkpoint.write_text(checkpoint.read_text().replace("kept 0 7", "kept 0 2"))
+    cluster.start().wait_in_sync("kept", *counts)
+    assert len(read_all(cluster.bootstrap, "kept", 1)) == len(old)
+    for topic, count in counts.items():
+        assert [value[:3] for value in read_all(cluster.bootstrap, topic, 1).values()] == [b"new"] * count

@@ -165,7 +165,7 @@ impl ReplicaManager {
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
         let jobs = Jobs {
             recorder: Arc::clone(opener.recorder()),
-            set_aside: SetAsideSweeper::new(&broker, &log_dirs, &applied),
+            set_aside: SetAsideSweeper::new(&broker, &log_dirs, &partitions, &applied),
             applier: ImageApplier::new(&broker, roles, opener, remover, &mover, assigned_sender, applied_sender),
             isolation: IsolationDetector::new(&broker, &context, &partitions, &applied),
             maintenance: Maintenance::new(&broker, &config, &context, &log_dirs, &partitions, repairer, &assigned),

@@ -34,7 +34,7 @@ pub enum SetAsideCommand {
         /// An item's path, or a partition's directory.
         item: PathBuf,
     },
-    /// Append the records of an item to a topic, or give the log of a partition's only replica its topic id.
+    /// Append the records of an item to a topic, or give a partition's only complete log its topic id.
     Adopt(Box<Adopt>),
     /// Delete items for good.
     Drop {
@@ -128,7 +128,7 @@ async fn adopt(arguments: &Adopt, console: &mut Console<'_>) -> Outcome {
     let Some(topic) = topic else {
         let topic_id = TopicId(topic_id.expect("clap requires one of the two options"));
         request_adoption(item, topic_id).context("cannot adopt in place (--topic copies the records)")?;
-        return Ok(console.line("Restart the broker. It adopts the log if the partition has no other replica.")?);
+        return Ok(console.line("Restart the broker. It adopts the log if no other replica has all its records.")?);
     };
     let contents = Contents::survey(item, console)?;
     let logs: Vec<&str> = contents.logs.iter().map(String::as_str).collect();

@@ -42,6 +42,20 @@ impl Partition {
         Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole }, history))
     }
 
+    /// Whether the log passes through this epoch at this offset, or has deleted the offset. The records below
+    /// `missing_below` were lost and not deleted.
+    pub(crate) fn has_passed(&self, epoch: LeaderEpoch, offset: Offset, missing_below: Offset) -> bool {
+        if !self.is_online() || self.is_last_copy() {
+            return false;
+        }
+        let state = self.state.lock();
+        let Some(log) = &state.log else { return false };
+        if offset < log.log_start_offset() {
+            return missing_below <= offset && state.missing_from().is_none_or(|missing| offset < missing);
+        }
+        offset < log.log_end_offset() && log.epochs().epoch_of(offset) == Some(epoch)
+    }
+
     /// Call this before the same image's role is set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
         self.state.lock().discard_policy = policy;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{fs, task};
-use vltava_metadata::ClusterImage;
+use vltava_metadata::{ClusterImage, ElectionState};
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError, UnsyncedLog};
 use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
 
@@ -74,7 +74,7 @@ struct Replica {
     may_have_existed: bool,
     /// The current leader epoch, if a reassignment is adding the replica.
     added_in: Option<LeaderEpoch>,
-    /// The current leader epoch, if the partition has no other replica.
+    /// The current leader epoch, if no other replica exists or has all committed records.
     sole_in: Option<LeaderEpoch>,
 }
 
@@ -213,13 +213,15 @@ impl LogOpener {
             self.partitions.why_not_opened(id),
             Some(NotOpened::Absent | NotOpened::NotCreated { may_have_existed: true })
         );
+        let is_sole_copy =
+            assignment.replicas.len() == 1 || ElectionState::of(image, id).sole_copy == Some(self.broker.id());
         Some(Replica {
             id,
             name: PartitionName::new(topic.name.clone(), id.partition),
             config: self.broker.partition_config(image, id.topic_id),
             is_leader_candidate: self.broker.is_leader_candidate(assignment),
             may_have_existed: may_have_existed || known_from_last_attempt,
-            sole_in: (assignment.replicas.len() == 1).then_some(assignment.leader_epoch),
+            sole_in: is_sole_copy.then_some(assignment.leader_epoch),
             added_in: assignment.adding_replicas.contains(&self.broker.id()).then_some(assignment.leader_epoch),
         })
     }

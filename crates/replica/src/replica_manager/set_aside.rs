@@ -9,10 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_host::fs;
-use vltava_metadata::ClusterImage;
-use vltava_storage::{Redundancy, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, StorageError};
-use vltava_types::BrokerId;
+use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
+use vltava_protocol::batch::BatchHeader;
+use vltava_storage::{Redundancy, Salvage, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, StorageError};
+use vltava_types::TopicPartition;
 
+use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 
@@ -33,8 +35,11 @@ pub struct SetAsideUsage {
 pub(super) struct SetAsideSweeper {
     broker: Arc<LocalBroker>,
     log_dirs: Arc<LogDirs>,
+    partitions: Arc<HostedPartitions>,
     applied: watch::Receiver<Arc<ClusterImage>>,
     stores: Mutex<BTreeMap<PathBuf, SetAsideStore>>,
+    /// The last intact batch of each item that has been read.
+    last_headers: Mutex<BTreeMap<PathBuf, Option<BatchHeader>>>,
     usage: Mutex<Vec<SetAsideUsage>>,
 }
 
@@ -42,10 +47,19 @@ impl SetAsideSweeper {
     pub fn new(
         broker: &Arc<LocalBroker>,
         log_dirs: &Arc<LogDirs>,
+        partitions: &Arc<HostedPartitions>,
         applied: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
         let (broker, log_dirs, applied) = (Arc::clone(broker), Arc::clone(log_dirs), applied.clone());
-        Arc::new(Self { broker, log_dirs, applied, stores: Mutex::default(), usage: Mutex::default() })
+        Arc::new(Self {
+            broker,
+            log_dirs,
+            partitions: Arc::clone(partitions),
+            applied,
+            stores: Mutex::default(),
+            last_headers: Mutex::default(),
+            usage: Mutex::default(),
+        })
     }
 
     /// The pause before each sweep.
@@ -63,7 +77,7 @@ impl SetAsideSweeper {
         if !self.broker.is_registered_in(&image) {
             return;
         }
-        let redundancy_of = |item: &SetAsideItem| redundancy(item, self.broker.id(), &image);
+        let redundancy_of = |item: &SetAsideItem| self.redundancy(item, &image);
         let config = &self.broker.config;
         let separate = (!config.log_dirs.contains(&config.metadata_log_dir)).then_some(&*config.metadata_log_dir);
         let mut stores = self.stores.lock();
@@ -78,6 +92,7 @@ impl SetAsideSweeper {
                 tracing::warn!(%error, "cannot apply the limits of set-aside data");
             }
         }
+        self.last_headers.lock().retain(|item, _| fs::metadata(item).is_ok());
         let mut usage = BTreeMap::new();
         for (directory, store) in &*stores {
             for item in store.items() {
@@ -106,26 +121,67 @@ impl SetAsideSweeper {
         limits.needed_bytes = lacking_bytes.max(is_full.into());
         limits
     }
-}
 
-fn redundancy(item: &SetAsideItem, broker_id: BrokerId, image: &ClusterImage) -> Redundancy {
-    use SetAsideReason::{CorruptLog, DeletedTopic, Duplicate, InterruptedMove, MissingTopicId, Unreadable};
-    let has_local_copy = match item.reason {
-        DeletedTopic => return Redundancy::Replaced,
-        Duplicate | InterruptedMove => true,
-        CorruptLog | Unreadable | MissingTopicId => false,
-        _ => return Redundancy::LastCopy,
-    };
-    let state = item.partition().and_then(|name| {
-        let topic = item.topic_id.map_or_else(|| image.topic_by_name(&name.topic), |id| image.topic(id));
-        topic?.partition(name.partition)
-    });
-    match state {
-        None if item.was_replaced => Redundancy::Replaced,
-        Some(state) if state.leader.is_some() && (has_local_copy || state.replicas != [broker_id]) => {
-            let is_fetching = state.replicas.contains(&broker_id) && !state.isr.contains(&broker_id);
-            if is_fetching { Redundancy::Healing } else { Redundancy::Replaced }
+    fn redundancy(&self, item: &SetAsideItem, image: &ClusterImage) -> Redundancy {
+        use SetAsideReason::{CorruptLog, DeletedTopic, Duplicate, InterruptedMove, MissingTopicId, Unreadable};
+        let has_local_copy = match item.reason {
+            DeletedTopic => return Redundancy::Replaced,
+            Duplicate | InterruptedMove => true,
+            CorruptLog | Unreadable | MissingTopicId => false,
+            _ => return Redundancy::LastCopy,
+        };
+        let partition = item.partition().and_then(|name| {
+            let topic = item.topic_id.map_or_else(|| image.topic_by_name(&name.topic), |id| image.topic(id))?;
+            Some((
+                TopicPartition { topic_id: topic.topic_id, partition: name.partition },
+                topic.partition(name.partition)?,
+            ))
+        });
+        let Some((id, state)) = partition else {
+            return if item.was_replaced { Redundancy::Replaced } else { Redundancy::LastCopy };
+        };
+        let broker_id = self.broker.id();
+        let has_other_log = state.leader.is_some() && (has_local_copy || state.replicas != [broker_id]);
+        if !(has_other_log && (item.was_replaced || self.is_covered(item, id, state, image))) {
+            Redundancy::LastCopy
+        } else if state.replicas.contains(&broker_id) && !state.isr.contains(&broker_id) {
+            Redundancy::Healing
+        } else {
+            Redundancy::Replaced
         }
-        _ => Redundancy::LastCopy,
+    }
+
+    /// Whether the partition has every committed record of the item. Being in sync does not show that, because the leader
+    /// may have been elected without them.
+    fn is_covered(
+        &self,
+        item: &SetAsideItem,
+        id: TopicPartition,
+        state: &PartitionImage,
+        image: &ClusterImage,
+    ) -> bool {
+        let (epoch, offset) = match self.last_header(item) {
+            Ok(Some(last)) => (last.partition_leader_epoch, last.last_offset()),
+            Ok(None) => return true,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read set-aside data, so it counts as a last copy");
+                return false;
+            }
+        };
+        let election = ElectionState::of(image, id);
+        // The elections of a sole replica are not recorded.
+        let are_later_leaders_verified = ElectionState::is_recorded(image)
+            && state.replicas.len() > 1
+            && (election.unverified_epoch..=state.leader_epoch).contains(&epoch);
+        let is_in_live_log =
+            || self.partitions.get(id).is_some_and(|live| live.has_passed(epoch, offset, election.missing_below));
+        are_later_leaders_verified || (state.isr.contains(&self.broker.id()) && is_in_live_log())
+    }
+
+    fn last_header(&self, item: &SetAsideItem) -> Result<Option<BatchHeader>, StorageError> {
+        match self.last_headers.lock().entry(item.path.clone()) {
+            Entry::Occupied(known) => Ok(*known.get()),
+            Entry::Vacant(entry) => Ok(*entry.insert(Salvage::last_header(&item.path)?)),
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the records that a truncation or a reset is about to remove.
 //!
 //! A truncation shortens one segment in place and unlinks the later ones. So that one is copied, and the others get a
-//! hard link. A reset unlinks every segment.
+//! hard link. A reset unlinks every segment. A segment that may stay in the log is copied, because it can change.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ impl LogDir {
     /// is unchanged, and may be corrupt. Durable on return. A retry returns the same item. After an error the caller
     /// must not remove the records.
     ///
-    /// The caller then truncates the log at `offsets.start` or resets it. After [`SetAsideReason::CorruptLog`] for the
-    /// whole log it must use [`Log::reset`].
+    /// The caller then truncates the log at `offsets.start`, raises its start to `offsets.end`, or resets it. After
+    /// [`SetAsideReason::CorruptLog`] for the whole log it must use [`Log::reset`].
     pub fn set_aside_records(
         &self,
         log: &Log,
@@ -36,16 +36,19 @@ impl LogDir {
             return Ok(None);
         }
         let first = log.segments.partition_point(|segment| segment.base_offset <= offsets.start).saturating_sub(1);
-        let is_kept = |segment: &&Arc<Segment>| segment.size() > 0 && segment.base_offset <= offsets.end;
+        let is_kept = |segment: &&Arc<Segment>| segment.size() > 0 && (is_reset || segment.base_offset < offsets.end);
         let segments: Vec<_> = log.segments[first..].iter().filter(is_kept).collect();
         if segments.is_empty() {
             return Ok(None);
         }
+        let is_tail = log.log_start_offset < offsets.start && log.log_end_offset <= offsets.end;
+        let at_end = log.segments.iter().rfind(|segment| segment.base_offset <= offsets.end);
+        let surviving = at_end.filter(|_| !is_tail).map(|segment| segment.base_offset);
         let id = fingerprint(log, &segments, &offsets, reason);
         let fill = |item: &Path| {
             for segment in segments {
                 let target = file_path(item, segment.base_offset, LOG_SUFFIX);
-                if is_reset || offsets.start < segment.base_offset {
+                if is_reset || (offsets.start < segment.base_offset && surviving != Some(segment.base_offset)) {
                     link(segment, &target)?;
                 } else {
                     let batch = none_if_corrupt(segment.find(offsets.start, segment.size()))?;

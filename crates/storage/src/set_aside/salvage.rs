@@ -61,6 +61,24 @@ impl Salvage {
         Ok(Self { log, files: files.into(), segment: None, journaled: VecDeque::new(), damaged_files: Vec::new() })
     }
 
+    /// The header of the last intact batch of a directory's segments. Reads the segment that holds it.
+    pub fn last_header(directory: &Path) -> Result<Option<BatchHeader>, StorageError> {
+        let files = match Self::of(directory) {
+            Err(StorageError::Foreign { .. }) => return Ok(None),
+            salvage => salvage?.files,
+        };
+        for path in files.into_iter().rev().filter(|path| !is_journal(path)) {
+            let (mut segment, mut last) = (SegmentFile::open(path)?, None);
+            while let Some((header, _)) = segment.next_batch()? {
+                last = Some(header);
+            }
+            if last.is_some() {
+                return Ok(last);
+            }
+        }
+        Ok(None)
+    }
+
     /// The files read so far of which a part was skipped.
     #[must_use]
     pub fn damaged_files(&self) -> &[PathBuf] {

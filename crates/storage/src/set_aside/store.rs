@@ -36,7 +36,7 @@ pub struct SetAsideStore {
 pub enum Redundancy {
     /// No other copy of the records is known.
     LastCopy,
-    /// The partition has a leader, from which this broker's replica is still fetching.
+    /// The leader has the committed records, and this broker's replica is still fetching.
     Healing,
     /// The replica is in sync again, or no longer wanted.
     Replaced,

@@ -29,6 +29,20 @@ fn a_tail_survives_its_truncation_at_every_offset_and_later_appends() {
 }
 
 #[test]
+fn the_first_records_share_no_file_with_the_log_that_remains() {
+    for end in 1..=RECORDS {
+        let (_directory, log_dir, mut log) = filled_log();
+        let item = log_dir.set_aside_records(&log, Offset(0)..Offset(end), Diverged).expect("kept").expect("records");
+        let kept = Salvage::last_header(&item).expect("readable").expect("a batch").next_offset().value();
+        assert!(end <= kept);
+        log.truncate_to(Offset(end)).expect("truncated");
+        append(&mut log, 1, 1);
+        log.flush().expect("flushed");
+        assert_holds(&item, 0..kept);
+    }
+}
+
+#[test]
 fn only_the_damaged_batch_of_a_reset_log_is_unreadable() {
     // The length, the magic byte, the CRC and a record of the first batch.
     for position in [8, 11, 16, 18, 65] {

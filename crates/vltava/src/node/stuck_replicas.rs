@@ -106,11 +106,11 @@ fn explain(cause: &Cause, mut partitions: Vec<(&str, i32)>) -> String {
              Run {elect} to continue without the lost records, or delete the topic"
         ),
         Cause::LastCopyOffline { has_other_replicas: true } => format!(
-            "no leader for {names}: the last in-sync replica is on this broker, and its log is missing or its disk has failed or is full. \
+            "no leader for {names}: the last in-sync replica is on this broker, and its log or topic id is missing or its disk has failed or is full. \
              Free space and inodes, restore the log and restart the broker, or run {elect} to continue from a replica that may lack records"
         ),
         Cause::LastCopyOffline { has_other_replicas: false } => format!(
-            "no leader for {names}: the only replica is on this broker, and its log is missing or its disk has failed or is full. \
+            "no leader for {names}: the only replica is on this broker, and its log or topic id is missing or its disk has failed or is full. \
              Free space and inodes, or restore the log and restart the broker"
         ),
         Cause::AwaitsBrokers(brokers) => format!(

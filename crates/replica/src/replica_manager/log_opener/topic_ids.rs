@@ -76,8 +76,8 @@ impl LogOpener {
         !self.recorder.was_hosted(replica.id.topic_id) && (is_unused || self.recorder.was_hosted(other.log.topic_id()))
     }
 
-    /// Gives a sole replica's log its topic id, if it has none and the broker hosted the topic, or if an operator asks.
-    /// With other replicas that is never safe: a foreign log may have other records at the same offsets and epochs.
+    /// Gives the only complete log its topic id, if it has none and the broker hosted the topic, or if an operator asks.
+    /// Any other log is fetched again, because a foreign one may have other records at the same offsets and epochs.
     fn adopt(&self, replica: &Replica) -> Option<LoadedLog> {
         let (name, topic_id) = (&replica.name, replica.id.topic_id);
         let log_dir =
@@ -90,7 +90,7 @@ impl LogOpener {
         match replica.sole_in {
             Some(epoch) if is_own => match log_dir.adopt(name, topic_id, epoch, Arc::clone(&replica.config.log)) {
                 Ok(adopted) => {
-                    tracing::warn!(partition = %name, %topic_id, "restored the topic id of the only replica");
+                    tracing::warn!(partition = %name, %topic_id, "restored the topic id of the only complete log");
                     self.absent.lock().remove(name);
                     return Some(adopted);
                 }
@@ -101,7 +101,7 @@ impl LogOpener {
             },
             Some(_) => tracing::error!(
                 partition = %name,
-                "the only replica's log lacks the topic's id. If it is this partition's log, run `{command} \
+                "the only complete log lacks the topic's id. If it is this partition's log, run `{command} \
                  --topic-id={topic_id}` and restart the broker. Otherwise {copy}"
             ),
             None => tracing::warn!(
