@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use vltava_host::{fs, task};
 use vltava_metadata::Endpoint;
+use vltava_peer::raft::DescribeResponse;
 use vltava_protocol::batch::batches;
 use vltava_storage::{SetAsideReason, StorageError, Survey};
 use vltava_types::BrokerId;
@@ -34,6 +35,13 @@ struct Owner {
     node_id: BrokerId,
     cluster_id: String,
     formation_id: Option<FormationId>,
+}
+
+impl Owner {
+    fn is_in_cluster_of(&self, other: &DescribeResponse) -> bool {
+        other.cluster_id == self.cluster_id
+            && history::may_join(self.formation_id, history::id_from_wire(&other.formation_id))
+    }
 }
 
 /// The node that the metadata log below this directory belongs to, if its `quorum-state` file is intact.
@@ -64,8 +72,17 @@ pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::
                        run `vltava quorum rejoin`",
         );
     };
-    let mut polls = 0u32;
-    while !has_other_leader(&owner, node_id, &others).await {
+    for polls in 0u32.. {
+        let leaders = other_leaders(node_id, &others).await;
+        if leaders.iter().any(|leader| owner.is_in_cluster_of(leader)) {
+            break;
+        }
+        if !leaders.is_empty() {
+            return refuse(
+                "its quorum-state or meta.properties names another cluster than the leader's. If the directory \
+                 belongs to the leader's cluster, run `vltava quorum rejoin`",
+            );
+        }
         if polls.is_multiple_of(POLLS_PER_REPORT) {
             tracing::error!(
                 "{problem}; this node waits to copy the metadata from a leader of cluster {}. Start the other voters; \
@@ -73,7 +90,6 @@ pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::
                 owner.cluster_id
             );
         }
-        polls += 1;
         sleep(POLL_INTERVAL).await;
     }
     tracing::warn!("{problem}; this node sets it aside, keeps its partitions and joins the quorum again");
@@ -145,7 +161,7 @@ fn read_owner(metadata_log_dir: &Path) -> Option<Owner> {
 }
 
 /// Only the leader's own answer counts, because a follower remembers its last leader across a restart.
-async fn has_other_leader(owner: &Owner, node_id: u64, others: &[Endpoint]) -> bool {
+async fn other_leaders(node_id: u64, others: &[Endpoint]) -> Vec<DescribeResponse> {
     let clients: Vec<_> = others.iter().map(dial).collect();
     let mut answers = describe(clients).await;
     let dial_leader = |Answer { endpoint, description }: &Answer| {
@@ -155,10 +171,6 @@ async fn has_other_leader(owner: &Owner, node_id: u64, others: &[Endpoint]) -> b
     };
     let leaders: Vec<_> = answers.iter().filter_map(dial_leader).collect();
     answers.extend(describe(leaders).await);
-    answers.iter().map(|answer| &answer.description).any(|other| {
-        other.leader_id == Some(other.node_id)
-            && other.node_id != node_id
-            && other.cluster_id == owner.cluster_id
-            && history::may_join(owner.formation_id, history::id_from_wire(&other.formation_id))
-    })
+    let descriptions = answers.into_iter().map(|answer| answer.description);
+    descriptions.filter(|other| other.leader_id == Some(other.node_id) && other.node_id != node_id).collect()
 }
