@@ -16,6 +16,9 @@ use crate::SECOND;
 use crate::clients::{Acknowledged, GROUP, TOPICS, TRANSACTIONS, World, admin, client, retry, settings};
 use crate::run::BROKERS;
 
+/// The key of a commit marker, between its own length and that of the value.
+const COMMIT_MARKER: &[u8] = &[8, 0, 0, 0, 1, 12];
+
 /// What consumers have read at the end.
 #[derive(Default)]
 pub struct Served {
@@ -52,12 +55,15 @@ impl Served {
         let found = BTreeSet::from_iter(self.transactional.iter().cloned());
         assert!(found.len() == self.transactional.len(), "a record is duplicated: {TRANSACTIONS}");
         let mut requested = 0;
+        // The transaction that was open where the logs diverge has only its commit marker in the tail.
+        let mut is_marker_set_aside = is_set_aside(COMMIT_MARKER);
         for values in world.requested.borrow().iter() {
             let shown = values.intersection(&found).count();
             requested += shown;
             if shown < values.len() && !values.iter().any(|value| is_set_aside(value)) {
                 assert!(shown == 0, "a transaction is shown in part");
-                assert!(values.is_disjoint(&world.committed.borrow()), "a committed transaction is lost");
+                let is_committed = !values.is_disjoint(&world.committed.borrow());
+                assert!(!is_committed || std::mem::take(&mut is_marker_set_aside), "a committed transaction is lost");
             }
         }
         assert!(requested == found.len(), "an aborted record is shown");
