@@ -4,11 +4,12 @@ import re
 import shutil
 import struct
 import tarfile
+import time
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
-from test_voters import start_learner, voters
+from test_voters import add, ours, quorum, remove, start_learner, voters
 
 from conftest import create_topic
 from harness import log_files
@@ -267,3 +268,104 @@ def test_a_cluster_at_the_first_releases_feature_levels(tmp_path, request):
     assert_serves(cluster, written)
     wait_voters(survivor, {1, 2, 3})
     assert (survivor.data / "meta.properties").read_text().startswith("version=1")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("is_named", "is_broker"), [(True, True), (False, False)])
+def test_new_nodes_replace_voters_that_never_return(cluster, is_named, is_broker):
+    survivor = cluster.broker(1)
+    members = quorum(survivor)
+    cluster.destroy()
+    offline(survivor, "recover", *["--lost-brokers", "2,3"] * is_named)
+    survivor.start()
+    cluster.wait_ready()
+    assert "lose its majority" in remove(ours, survivor, 1).stderr or is_named
+    for lost, new in ((2, 4), (3, 5)):
+        added = add(ours, survivor, start_learner(cluster, new, is_broker))
+        assert added.returncode == 0, added.stderr
+        assert ("is not a voter" in remove(ours, survivor, lost, members[lost]["directory"]).stderr) == is_named
+    wait_voters(survivor, {1, 4, 5})
+
+
+@pytest.mark.long
+def test_a_dedicated_controller_that_never_returns_is_replaced(make_cluster):
+    cluster = make_cluster(1, separate_controller=True)
+    written, (controller, broker) = filled(cluster), cluster.nodes
+    cluster.destroy()
+    cluster.controllers.clear()
+    offline(broker, "recover", "--lost-brokers", str(controller.node_id))
+    assert_serves(cluster, written)
+    broker.settings["controller.quorum.voters"] = f"1@{broker.address}"
+    assert add(ours, broker, start_learner(cluster, 4, is_broker=False)).returncode == 0
+    wait_voters(broker, {1, 4})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("meet_late", [False, True])
+def test_one_of_two_recovered_nodes_exits(cluster, meet_late):
+    written, (first, second, lost) = filled(cluster), cluster.brokers
+    cluster.destroy()
+    lost.wipe()
+    offline(first, "recover")
+    offline(second, "recover")
+    first.start()
+    cluster.wait_ready()
+    if meet_late:
+        first.pause()
+        second.start()
+        wait_for("the second cluster", lambda: voters(second) == {2} and cluster.live_brokers(second) == [2])
+        first.resume()
+        wait_for("an exit", lambda: len(cluster.running()) < 2, 60)
+        logged = first.log_text() + second.log_text()
+        cluster.destroy()
+    else:
+        logged = refusal(second)
+    assert re.search("recovered twice.*`vltava quorum rejoin`", logged)
+    offline(second, "rejoin")
+    assert_serves(cluster, written)
+
+
+@pytest.mark.long
+def test_a_recovery_pauses_retention_and_compaction(make_cluster):
+    cluster = make_cluster(1, log_retention_check_interval_ms="100", log_cleaner_backoff_ms="100")
+    (node,) = cluster.brokers
+    create_topic(cluster, TOPIC, replicas=1, retention_ms="1")
+    create_topic(cluster, "table", replicas=1, cleanup_policy="compact", segment_ms="1")
+    node.stop()
+    (release,) = re.findall("`vltava (configs unset .*)`", offline(node, "recover").stderr)
+    cluster.start().wait_in_sync(TOPIC)
+    written = write(cluster)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    for _ in range(10):
+        producer.produce("table", b"value", b"key")
+        assert producer.flush(60) == 0
+        time.sleep(0.2)  # Gives retention and the cleaner a turn.
+    assert read_all(cluster.bootstrap, TOPIC, 1) == written
+    assert len(read_all(cluster.bootstrap, "table", 1)) == 10
+    command(node, *release.split())
+    wait_for("retention", lambda: "deleted old segments" in node.log_text())
+    wait_for("compaction", lambda: len(read_all(cluster.bootstrap, "table", 1)) < 10)
+
+
+@pytest.mark.long
+def test_a_controller_whose_log_was_replaced_can_be_added(cluster):
+    learner, via = start_learner(cluster, 4, is_broker=False), cluster.broker(1)
+    learner.kill()
+    (learner.data / METADATA / "quorum-state").unlink()
+    learner.start()
+    wait_for("add-controller", lambda: add(ours, via, learner).returncode == 0, 60)
+    wait_voters(via, {1, 2, 3, 4})
+    assert "feature." in (learner.data / "meta.properties").read_text()
+
+
+@pytest.mark.long
+def test_a_rejoin_on_the_only_survivor_can_be_undone(cluster):
+    written, (survivor, *lost) = filled(cluster), cluster.brokers
+    cluster.destroy()
+    for node in lost:
+        node.wipe()
+    offline(survivor, "rejoin")
+    (copy,) = re.findall(r"--from (\S+)", offline(survivor, "recover", code=1).stderr)
+    offline(survivor, "recover", "--from", copy)
+    assert_serves(cluster, written)
+    assert "ignoring a directory" not in survivor.log_text()

@@ -286,3 +286,78 @@ def test_the_quorum_is_recovered_with_the_same_settings(tutorial, zookeeper):
     offline(cluster.broker(3), "rejoin")
     wait_for_voters(cluster.start())
     assert_record_is_kept(cluster)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [[], ["--lost-brokers", "2,3"]])
+def test_new_brokers_replace_the_voters_that_a_recovery_left_behind(tutorial, zookeeper, options):
+    zookeeper.start()
+    cluster = tutorial(5)
+    start_until("ready for clients", *cluster.brokers[:3])
+    wait_for_voters(cluster)
+    cluster.destroy()
+    del cluster.brokers[1:3]
+    offline(cluster.brokers[0], "recover", *options)
+    wait_for_voters(cluster.start())
+    kill_controller(cluster)
+
+
+@pytest.mark.long
+def test_a_broker_that_loses_its_metadata_directory_rejoins(tutorial, zookeeper):
+    zookeeper.start()
+    cluster = tutorial(3)
+    broker = cluster.broker(3)
+    metadata, logs, backup = broker.data, broker.directory / "logs", broker.directory / "backup"
+    broker.settings |= {"metadata.log.dir": str(metadata), "log.dirs": str(logs)}
+    wait_for_voters(cluster.start())
+    write_record(cluster, replicas=3)
+    broker.kill()
+    metadata.rename(backup)
+    (logs / "vltava-discovered-brokers").unlink()
+    assert "is running with this cluster's" in offline(broker, "recover", "--from", str(backup), code=1).stderr
+    assert_record_is_kept(cluster.start())
+    wait_for_voters(cluster)
+
+    zookeeper.destroy()
+    broker.kill()
+    shutil.rmtree(metadata)
+    assert_record_is_kept(cluster.start())
+    wait_for_voters(cluster)
+
+
+@pytest.mark.long
+def test_a_wiped_broker_without_an_id_does_not_stay_alone(tutorial, zookeeper):
+    zookeeper.start()
+    cluster = tutorial(3, {"broker.id": "-1"})
+    start_without_ids(cluster)
+    wait_for_voters(cluster)
+    zookeeper.destroy()
+    wiped = kill_controller(cluster)
+    wiped.wipe()
+    wiped.settings["zookeeper.connection.timeout.ms"] = "100"
+    assert "this node has formed a new cluster" in refusal(wiped)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("sets_id", [False, True])
+def test_a_lone_broker_that_is_recreated_at_a_new_address_names_the_remedies(tutorial, zookeeper, sets_id):
+    zookeeper.start()
+    old, new = tutorial(2, {"broker.id": "-1", "zookeeper.connection.timeout.ms": "3000"}).brokers
+    start_until("ready for clients", old)
+    old.kill()
+    logged = refusal(new)
+    if sets_id:
+        new.settings["broker.id"] = re.search(r"set broker.id=(\d+)", logged)[1]
+    else:
+        zookeeper.shell(re.search(r"`zkCli.sh -server \S+ (.*?)`", logged)[1])
+    start_until("ready for clients", new)
+
+
+@pytest.mark.long
+def test_a_lone_broker_does_not_wait_for_a_zookeeper_that_was_removed(tutorial):
+    # The empty label fails without a DNS query. The timeout exceeds that of `start_until`.
+    settings = {"zookeeper.connect": "zookeeper..invalid", "zookeeper.connection.timeout.ms": "120000"}
+    (replicated,) = tutorial(1, settings | {"zookeeper.connect": "other..invalid"}).brokers
+    start_until("no ZooKeeper at", replicated)
+    start_until("ready for clients", *tutorial(1, settings | {"offsets.topic.replication.factor": "1"}).brokers)
+    assert "runs alone" not in replicated.log_text()
