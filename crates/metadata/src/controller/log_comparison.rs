@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::draft::Draft;
-use super::log_evidence::ReportedLog;
+use super::log_evidence::{BLANK_LOG, ReportedLog};
 use crate::elections::ElectionState;
 use crate::image::PartitionImage;
 
@@ -20,8 +20,6 @@ pub(super) struct Comparison<'a> {
     /// The least preferred first, because `max_by_key` returns the last of equal elements.
     replicas: Vec<Replica<'a>>,
     unverified_epoch: LeaderEpoch,
-    /// Whether the metadata log has the [`ElectionState`].
-    is_recorded: bool,
     is_replaceable: bool,
 }
 
@@ -76,7 +74,34 @@ impl<'a> Comparison<'a> {
         });
         let is_recorded = ElectionState::is_recorded(&draft.image);
         let is_replaceable = is_recorded && state.is_replaceable(partition);
-        Self { replicas: replicas.collect(), unverified_epoch: state.unverified_epoch, is_recorded, is_replaceable }
+        let mut comparison =
+            Self { replicas: replicas.collect(), unverified_epoch: state.unverified_epoch, is_replaceable };
+        if !is_recorded || state.unverified_epoch > LeaderEpoch(0) {
+            comparison.disregard_other_histories(state, is_recorded);
+        }
+        comparison
+    }
+
+    /// A log that deletions have emptied has no epoch, and counts by its end offset. After an unverified election that
+    /// offset may belong to an abandoned history. The log then counts as blank if anything speaks against it.
+    fn disregard_other_histories(&mut self, state: &ElectionState, is_recorded: bool) {
+        let copies = |log| self.reported().filter(|(_, other)| !other.is_empty() && other.contains(log)).count();
+        let is_outvoted = self.reported_members().any(|(_, member)| !member.is_empty() && copies(member) > 1);
+        let suspect = self.unconfirmed_emptied(state).filter(|replica| {
+            is_outvoted || replica.is_damaged || replica.is_overruled || !(replica.is_member || is_recorded)
+        });
+        let suspect = suspect.map(|replica| replica.id);
+        if let Some(replica) = self.replicas.iter_mut().find(|replica| Some(replica.id) == suspect) {
+            replica.presence = Presence::Reported(&BLANK_LOG);
+        }
+    }
+
+    /// The replica with an emptied log that ends beyond all others, unless it is known to have led alone.
+    fn unconfirmed_emptied(&self, state: &ElectionState) -> Option<&Replica<'_>> {
+        let (replica, log) = self.reported().max_by_key(|(_, log)| log.end.log_end_offset)?;
+        let is_confirmed = self.reported().filter(|(_, other)| other.contains(log)).count() > 1;
+        let erases_records = log.is_empty() && self.reported().any(|(_, other)| !other.is_empty());
+        (erases_records && !is_confirmed && state.sole_copy != Some(replica.id)).then_some(replica)
     }
 
     /// The winner, if the election can be decided yet.
@@ -105,7 +130,9 @@ impl<'a> Comparison<'a> {
     /// Whether an unclean election may run unasked. The replacement of a lost log would erase the whole partition, so it
     /// is not elected while a member may return.
     pub(super) fn is_ready_for_unclean_election(&self) -> bool {
-        let has_log = |replica: &Replica<'_>| replica.is_available() && (replica.is_member || !replica.is_damaged);
+        let is_blank = |log: &ReportedLog| log.end.log_end_offset == Offset(0) && !log.history.is_original;
+        let is_wiped = |replica: &Replica<'_>| !replica.is_member && replica.log().map_or(replica.is_damaged, is_blank);
+        let has_log = |replica: &Replica<'_>| replica.is_available() && !is_wiped(replica);
         self.have_all_reported() && (self.replicas.iter().any(has_log) || !self.has_members())
     }
 
@@ -125,13 +152,12 @@ impl<'a> Comparison<'a> {
         // One of two members is intact, so the better of them has every committed record.
         let mut others = self.reported_members().filter(|(other, _)| other.id != leader).peekable();
         let is_verified = winner.is_member && others.peek().is_some() && others.all(|(_, other)| log.contains(other));
-        if !is_verified || log.history.missing_below > Offset(0) {
+        // Without a second log, nothing proves that the other replicas' records are the ones that were deleted.
+        let is_unconfirmed = self.unconfirmed_emptied(state).is_some_and(|emptied| emptied.id == leader);
+        let missing_below = if is_unconfirmed { log.end.log_end_offset } else { log.history.missing_below };
+        if !is_verified || missing_below > Offset(0) {
             state.unverified_epoch = leader_epoch;
-            state.missing_below = state.missing_below.max(log.history.missing_below);
-        }
-        if log.is_empty() && !winner.is_member {
-            // Nothing proves that the records which it has deleted are the other replicas'.
-            state.missing_below = state.missing_below.max(log.end.log_end_offset);
+            state.missing_below = state.missing_below.max(missing_below);
         }
         let losers = self.reported().filter(|(_, other)| other.history.has_refused || !log.contains(other));
         state.overruled.extend(losers.map(|(loser, _)| loser.id));
@@ -174,11 +200,6 @@ impl<'a> Comparison<'a> {
         if challenger.is_overruled || !self.reported_members().all(|(_, member)| log.contains_committed(member)) {
             return false;
         }
-        // An emptied log has no epoch that would show its history, so it does not outvote two logs that agree.
-        let agreeing = || self.reported().filter(|(_, other)| !other.is_empty() && other.contains(best)).count();
-        if log.is_empty() && (!self.is_recorded || agreeing() > 1) {
-            return false;
-        }
         if !best.contains_committed(log) {
             return true;
         }
@@ -194,8 +215,8 @@ impl<'a> Comparison<'a> {
                 Ordering::Greater => is_longer || (is_alone && log.history.is_original),
             };
         // A higher epoch alone proves nothing, because a leader can commit older records without appending any.
-        let is_newer = is_alone && !self.is_complete(incumbent) && is_longer && best.position() < log.position();
-        (may_be_committed && continues) || is_newer
+        let is_newer = is_longer && !best.is_empty() && best.position() < log.position();
+        (may_be_committed && continues) || (is_alone && is_newer && !self.is_complete(incumbent))
     }
 
     /// Whether the broker vouches for the log, and nothing contradicts it.
@@ -226,9 +247,7 @@ impl<'a> Comparison<'a> {
 
 fn most_up_to_date<'a>(candidates: &[Candidate<'a>]) -> Option<Candidate<'a>> {
     // A log that retention or DeleteRecords has emptied has no last epoch, and counts by its end offset.
-    let is_emptied = |(replica, log): &&Candidate<'_>| {
-        log.is_empty() && !replica.is_overruled && log.history.missing_below == Offset(0)
-    };
+    let is_emptied = |(_, log): &&Candidate<'_>| log.is_empty() && log.history.missing_below == Offset(0);
     let emptied_end = candidates.iter().filter(is_emptied).map(|(_, log)| log.end.log_end_offset).max();
     candidates.iter().copied().max_by_key(|(replica, log)| {
         let is_outdated = emptied_end

@@ -1,6 +1,6 @@
 //! What brokers report about their logs, and how two reported logs relate to each other.
 
-use vltava_types::{LeaderEpoch, Offset, TopicPartition};
+use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::LogEnd;
 
@@ -48,6 +48,25 @@ pub(super) struct ReportedLog {
     pub(super) end: LogEnd,
     pub(super) history: LogHistory,
 }
+
+/// Stands in for a report that an election disregards.
+pub(super) static BLANK_LOG: ReportedLog = ReportedLog {
+    end: LogEnd {
+        partition: TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) },
+        leader_epoch: LeaderEpoch::NONE,
+        last_epoch: LeaderEpoch::NONE,
+        log_end_offset: Offset(0),
+        is_whole: false,
+    },
+    history: LogHistory {
+        epochs: vec![],
+        committed: None,
+        deleted_below: Offset(0),
+        missing_below: Offset(0),
+        is_original: false,
+        has_refused: false,
+    },
+};
 
 impl ReportedLog {
     /// A last epoch above the partition's was never assigned. It is corruption, which goes unnoticed because no CRC

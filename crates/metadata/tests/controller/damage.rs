@@ -165,16 +165,34 @@ fn an_election_undoes_no_deletion() {
 
 #[test]
 fn an_emptied_log_of_another_history_erases_nothing() {
-    let mut world = after_outage(1);
-    start(&mut world, 3, &emptied(150));
-    start(&mut world, 2, INTACT);
-    assert_eq!(start(&mut world, 1, "end=t-0:0:100 epochs=0@0"), Some(1));
+    for (min_isr, victim, flag) in [(1, 3, ""), (2, 1, ""), (2, 1, "restored"), (1, 1, "restored")] {
+        let mut world = after_outage(min_isr);
+        leader_after(&mut world, "up 3; elect unclean t-0; up 1 2; isr t-0 1,2,3 recovered; down 3; down 2; down 1");
+        let [.., leader] = [3, 2, 1].map(|id| {
+            let report = if id == victim { format!("{flag} {}", emptied(150)) } else { INTACT.to_owned() };
+            leader_after(&mut world, &format!("register {id} run=3 {report}; heartbeat {id} {report}"))
+        });
+        assert!(leader.is_some_and(|leader| leader != victim), "{min_isr} {victim} {flag}");
+    }
 
     let mut world = after_outage(1);
     start(&mut world, 2, SNAPSHOT);
     leader_after(&mut world, "elect unclean t-0; down 2; register 2 run=3; heartbeat 2 end=t-0:4:70 epochs=0@0,4@30");
     start(&mut world, 3, SNAPSHOT);
     assert_eq!(start(&mut world, 1, &emptied(150)), Some(2));
+}
+
+#[test]
+fn an_emptied_log_of_the_only_history_keeps_offsets_from_being_reused() {
+    let mut world = after_outage(1);
+    start(&mut world, 1, SNAPSHOT);
+    start(&mut world, 3, SNAPSHOT);
+    assert_eq!(start(&mut world, 2, &emptied(70)), Some(2));
+
+    let mut world = after_outage(1);
+    start(&mut world, 2, SNAPSHOT);
+    start(&mut world, 3, INTACT);
+    assert_eq!(start(&mut world, 1, &emptied(80).replace(":complete", "")), Some(1));
 }
 
 fn emptied(offset: i64) -> String {
