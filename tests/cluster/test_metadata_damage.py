@@ -59,3 +59,14 @@ def test_voters_from_backups_of_different_ages_elect_the_newest(make_cluster):
         broker.wipe()
         (broker.directory / "backup").rename(broker.data)
     assert "before-3" in command(cluster.start().broker(1), "topics", "list")
+
+
+def test_a_damaged_directory_of_another_cluster_is_refused(make_cluster):
+    victim = make_cluster(3).broker(1)
+    victim.stop()
+    (victim.data / METADATA / "quorum-state").write_text("")
+    identity = victim.data / "meta.properties"
+    identity.write_text(identity.read_text().replace("cluster.id=", "cluster.id=other"))
+    damaged = fingerprint(victim.data / METADATA)
+    assert "names another cluster" in refusal(victim)
+    assert fingerprint(victim.data / METADATA) == damaged
