@@ -4,6 +4,7 @@ The simulator covers the other combinations and start orders.
 """
 
 import itertools
+import shutil
 import signal
 import time
 from contextlib import suppress
@@ -15,6 +16,7 @@ from harness import damage, wire
 from harness.history import read_all
 from harness.log_files import batches, partition_directory
 from harness.processes import wait_for
+from harness.recovery import offline
 
 #: Each broker is the preferred leader of one partition.
 TOPIC, PARTITIONS = "kept", 3
@@ -138,3 +140,32 @@ def test_no_record_is_lost_and_the_replicas_become_equal(make_cluster, tmp_path,
     assert not lost, f"{len(lost)} of {len(writer.acknowledged)} acknowledged records are lost"
     wait_for("equal logs", lambda: all(logs_are_equal(cluster, partition) for partition in range(PARTITIONS)))
     cluster.wait_in_sync(TOPIC)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("order", [(1, 2, 3), (1, 3, 2)])
+def test_histories_stay_apart_if_a_restored_voter_and_a_lagging_one_fork_the_metadata(make_cluster, tmp_path, order):
+    cluster = make_cluster(vltava_controlled_shutdown_timeout_ms="1000")
+    restored, current, lagging = map(cluster.broker, order)
+    create_topic(cluster, TOPIC, PARTITIONS)
+    writer = Writer(cluster)
+    writer.write()
+    lagging.stop()
+    restored.stop()
+    current.stop()
+    damage.snapshot(restored, tmp_path / "snapshot")
+    # Both histories continue from the same metadata, with the same steps.
+    for other in current, lagging:
+        damage.roll_back(restored.data, shutil.copytree(tmp_path / "snapshot", tmp_path / f"copy-{other.node_id}"))
+        restored.start()
+        other.start()
+        writer.write()
+        cluster.destroy()
+
+    offline(current, "rejoin")
+    cluster.start().wait_in_sync(TOPIC)
+    wait_for("equal logs", lambda: all(logs_are_equal(cluster, partition) for partition in range(PARTITIONS)))
+    log = read_all(cluster.bootstrap, TOPIC, PARTITIONS, timeout=60)
+    kept = b"".join(path.read_bytes() for path in current.data.glob(f"{TOPIC}-*-stray/*.log"))
+    displaced = [value for value, at in writer.acknowledged.items() if log.get(at) != value]
+    assert len(displaced) == RECORDS_PER_ROUND * PARTITIONS and all(value in kept for value in displaced)

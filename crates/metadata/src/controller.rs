@@ -194,7 +194,8 @@ impl Controller {
                 .alter_partition_reassignments(image, partitions, *allow_replication_factor_change)
                 .map(Response::AlterPartitionReassignments),
             Request::AllocateProducerIds { broker_id, broker_epoch } => {
-                producer_ids::allocate_producer_ids(image, *broker_id, *broker_epoch).map(Response::AllocateProducerIds)
+                producer_ids::allocate_producer_ids(image, *broker_id, *broker_epoch, self.sessions.fork_margin)
+                    .map(Response::AllocateProducerIds)
             }
             Request::UnregisterBroker { broker_id } => {
                 self.unregister_broker(image, *broker_id).map(Response::UnregisterBroker)

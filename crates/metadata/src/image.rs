@@ -108,7 +108,9 @@ impl ClusterImage {
             }
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
             MetadataRecord::Partition(record) => self.add_partition(record),
-            MetadataRecord::PartitionChange(change) => self.change_partition(change),
+            MetadataRecord::PartitionChange(change) => {
+                self.partition_mut(change.topic_id, change.partition).apply(change)
+            }
             MetadataRecord::Config { resource, name, value } => self.set_config(resource, name, value.as_deref()),
             MetadataRecord::ProducerIds { next, .. } => self.next_producer_id = *next,
             MetadataRecord::FeatureLevel { name, level: 0 } => {
@@ -139,6 +141,7 @@ impl ClusterImage {
             }
             MetadataRecord::ElectionState { partition, state } => {
                 Arc::make_mut(&mut self.elections).insert(*partition, state.clone());
+                self.skip_epochs_below(*partition, state.unverified_epoch);
             }
         }
     }
@@ -339,14 +342,22 @@ impl ClusterImage {
         topic.partitions.push(Arc::new(PartitionImage::from_record(record)));
     }
 
-    fn change_partition(&mut self, change: &PartitionChange) {
+    fn partition_mut(&mut self, topic_id: TopicId, partition: PartitionIndex) -> &mut PartitionImage {
         let topics = Arc::make_mut(&mut self.topics);
-        let topic = Arc::make_mut(topics.get_mut(&change.topic_id).expect("a changed partition's topic exists"));
-        let partition = usize::try_from(change.partition.value())
+        let topic = Arc::make_mut(topics.get_mut(&topic_id).expect("a changed partition's topic exists"));
+        let partition = usize::try_from(partition.value())
             .ok()
             .and_then(|index| topic.partitions.get_mut(index))
             .expect("a changed partition exists");
-        Arc::make_mut(partition).apply(change);
+        Arc::make_mut(partition)
+    }
+
+    /// Lets the election that follows in the same entry start `epoch`. Does nothing if that epoch has begun.
+    fn skip_epochs_below(&mut self, id: TopicPartition, epoch: LeaderEpoch) {
+        let last_skipped = LeaderEpoch(epoch.0.saturating_sub(1));
+        if self.partition(id.topic_id, id.partition).is_some_and(|partition| partition.leader_epoch < last_skipped) {
+            self.partition_mut(id.topic_id, id.partition).leader_epoch = last_skipped;
+        }
     }
 
     fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {

@@ -65,7 +65,8 @@ pub enum MetadataRecord {
     Mirror(MirrorRecord),
     /// A change to what is in the object store. Needs `remote.storage.version` 1.
     Remote(RemoteRecord),
-    /// Replaces a partition's election state. Needs `controller.version` 3.
+    /// Replaces a partition's election state, and skips the unused leader epochs below its unverified one. Needs
+    /// `controller.version` 3.
     ElectionState { partition: TopicPartition, state: ElectionState },
 }
 

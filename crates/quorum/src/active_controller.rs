@@ -264,6 +264,7 @@ impl ActiveController {
     async fn decide(&mut self, term: u64, image: &ClusterImage, batch: &mut Vec<Request>) -> Result<(), Resignation> {
         let now_ms = self.now_ms();
         batch.sort_by_key(|waiting| !matches!(waiting.request, ControllerRequest::Heartbeat(_)));
+        self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
         let mut scratch = image.clone();
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -279,9 +280,6 @@ impl ActiveController {
                 continue;
             }
             draw_topic_ids(&mut request);
-            if matches!(request, ControllerRequest::ChangeVoter(_)) {
-                self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
-            }
             let decision = self.controller.handle(&scratch, &request, now_ms);
             scratch.replay_all(&decision.records);
             if let Some(broker_id) = duplicate_broker(&request, &decision.response) {

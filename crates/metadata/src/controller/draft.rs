@@ -74,6 +74,12 @@ impl<'a> Draft<'a> {
         self.sessions.offline(broker_id).is_some()
     }
 
+    /// How many leader epochs to skip, if an absent replica may have used them in a history that the quorum has lost.
+    pub(super) fn fork_margin(&self, replicas: &[BrokerId]) -> Option<i32> {
+        let is_any_unheard = replicas.iter().any(|replica| !self.has_reported_offline_logs(*replica));
+        Some(self.sessions.fork_margin).filter(|margin| *margin > 0 && is_any_unheard)
+    }
+
     /// Whether the broker is in controlled shutdown. It may not know yet that its leaderships have moved.
     pub(super) fn is_stopping(&self, broker_id: BrokerId) -> bool {
         self.image.is_live(broker_id) && !self.image.is_active(broker_id)

@@ -215,6 +215,9 @@ impl PartitionUpdate {
         let target = &mut self.target;
         target.leader = Some(leader);
         target.isr.push(leader);
+        if let Some(margin) = draft.fork_margin(&target.replicas) {
+            self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
+        }
         let can_commit = draft.min_insync_replicas(self.partition.topic_id, target) == 1;
         target.eligible_leader_replicas.retain(|replica| *replica != leader && !can_commit);
         target.last_known_eligible_replicas.retain(|replica| *replica != leader && !can_commit);

@@ -14,11 +14,13 @@ pub(super) fn allocate_producer_ids(
     image: &ClusterImage,
     broker_id: BrokerId,
     broker_epoch: BrokerEpoch,
+    skipped_blocks: i32,
 ) -> Decision<Result<ProducerIdBlock, ControllerError>> {
     if let Err(refused) = check_broker_epoch(image, broker_id, broker_epoch) {
         return Decision { records: vec![], response: Err(refused) };
     }
-    let first = image.next_producer_id;
+    let first =
+        ProducerId(image.next_producer_id.0.saturating_add(i64::from(skipped_blocks) * i64::from(BLOCK_LENGTH)));
     let Some(next) = first.0.checked_add(i64::from(BLOCK_LENGTH)) else {
         let message = "Exhausted all producer ids.";
         return Decision { records: vec![], response: Err(error(ErrorCode::UnknownServerError, message)) };

@@ -62,11 +62,13 @@ pub(super) struct Sessions {
     /// When this controller was elected.
     since_ms: i64,
     now_ms: i64,
+    /// How many leader epochs or blocks of producer ids to skip. 0 unless a voter is missing.
+    pub(super) fork_margin: i32,
 }
 
 impl Sessions {
     pub(super) fn clear(&mut self, now_ms: i64) {
-        *self = Self { sessions: BTreeMap::new(), since_ms: now_ms, now_ms };
+        *self = Self { sessions: BTreeMap::new(), since_ms: now_ms, now_ms, fork_margin: 0 };
     }
 
     pub(super) fn set_now(&mut self, now_ms: i64) {

@@ -13,6 +13,11 @@ use crate::features::CONTROLLER_VERSION;
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 
+/// A missing voter may hold entries that a rolled-back voter has made this quorum forget. They may have assigned the next
+/// leader epochs and blocks of producer ids, so a multiple of this many is skipped. The multiple depends on the voter,
+/// because the forgotten entries were decided while another one was missing.
+const FORK_MARGIN: i32 = 1000;
+
 /// A request to add or remove one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChange {
@@ -107,8 +112,11 @@ impl VoterChange {
 }
 
 impl Controller {
-    /// Sets the members on which the next [`VoterChange`] is decided.
+    /// Sets the members on which the next requests are decided.
     pub fn observe_quorum(&mut self, members: BTreeMap<BrokerId, QuorumMember>) {
+        let mut voters = members.values().filter(|member| member.is_voter).zip(1..);
+        let missing = voters.find(|(voter, _)| !voter.is_live && !voter.is_caught_up);
+        self.sessions.fork_margin = missing.map_or(0, |(_, rank)| rank * FORK_MARGIN);
         self.quorum = members;
     }
 

@@ -104,6 +104,10 @@ impl Partition {
     /// Repairs a corrupt leader epoch at the end of the log. No record can have an epoch newer than `current`, because
     /// roles come only from images that are newer than this broker's registration.
     pub(super) fn repair_last_epoch(&self, state: &mut State, current: LeaderEpoch) {
+        if self.set_aside_unassigned_epochs(state, current).is_err() {
+            return self
+                .record_corruption(CorruptionResponse::GiveUp, &"it has leader epochs that were never assigned");
+        }
         if let Some(log) = &mut state.log
             && let Err(error) = log.repair_last_epoch(current)
         {

@@ -5,8 +5,9 @@ use std::ops::Range;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
+use vltava_protocol::batch::batches;
 use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction};
-use vltava_storage::{Log, SetAsideReason, StorageError};
+use vltava_storage::{Log, ReadLimits, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
 
 use super::role::current_epoch;
@@ -111,6 +112,29 @@ impl Partition {
         let disk = self.disk.read();
         let kept = block_in_place(|| disk.log_dir.set_aside_records(log, offsets, reason));
         kept.map(drop).inspect_err(|error| disk.on_error(error))
+    }
+
+    /// Removes the records of epochs after `current`, which only a forgotten history of the metadata can have assigned. A
+    /// single such batch stays, because its epoch is more likely corrupt.
+    pub(super) fn set_aside_unassigned_epochs(
+        &self,
+        state: &mut State,
+        current: LeaderEpoch,
+    ) -> Result<(), LeaderUpdateError> {
+        let Some(log) = state.log.as_ref().filter(|_| state.discard_policy.unverified_epoch > LeaderEpoch(0)) else {
+            return Ok(());
+        };
+        let unassigned = log.epochs().entries().iter().rev().take_while(|entry| current < entry.epoch).last();
+        let Some(from) = unassigned.map(|entry| entry.start_offset) else { return Ok(()) };
+        let end_offset = log.log_end_offset();
+        let limits = ReadLimits { max_bytes: 1, end_offset, at_least_one_batch: true };
+        let first = block_in_place(|| log.reader().read(from, limits)).unwrap_or_default();
+        if batches(&first).flatten().all(|batch| end_offset <= batch.header.next_offset()) {
+            return Ok(());
+        }
+        self.mark_possibly_incomplete()?;
+        self.set_aside(log, from..end_offset, SetAsideReason::Diverged)?;
+        self.execute(state, FollowerAction::TruncateTo(from))
     }
 
     /// Tells the controller once this leader has committed a record that no other replica has.
