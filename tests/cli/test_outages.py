@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from harness import wire
 from harness.processes import Cluster, binary, free_ports, wait_for
 from harness.secure import SecureCluster
 
@@ -38,6 +39,7 @@ ARGUMENTS = {
     "features downgrade": ["transaction.version=1"], "brokers drain": ["3"], "producers": ["t"],
     "schemas get": ["s"], "schemas compatibility": ["s"], "schemas delete": ["s"],
     "schemas register": ["s string.avsc"], "schemas check": ["s string.avsc"],
+    "set-aside adopt": ["ITEM --topic t"],
     "mirror create": ["m --source no-port"], "mirror update": ["m --throttle 1"],
     **{f"mirror {action}": ["m"] for action in ("status", "verify", "promote", "pause", "resume", "delete")},
 }
@@ -84,6 +86,14 @@ def all_lines() -> list[str]:
     return lines
 
 
+@pytest.fixture
+def lines(tmp_path):
+    item = tmp_path / "t-0"
+    item.mkdir()
+    (item / f"{0:020}.log").write_bytes(wire.record_batch([b"x"]))
+    return [line.replace("ITEM", str(item)) for line in all_lines()]
+
+
 def run_all(shell: Shell, lines: list[str]) -> dict[str, subprocess.CompletedProcess]:
     with ThreadPoolExecutor(len(lines)) as pool:
         return dict(zip(lines, pool.map(lambda line: shell.run(line, code=None), lines), strict=True))
@@ -118,8 +128,8 @@ def silent_server():
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
-def test_a_server_that_never_answers(silent_server):
-    for line, done in run_all(Shell(silent_server, "--timeout", "1"), all_lines()).items():
+def test_a_server_that_never_answers(silent_server, lines):
+    for line, done in run_all(Shell(silent_server, "--timeout", "1"), lines).items():
         said = done.stdout if line == "doctor" else done.stderr
         cause = f"no broker answered at {silent_server} (no answer in time)"
         assert (done.returncode, said.count(cause)) == (1, 1), done
@@ -130,7 +140,7 @@ def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
         assert re.search("Timed out|[Tt]imeout|after 2000 ms", done.stdout + done.stderr), done
 
 
-def test_a_lost_quorum(tmp_path):
+def test_a_lost_quorum(tmp_path, lines):
     with running(Cluster(tmp_path)) as cluster:
         shell = Shell(cluster.bootstrap)
         shell.create("t", "1:2,2:3,3:1")
@@ -151,7 +161,7 @@ def test_a_lost_quorum(tmp_path):
             writer.stdin.write("after\n")
             writer.stdin.flush()
 
-            results = run_all(Shell(cluster.bootstrap, "--timeout", "6", "--output", "json"), all_lines())
+            results = run_all(Shell(cluster.bootstrap, "--timeout", "6", "--output", "json"), lines)
 
             for done in run_kafka_tools(cluster.bootstrap, tmp_path):
                 assert LOST not in done.stdout + done.stderr, done
@@ -167,7 +177,7 @@ def test_a_lost_quorum(tmp_path):
             assert isinstance(json.loads(done.stdout), list), done
     assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
     changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set",
-               "brokers re", "brokers dr")
+               "brokers re", "brokers dr", "set-aside")
     assert [line for line, done in results.items() if line.startswith(changes) and done.returncode == 0] == []
     assert json.loads(results["brokers"].stdout)[0].keys() == json.loads(healthy.stdout)[0].keys()
     assert json.loads(results["doctor"].stdout)[0]["check"] == "quorum" and results["doctor"].returncode == 1
