@@ -131,6 +131,8 @@ def test_against_apache_kafka(tmp_path):
     with running(KafkaCluster(tmp_path, **SMALL, **state)) as kafka:
         queue = Queue(kafka.bootstrap, "jobs").create("--no-dead-letters")
         queue.shell.run("produce jobs a b c --transactional-id jobs")
+        # Kafka writes the marker after it has confirmed the commit, and counts one at the log end as lag.
+        wait_for("the commit marker", lambda: len(queue.records()) == 3)
         queue.shell.run("produce jobs d")
         assert queue.take(1) == ["a"]
         queue.reject(1)
