@@ -58,8 +58,12 @@ mod tests {
 
     #[test]
     fn no_other_module_takes_the_lock() {
-        for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).expect("the sources") {
-            let path = file.expect("a source file").path();
+        let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = fs::read_dir(&path) {
+                paths.extend(entries.map(|entry| entry.expect("a source file").path()));
+                continue;
+            }
             let takes_lock = fs::read_to_string(&path).expect("a source file").contains("borrow_watched");
             assert_eq!(takes_lock, path.ends_with("metrics.rs"), "{}", path.display());
         }
