@@ -544,21 +544,26 @@ async fn a_new_controller_decides_nothing_on_stale_state() {
     cluster.leader().await;
     let mut asking = Vec::new();
     let stop = tokio::sync::watch::channel(false).0;
+    let (progress, mut allocations) = tokio::sync::watch::channel(());
     for id in [4, 5] {
         let epoch = register(cluster.handle(id), id, 1).await;
         for _ in 0..4 {
-            let (handle, stopped) = (cluster.handle(id).clone(), stop.subscribe());
+            let (handle, stopped, progress) = (cluster.handle(id).clone(), stop.subscribe(), progress.clone());
             asking.push(tokio::spawn(async move {
                 let mut blocks = Vec::new();
                 while !*stopped.borrow() {
                     blocks.push(allocate(&handle, id, epoch).await);
+                    progress.send_replace(());
                 }
                 blocks
             }));
         }
     }
+    drop(progress);
     for _ in 0..5 {
-        sleep(Duration::from_millis(300)).await;
+        for _ in 0..5 {
+            allocations.changed().await.expect("blocks are being allocated");
+        }
         let leader = cluster.leader().await;
         cluster.kill(leader).await;
         sleep(Duration::from_millis(300)).await;
