@@ -138,7 +138,9 @@ fn disabling_any_raft_sync_is_detected() {
     }
     let mut undetected = vec![];
     // The log's other syncs belong to the storage crate, and `storage/syncs.rs` covers them.
-    let is_raft_site = |site: &SyncSite| site.path().starts_with("quorum") || site.what == "log";
+    let is_raft_site = |site: &SyncSite| {
+        site.path().starts_with("quorum") || (site.what == "log" && !site.path().starts_with("storage/src/set_aside"))
+    };
     for site in seen.take().into_iter().filter(is_raft_site) {
         let run_without = |seed| {
             let site = site.clone();
