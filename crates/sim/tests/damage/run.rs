@@ -212,6 +212,14 @@ impl Run {
                 }
             }
         }
+        let log_dirs = self.cluster.view(self.victim).and_then(|view| Some(view.broker()?.replicas.log_dirs()));
+        if log_dirs.is_some_and(|log_dirs| log_dirs.iter().any(|log_dir| !log_dir.online))
+            && vltava_storage::Survey::of(&self.damaged_directory())
+                .is_ok_and(|survey| survey.has_malformed_meta_properties)
+            && self.case.kind == WHOLE_DISK
+        {
+            self.on_failure(self.victim, "it runs without the directory of a malformed meta.properties");
+        }
     }
 
     /// A broker may stop only if it cannot tell whose directory it has. The operator then confirms it.

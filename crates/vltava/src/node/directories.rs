@@ -64,8 +64,8 @@ impl Directories {
         task::blocking(move || {
             for log_dir in self.all() {
                 let path = log_dir.path().display();
-let is_metadata_only = self.metadata.as_ref().is_some_and(|dir| Arc::ptr_eq(dir, &log_dir));
-let Some(found) = log_dir.meta_properties() else {
+                let is_metadata_only = self.metadata.as_ref().is_some_and(|dir| Arc::ptr_eq(dir, &log_dir));
+                let Some(found) = log_dir.meta_properties() else {
                     log_dir.write_meta_properties(&MetaProperties {
                         node_id: config.node_id,
                         cluster_id: cluster_id.clone(),
