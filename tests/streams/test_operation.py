@@ -56,7 +56,7 @@ def test_word_count_stops_at_a_bad_record_sets_it_aside_and_reprocesses_after_a_
         """Kafka lists topics in the order of a hash set."""
         return [sorted(line.translate(str.maketrans("[],", "   ")).split()) for line in output.stdout.splitlines()]
 
-    assert (ours.returncode, words(ours)) == (theirs.returncode, words(theirs))
+    assert (ours.returncode, words(ours)) == (theirs.returncode, words(theirs)), theirs.stderr
     assert "nothing is changed without --execute" in run(*reset).stderr
     assert internal <= topics.names() and topics.committed("word-count")[INPUT] == 3
 
