@@ -1,4 +1,4 @@
-# A tag such as v0.1.2 drafts a release with tarballs and image archives (for `docker load`) for x86-64 and Arm.
+# A tag such as v0.1.3 drafts a release with tarballs and image archives (for `docker load`) for x86-64 and Arm.
 # Checked with actionlint. It has not run on GitHub yet.
 name: Release
 
