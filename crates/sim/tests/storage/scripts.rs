@@ -40,6 +40,7 @@ pub const ALL: &[fn()] = &[
     truncated_records_never_replace_later_appends,
     a_producer_is_known_after_its_records_are_deleted,
     a_move_leaves_one_log_whenever_the_power_fails,
+    setting_aside::a_diverged_tail_is_durable_once_it_is_set_aside,
     setting_aside::batches_after_a_cut_survive_a_power_loss,
     setting_aside::journal_entries_without_a_segment_survive_a_power_loss,
     completeness::replacing_a_lost_log_keeps_other_losses_detectable,

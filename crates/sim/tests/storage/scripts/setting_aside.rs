@@ -31,6 +31,21 @@ pub fn journal_entries_without_a_segment_survive_a_power_loss() {
     });
 }
 
+#[test]
+pub fn a_diverged_tail_is_durable_once_it_is_set_aside() {
+    for seed in 0..SEEDS {
+        let disk = mount(seed);
+        let log_dir = open();
+        let mut log = create(&log_dir);
+        (0..5).for_each(|_| append(&mut log).expect("appended"));
+        let item = log_dir.set_aside_records(&log, Offset(0)..Offset(5), vltava_storage::SetAsideReason::Diverged);
+        let copy = item.expect("the disk works").expect("there are records").join(format!("{:020}.log", 0));
+        disk.lose_power();
+        disk.restore_power();
+        assert!(fs::read(copy).expect("the copy exists").starts_with(&batch(0)), "disk {seed}");
+    }
+}
+
 /// `damage` returns a disk, and the offsets of the batches that must survive.
 fn check(damage: fn(u64) -> (SimDisk, Vec<i64>)) {
     for (seed, power_fails_at) in (0..SEEDS).flat_map(|seed| (1..80).map(move |change| (seed, change))) {
