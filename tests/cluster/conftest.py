@@ -35,10 +35,7 @@ def make_cluster(tmp_path, request):
     yield make
     for cluster in clusters:
         if getattr(request.node, "failed_in_call", True):
-            for node in cluster.nodes:
-                state = "runs" if node.runs() else "does not run"
-                print(f"--- node {node.node_id} {state}; the end of {node.log_file}:")
-                print("\n".join(node.log_text().splitlines()[-40:]))
+            cluster.print_logs()
         cluster.destroy()
 
 

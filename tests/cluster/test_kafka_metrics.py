@@ -9,7 +9,7 @@ from confluent_kafka import Consumer, TopicPartition
 from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
-from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.processes import Cluster, binary, wait_for
 
 REPLICAS = "kafka_server_replicamanager_"
 CONTROLLER = "kafka_controller_kafkacontroller_"
@@ -46,9 +46,6 @@ def tool(name, broker, *arguments):
 def cluster(tmp_path):
     """Two brokers, and a controller that serves metrics too."""
     cluster = Cluster(tmp_path, 2, separate_controller=True)
-    (controller,) = cluster.controllers
-    (controller.http_port,) = free_ports(1)
-    controller.settings["vltava.http.listener"] = f"127.0.0.1:{controller.http_port}"
     try:
         yield cluster.start()
     finally:

@@ -77,6 +77,7 @@ class Home(NamedTuple):
 
 
 LOOPBACK = Home("127.0.0.1")
+FIRST_CONTROLLER_ID = 100
 
 
 class Broker:
@@ -192,19 +193,24 @@ class Broker:
 
 
 class Cluster:
-    """Brokers that vote and serve, or brokers beside one node that only votes."""
+    """Brokers that vote and serve, or brokers beside nodes that only vote.
+
+    With `separate_controller`, each of the `homes` after the brokers' gets a controller; by default there is one.
+    """
 
     def __init__(self, directory: Path, brokers: int = 3, separate_controller: bool = False,
                  racks: list[str] | None = None, homes: list[Home] | None = None, log_format: str | None = "human",
                  **overrides: str):
         self.directory = directory
-        ports = free_ports(3 * brokers + 1)
+        ports = free_ports(3 * brokers)
         client_ports, http_ports, peer_ports = ports[:brokers], ports[brokers:2 * brokers], ports[2 * brokers:]
         homes = homes or [LOOPBACK] * brokers
         self.brokers = []
         self.controllers = []
+        controller_homes = (homes[brokers:] or [LOOPBACK]) if separate_controller else []
+        dedicated = [(node_id, at, *free_ports(2)) for node_id, at in enumerate(controller_homes, FIRST_CONTROLLER_ID)]
         if separate_controller:
-            voters = f"100@127.0.0.1:{peer_ports[-1]}"
+            voters = ",".join(f"{node_id}@{at.host}:{port}" for node_id, at, port, _ in dedicated)
         else:
             voters = ",".join(f"{index + 1}@{homes[index].host}:{peer_ports[index]}" for index in range(brokers))
         common = {
@@ -233,16 +239,16 @@ class Cluster:
                 **({"broker.rack": racks[index]} if racks else {}),
                 **common,
             }, client_ports[index], homes[index], http_ports[index]))
-        if separate_controller:
-            home = directory / "controller-100"
-            self.controllers.append(Broker(100, home, {
-                "node.id": "100",
+        for node_id, at, port, http_port in dedicated:
+            home = directory / f"controller-{node_id}"
+            self.controllers.append(Broker(node_id, home, {
+                "node.id": str(node_id),
                 "process.roles": "controller",
-                "listeners": f"CONTROLLER://127.0.0.1:{peer_ports[-1]}",
+                "listeners": f"CONTROLLER://{at.host}:{port}",
                 "log.dirs": str(home / "data"),
-                "vltava.http.listener": "",
+                "vltava.http.listener": f"{at.host}:{http_port}",
                 **common,
-            }, None))
+            }, None, at, http_port))
 
         for node in self.nodes:
             node.log_format = log_format
@@ -257,6 +263,9 @@ class Cluster:
 
     def broker(self, node_id: int) -> Broker:
         return next(broker for broker in self.brokers if broker.node_id == node_id)
+
+    def node(self, node_id: int) -> Broker:
+        return next(node for node in self.nodes if node.node_id == node_id)
 
     def others(self, broker: Broker) -> list[Broker]:
         return [other for other in self.brokers if other is not broker]
@@ -355,6 +364,12 @@ class Cluster:
                     stuck.append(node.node_id)
                     node.kill()
         assert not stuck, f"nodes {stuck} did not end on SIGTERM"
+
+    def print_logs(self) -> None:
+        for node in self.nodes:
+            state = "runs" if node.runs() else "does not run"
+            print(f"--- node {node.node_id} {state}; the end of {node.log_file}:")
+            print("\n".join(node.log_text().splitlines()[-40:]))
 
     def destroy(self) -> None:
         """SIGKILL to all, at the end of a test."""
