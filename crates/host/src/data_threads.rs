@@ -3,7 +3,7 @@
 //! Each is a runtime with one worker, so a task that wakes another task of its thread makes no system call. Unlike a
 //! current-thread runtime, it can pass its other tasks on in [`crate::task::block_in_place`].
 //!
-//! A process that never calls [`start`], such as the simulator, has one data thread: the caller's runtime.
+//! A process that never calls [`start`] has one data thread: the caller's runtime.
 
 use std::cell::Cell;
 use std::io;
@@ -54,12 +54,20 @@ pub fn start(count: usize) -> io::Result<()> {
 /// The number of data threads, at least 1.
 #[must_use]
 pub fn count() -> usize {
+    #[cfg(vltava_sim)]
+    return crate::machine::data_threads();
+    #[cfg(not(vltava_sim))]
     THREADS.get().map_or(1, Vec::len)
 }
 
 /// The index of the calling data thread, or 0 on any other thread.
 #[must_use]
 pub fn current() -> usize {
+    // A simulated task belongs to no thread, so it may be on any.
+    #[cfg(vltava_sim)]
+    if count() > 1 {
+        return crate::random::u64() as usize % count();
+    }
     CURRENT.get()
 }
 

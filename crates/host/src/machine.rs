@@ -16,6 +16,7 @@ thread_local! {
     static MACHINES: RefCell<HashMap<Id, Machine>> = RefCell::default();
     /// Whether any machine has had a fault. Most runs have none and can skip the lookup of the current machine.
     static HAS_ANY_FAULT: Cell<bool> = const { Cell::new(false) };
+    static DATA_THREADS: Cell<usize> = const { Cell::new(1) };
 }
 
 /// The simulator's handle on a machine.
@@ -46,6 +47,12 @@ impl Machine {
     pub fn forget_all() {
         MACHINES.with_borrow_mut(HashMap::clear);
         HAS_ANY_FAULT.set(false);
+        DATA_THREADS.set(1);
+    }
+
+    /// Sets the number of data threads of every machine. Each gets its own shards and tasks, on the machine's one runtime.
+    pub fn set_data_threads(count: usize) {
+        DATA_THREADS.set(count);
     }
 
     /// Skews the machine's wall clock.
@@ -83,6 +90,10 @@ fn current<R>(read: impl FnOnce(&State) -> R) -> Option<R> {
 
 pub(crate) fn clock_offset_ms() -> i64 {
     current(|machine| machine.clock_offset_ms.get()).unwrap_or(0)
+}
+
+pub(crate) fn data_threads() -> usize {
+    DATA_THREADS.get()
 }
 
 pub(crate) fn disk_delay_ms() -> u64 {

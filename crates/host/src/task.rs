@@ -23,16 +23,22 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
+    tokio::spawn(pausable(task))
+}
+
+/// Lets the simulator pause a task that passes through neither [`spawn`] nor [`critical`], such as one in a `JoinSet`.
+/// Other builds return the task unchanged.
+pub fn pausable<F: Future>(task: F) -> impl Future<Output = F::Output> {
     #[cfg(vltava_sim)]
     let task = crate::machine::Pausable::new(task);
-    tokio::spawn(task)
+    task
 }
 
 /// Marks a task that the process cannot run without. If the task panics, the process aborts instead of continuing half
 /// broken. There is no clean shutdown, because the panic may have left state inconsistent; the next start recovers.
 ///
 /// A panic in any other task ends only that task and is reported when it is joined, so tests see their own panics. The
-/// simulator fails a run on any panic and needs no wrapper.
+/// simulator fails a run on any panic.
 pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = F::Output> {
     #[cfg(not(vltava_sim))]
     {
@@ -45,7 +51,7 @@ pub fn critical<F: Future>(name: &'static str, task: F) -> impl Future<Output = 
     #[cfg(vltava_sim)]
     {
         let _ = name;
-        task
+        pausable(task)
     }
 }
 
