@@ -125,6 +125,7 @@ impl Broker {
                 Arc::clone(&replicas),
                 Arc::new(remote_groups::RemoteGroups(broker.clone())),
             ),
+            producer_ids: ProducerIds::start(config.node_id, Arc::clone(&controller), replicas.assigned_images()),
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),
@@ -141,7 +142,6 @@ impl Broker {
             replicas,
             topic_creation: TopicCreation::default(),
             metrics: Metrics::default(),
-            producer_ids: ProducerIds::default(),
             schemas: schemas::Schemas::default(),
         });
         task::spawn(group_lag::refresh_periodically(Arc::downgrade(&broker)));

@@ -43,7 +43,7 @@ async fn initialize(
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
         (id, epoch) => Some(ProducerIdAndEpoch::new(id, epoch)),
     };
-    let allocate = context.broker.producer_ids.next(context.broker);
+    let allocate = context.broker.producer_ids.next(&context.image);
     match &request.transactional_id {
         Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
         Some(id) => {

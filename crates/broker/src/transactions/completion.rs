@@ -69,7 +69,8 @@ async fn try_complete(
         Err(_) if mutation::is_off("txn-marker-retry") => {}
         written => written?,
     }
-    let new_id = if transaction.needs_producer_id { Some(broker.producer_ids.next(&broker).await?) } else { None };
+    let new_id =
+        if transaction.needs_producer_id { Some(broker.producer_ids.next(&broker.image()).await?) } else { None };
     let event = move |token| TransactionEvent::MarkersWritten { token, transactional_id, marker, new_id };
     shard.clone().ask(event).await.map(drop)
 }
