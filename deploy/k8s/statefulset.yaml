@@ -5,7 +5,7 @@ metadata:
 spec:
   serviceName: vltava-headless
   replicas: 3
-  # No broker is ready without a quorum, so the pods must start together. rollout-policy.yaml makes updates wait for all.
+  # No broker becomes ready without a quorum, so the pods must start together. rollout-policy.yaml makes updates wait for all.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate

@@ -33,14 +33,14 @@ def readiness(broker, text):
 
 
 def assert_lost(broker):
-    assert readiness(broker, LOST)[0] == 503
+    assert readiness(broker, f"ready\nwarning: {LOST}")[0] == 200
     metrics = gauges(broker)
     assert (metrics["quorum_lost"], metrics["active_controller"], metrics["raft_leader_id"]) == (1, 0, -1)
     assert metrics["quorum_contact_age_seconds"] >= 3
     with broker.connect(30) as connection:
         assert wire.quorum_leader(connection) == -1
     live, ready = health(broker), health(broker, "--ready")
-    assert (live.returncode, live.stdout, ready.returncode) == (0, "live\n", 1)
+    assert (live.returncode, live.stdout, ready.returncode) == (0, "live\n", 0)
     assert LOST in live.stderr and LOST in ready.stderr
     wait_for("the log line", lambda: LOST in broker.log_text())
 
@@ -61,18 +61,19 @@ def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster,
 
     victims[0].start()
     for broker in survivors:
-        wait_for("readiness", lambda broker=broker: broker.get("/readyz")[0] == 200, 60)
+        wait_for("readiness", lambda broker=broker: broker.get("/readyz") == (200, "ready\n"), 60)
         assert gauges(broker)["quorum_lost"] == 0
         wait_for("the log line", lambda broker=broker: "the metadata quorum is back" in broker.log_text())
     assert cluster.controller() > 0
 
 
-def test_a_broker_whose_session_has_expired_is_not_ready(make_cluster):
+def test_a_broker_that_is_cut_off_is_not_ready(make_cluster):
     """The election timeout is so long that the quorum does not count as lost."""
-    cluster = make_cluster(1, separate_controller=True, controller_quorum_election_timeout_ms="20000")
-    (broker,) = cluster.brokers
-    write_to_new_topic(broker, "orders")
+    cluster = make_cluster(2, separate_controller=True, controller_quorum_election_timeout_ms="20000")
+    broker, other = cluster.brokers
+    wait_for("readiness", lambda: broker.get("/readyz")[0] == 200)
     cluster.controllers[0].pause()
+    other.pause()
     assert readiness(broker, "session has expired")[0] == 503
 
 

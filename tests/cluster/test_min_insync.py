@@ -91,7 +91,7 @@ def test_the_last_of_three_combined_nodes_refuses_acks_all_with_not_enough_repli
     wait_for("NOT_ENOUGH_REPLICAS", refused, timeout=30)
     report(f"NOT_ENOUGH_REPLICAS {time.monotonic() - killed:.1f} s after the kills; until then {sorted(set(answers))}")
     assert refusal_of_a_client(producer, b"refused-client") == "NOT_ENOUGH_REPLICAS"
-    # That lasts, and only acks=all is told so: nobody is served without a session.
+    # That lasts, and only acks=all is told so: an unconfirmed leader takes no write.
     until = time.monotonic() + 4
     while time.monotonic() < until:
         assert try_produce(survivor, b"refused-later") == "NOT_ENOUGH_REPLICAS"

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from endpoint import TOPIC
+from harness.processes import wait_for
 from share_group import ShareGroup, configure, create_topic
 from shares import ACCEPT, REJECT, RELEASE
 
@@ -63,3 +64,15 @@ def test_records_that_reuse_offsets_after_an_unclean_election_are_delivered(make
     second.start()
     group.produce(b"new", b"new", b"new")
     assert group.member().take() == {1: 1, 2: 1, 3: 1}
+
+
+def test_records_are_delivered_and_accepted_while_the_quorum_is_away(make_cluster):
+    group = placed(make_cluster(3), [1, 2, 3], [3, 2, 1])
+    group.cluster.controllers[0].kill()
+    for broker in group.cluster.brokers:
+        wait_for("the loss to show", lambda broker=broker: "the metadata quorum is lost" in broker.get("/readyz")[1])
+    group.produce(b"a", b"b")
+    member = group.member()
+    assert member.take() == {0: 1, 1: 1}
+    member.acknowledge(0, ACCEPT)
+    group.await_details(in_flight=1)

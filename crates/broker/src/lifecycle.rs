@@ -3,8 +3,8 @@
 //! A broker registers once its logs are open. The controller keeps it fenced until a heartbeat shows that it has
 //! applied its own registration. If the controller no longer knows the registration, the broker registers again.
 //!
-//! Once the session has expired, the controller may elect other leaders, so the broker must have stopped serving by
-//! then. It serves only while it holds a lease:
+//! Once the session has expired, the controller may elect other leaders, so the broker's leaders need the promises
+//! of their followers from then on (ADR 23). They need none while the broker holds a lease:
 //! - A heartbeat response extends the lease to one session timeout after the heartbeat was *sent*. The controller
 //!   started its own timer no earlier, so the lease never outlasts the session.
 //! - The extension takes effect only after the replicas have taken their roles from all metadata that the controller
@@ -457,9 +457,11 @@ impl<R: Replicas> Session<R> {
         self.pending_lease.is_some_and(|(_, end)| end <= self.acknowledged_at)
     }
 
-    /// The replicas need no notification: they stop serving when the lease ends.
+    /// The replicas need no notification: they read the end of the lease themselves.
     fn on_session_expired(&mut self) {
-        tracing::warn!("no heartbeat was acknowledged within the session timeout; no longer serving clients");
+        tracing::warn!(
+            "no heartbeat was acknowledged within the session timeout; leaders serve only while their followers confirm them"
+        );
         self.is_serving = false;
         if *self.state.borrow() == BrokerState::Running {
             self.set_state(BrokerState::Fenced);

@@ -24,6 +24,7 @@ pub mod gate;
 mod handshake;
 pub mod listener;
 pub mod positions;
+pub mod promises;
 pub mod raft;
 pub mod registry;
 pub mod replica;

@@ -13,6 +13,7 @@
 //!   disks.
 
 mod append;
+mod authority;
 mod cleaning;
 mod context;
 mod corruption;
@@ -94,6 +95,8 @@ pub struct Partition {
     context: Arc<PartitionContext>,
     /// Locked only within [`Partition::status`] and [`Partition::transition`], never over I/O.
     status: Mutex<Status>,
+    /// `None` on a follower.
+    successors: Mutex<Option<authority::Successors>>,
     weak_self: Weak<Partition>,
     state: PartitionLock<State>,
     /// Notifies all waiting produce requests whenever their outcome may have changed.
@@ -230,6 +233,7 @@ impl Partition {
             disk: RwLock::new(disk),
             context,
             status: Mutex::new(Status::OPENED),
+            successors: Mutex::default(),
             weak_self: Weak::clone(weak_self),
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
@@ -440,11 +444,6 @@ impl Partition {
         let state = self.state.lock();
         let high_watermark = state.role.offsets().high_watermark;
         state.log.as_ref().filter(|_| !self.is_unusable()).map(|log| inspect(log, high_watermark))
-    }
-
-    /// Whether this replica may answer clients, including from state that a coordinator has in memory.
-    pub fn is_serving(&self) -> bool {
-        self.context.is_serving() && self.status().is_serving() && !self.has_disk_failed()
     }
 
     fn status(&self) -> Status {

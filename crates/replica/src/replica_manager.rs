@@ -11,7 +11,7 @@
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
 //! | unexplained data | `unclaimed`, `topic_recorder`, `set_aside` |
-//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `clock_monitor` |
+//! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `promises`, `clock_monitor` |
 //!
 //! One task applies the images, in order. No other task creates a partition, deletes it or changes its role.
 
@@ -37,6 +37,7 @@ mod log_remover;
 mod maintenance;
 mod moves;
 mod peer_requests;
+mod promises;
 mod repair;
 mod roles;
 mod scrub;
@@ -57,6 +58,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
+use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
 use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, MetadataOffset, TopicPartition};
@@ -145,6 +147,9 @@ impl ReplicaManager {
         loaded: loading::Loaded,
     ) -> Self {
         let loading::Loaded { found, absent, offline, previous_broker_epoch, last_broker_epoch } = loaded;
+        if !found.is_empty() {
+            context.inherit_promises();
+        }
         let flush_durations = FlushDurations::new_with_constructor(duration_histogram);
         let log_dirs = LogDirs::new(&broker.config, logs, &flush_durations);
         let partitions = Arc::<HostedPartitions>::default();
@@ -367,23 +372,23 @@ impl ReplicaManager {
         }
     }
 
-    /// Extends the session with the controller until `end`, after a heartbeat response. The broker serves no client
-    /// after `end`, because another broker may lead by then.
+    /// Extends the session with the controller until `end`, after a heartbeat response. After `end`, its leaders
+    /// need the promises of their followers.
     pub fn extend_lease(&self, end: Instant) {
         self.context.extend_lease(end);
     }
 
-    /// Whether clients are served at this moment: the broker is not fenced, and its session has not expired.
+    /// Whether clients are served at this moment: the broker is neither fenced nor cut off.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.context.is_serving()
+        self.context.is_serving() || self.context.serves_without_session()
     }
 
-    /// Whether other brokers may lead this broker's partitions by now, regardless of its image: it is fenced, or its
-    /// session has expired and the other voters may still have a quorum.
+    /// Whether other brokers may lead this broker's partitions by now, regardless of its image: it is fenced, or it is
+    /// cut off from the controller and from most brokers while the other voters may still have a quorum.
     #[must_use]
     pub fn may_be_replaced(&self) -> bool {
-        self.context.is_fenced.load(Ordering::Acquire) || self.context.may_be_replaced()
+        self.context.may_be_replaced()
     }
 
     /// How long ago the session expired, if another node has been unreachable since. `None` if all of them answer
@@ -418,6 +423,19 @@ impl ReplicaHandler for ReplicaManager {
 impl PositionsHandler for ReplicaManager {
     async fn find(&self, request: PositionsRequest) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
         self.peer_requests.find_positions(request).await
+    }
+}
+
+impl PromiseHandler for ReplicaManager {
+    fn promise(&self, request: &PromiseRequest) -> Result<PromiseResponse, CallError> {
+        if !self.peer_requests.is_recipient(request.recipient, &request.cluster_id) {
+            return Err(CallError::Refused("the request is addressed to another broker".to_owned()));
+        }
+        // A restarted broker's image can be older than the elections that its previous process knew.
+        if !self.broker.is_registered_in(&self.broker.committed_image()) {
+            return Err(CallError::Refused("this broker is not registered yet".to_owned()));
+        }
+        Ok(promises::give(&self.broker, &self.context, request))
     }
 }
 

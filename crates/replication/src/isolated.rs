@@ -1,6 +1,7 @@
-//! Chooses the error that an isolated leader returns: one whose session with the controller has expired.
+//! Chooses the error that an isolated leader returns: one that has neither a session with the controller nor the
+//! promises of its followers.
 //!
-//! Another broker may lead by now, so this one serves no client. It only chooses between two errors:
+//! Another broker may lead by now, so this one takes no write. It only chooses between two errors:
 //! - NOT_LEADER_OR_FOLLOWER makes clients look for another leader. It is correct whenever there may be one.
 //! - NOT_ENOUGH_REPLICAS is for acks=all when no other leader can be elected, because too many voters are dead for a
 //!   metadata quorum without this broker, and fewer than `min.insync.replicas` ISR members are alive. The next

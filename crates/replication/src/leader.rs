@@ -20,6 +20,7 @@
 //! and to make DeleteRecords wait for ELR members.
 
 mod lost_start;
+mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -243,6 +244,8 @@ pub struct LeaderState {
     /// All replicas except this one.
     followers: BTreeMap<BrokerId, FollowerProgress>,
     lost_start: Option<Box<LostStart>>,
+    /// The former leaders that may serve under a promise of this broker, and until when.
+    promises: Vec<(BrokerId, i64)>,
 }
 
 /// What the leader knows of one follower in this leader epoch.
@@ -292,6 +295,7 @@ impl LeaderState {
             brokers,
             followers: BTreeMap::new(),
             lost_start: None,
+            promises: Vec::new(),
             assignment,
         };
         state.followers = state.initial_followers(now_ms);
@@ -549,6 +553,9 @@ impl LeaderState {
     /// their log start offsets.
     #[must_use]
     pub fn low_watermark(&self, own: Offset) -> Option<Offset> {
+        if self.is_bound_by_promise() {
+            return None;
+        }
         let counts = |id: &BrokerId| {
             self.brokers.get(id).is_some_and(|status| !status.fenced) || self.assignment.other_candidates.contains(id)
         };
@@ -629,6 +636,7 @@ impl LeaderState {
 
     /// Handles a timer tick: proposes to add followers that have caught up, or to remove those that lag.
     pub fn on_tick(&mut self, now_ms: i64) -> Vec<LeaderAction> {
+        self.expire_promises(now_ms);
         let mut actions = self.propose_expansion_or_removal(None, now_ms);
         if actions.is_empty() {
             actions = self.propose_shrinking(now_ms);
@@ -651,7 +659,10 @@ impl LeaderState {
                 (!self.is_isr_eligible(*id) || removing.contains(id)) && !self.is_stopping_and_unaware(*id, follower)
             }
         };
-        self.proposed.is_none() && self.lost_start.is_none() && self.followers.iter().all(is_idle)
+        self.proposed.is_none()
+            && self.lost_start.is_none()
+            && self.promises.is_empty()
+            && self.followers.iter().all(is_idle)
     }
 
     /// Handles the failure of the proposal that was based on `partition_epoch`. The caller pauses before it sends a
@@ -741,6 +752,9 @@ impl LeaderState {
     /// Raises the high watermark to the lowest acknowledged offset of the replicas that it waits for. It never
     /// decreases, because a consumer may have read up to it.
     fn advance_high_watermark(&mut self, now_ms: i64) -> Vec<LeaderAction> {
+        if self.is_bound_by_promise() {
+            return vec![];
+        }
         if self.check_min_in_sync_replicas().is_err() && !mutation::is_off("strict-min-isr") {
             // Nothing is committed below `min.insync.replicas`, so ELR members keep having every committed record
             // (KIP-966).
@@ -797,7 +811,7 @@ impl LeaderState {
     /// follower must also be `reporter` or caught up, so that one that was removed for not responding stays out until
     /// it responds.
     fn propose_expansion(&mut self, reporter: Option<BrokerId>, now_ms: i64) -> Vec<LeaderAction> {
-        if self.proposed.is_some() {
+        if self.proposed.is_some() || self.is_bound_by_promise() {
             return vec![];
         }
         let removing = &self.assignment.removing_replicas;

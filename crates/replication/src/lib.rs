@@ -21,6 +21,7 @@ mod isolated;
 mod leader;
 mod min_isr;
 mod producer_states;
+mod promises;
 mod sequence_gaps;
 mod transaction_gate;
 
@@ -42,5 +43,6 @@ pub use producer_states::{
     ActiveProducer, CompletedTransaction, Duplicate, LastRecord, ProducerBatch, ProducerSnapshotEntry, ProducerStates,
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,
 };
+pub use promises::{HeldPromises, Leaderships, PROMISE_MS};
 pub use sequence_gaps::SequenceGapTracker;
 pub use transaction_gate::{TransactionError, TransactionGate, VerificationGuard};

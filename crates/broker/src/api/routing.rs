@@ -36,7 +36,7 @@ pub fn hosted_partition_by_name(
 }
 
 /// This broker's id, if it is probably fenced although its image says otherwise. Clients request metadata over existing
-/// connections, so a broker that is isolated from the quorum must stop naming itself as a leader.
+/// connections, so a broker that is cut off must stop naming itself as a leader.
 pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId> {
     let own_id = broker.node_id;
     let has_others =

@@ -1,19 +1,20 @@
 //! The state that all partitions of a broker share, including the broker's lease.
 //!
 //! The lease is the broker's own view of its session with the controller. After it ends, the controller may fence the
-//! broker and elect other leaders, so the broker serves no client.
+//! broker and elect other leaders, so its leaders need the promises of their followers (`authority`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use vltava_replication::IsolatedBroker;
+use vltava_replication::{HeldPromises, IsolatedBroker};
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 
+use super::authority::GivenPromises;
 use super::{Partition, RemoteReader};
 use crate::cluster_clock::ClusterClock;
 use crate::isr::IsrProposals;
@@ -41,6 +42,8 @@ pub struct PartitionContext {
     /// The results of the latest liveness probes, which run while this broker is isolated. See
     /// [`PartitionContext::isolated`].
     pub cut_off: Mutex<Option<Arc<IsolatedBroker>>>,
+    pub(crate) held_promises: RwLock<HeldPromises>,
+    pub(super) given_promises: GivenPromises,
     /// The origin of [`PartitionContext::now_ms`].
     pub started: Instant,
     /// Notified when a replica or a disk goes offline or comes back, so that a heartbeat reports it soon.
@@ -69,6 +72,8 @@ impl PartitionContext {
             is_fenced: AtomicBool::new(false),
             lease_end_ms: AtomicI64::new(i64::MAX),
             cut_off: Mutex::default(),
+            held_promises: RwLock::default(),
+            given_promises: GivenPromises::default(),
             started: Instant::now(),
             offline_changed: Arc::default(),
             refusals: Mutex::default(),
@@ -115,9 +120,31 @@ impl PartitionContext {
         self.cut_off.lock().clone()
     }
 
-    /// Whether this broker is isolated and the other nodes may have a quorum, which could elect another leader.
+    /// Whether the controller, or another broker since the session expired, has said that this broker is fenced.
+    pub(crate) fn is_known_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Acquire)
+            || self.lease_remaining().is_zero() && self.held_promises.read().is_fenced()
+    }
+
+    /// Whether the session has expired and the other nodes may have a quorum, which could elect another leader.
+    pub(crate) fn may_miss_elections(&self) -> bool {
+        self.isolated().is_some_and(|probed| !probed.precludes_other_quorum(self.now_ms()))
+    }
+
+    /// Whether the session has expired and too many voters are dead for a quorum without this broker.
+    pub(crate) fn is_quorum_down(&self) -> bool {
+        self.isolated().is_some_and(|probed| probed.precludes_other_quorum(self.now_ms()))
+    }
+
+    /// Whether the trouble is the quorum's and not this broker's, so that clients would find no better broker.
+    pub(crate) fn serves_without_session(&self) -> bool {
+        let has_majority = self.held_promises.read().has_majority(self.now_ms());
+        !self.is_known_fenced() && (has_majority || self.is_quorum_down())
+    }
+
+    /// Whether clients should ask other brokers, because this one is fenced or cut off.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        self.isolated().is_some_and(|cut_off| !cut_off.precludes_other_quorum(self.now_ms()))
+        self.is_known_fenced() || self.may_miss_elections() && !self.serves_without_session()
     }
 
     /// Extends the lease until `end`.

@@ -512,7 +512,7 @@ impl Partition {
                 ControlFlow::Break(Err(ErrorCode::NotEnoughReplicasAfterAppend))
             }
             // Respond now, because clients send nothing to the next leader until they have this response.
-            AckState::Pending if self.context.may_be_replaced() => {
+            AckState::Pending if self.context.may_miss_elections() && !self.is_serving() => {
                 ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower))
             }
             AckState::Pending => ControlFlow::Continue(()),

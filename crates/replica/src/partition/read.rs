@@ -220,7 +220,9 @@ impl Partition {
     /// Returns the result without its records, and the source of the records if there are any to read.
     fn prepare_read(&self, request: &ReadRequest) -> Result<(ReadResult, Source), ErrorCode> {
         let state = self.state.lock();
-        let log = self.readable(&state, request.current_leader_epoch, request.allow_follower)?;
+        let is_serving = self.is_serving();
+        let may_read = is_serving || self.serves_committed_records();
+        let log = self.readable_if(may_read, &state, request.current_leader_epoch, request.allow_follower)?;
         let offsets = LogOffsets { log_start_offset: state.log_start_offset(), ..state.role.offsets() };
         let last_stable_offset = last_stable_offset(log, offsets.high_watermark);
         let result = ReadResult {
@@ -233,8 +235,20 @@ impl Partition {
             leader_epoch: current_epoch(&state),
         };
         let last_fetched_epoch = request.last_fetched_epoch.unwrap_or(LeaderEpoch::NONE);
-        match fetch_position(&state.epochs_since(log, last_fetched_epoch), offsets, request.offset, last_fetched_epoch)
-        {
+        let end_offset = match request.isolation {
+            _ if mutation::is_off("high-watermark") => offsets.log_end_offset,
+            Isolation::ReadUncommitted => offsets.high_watermark,
+            Isolation::ReadCommitted if mutation::is_off("txn-stable-offset") => offsets.high_watermark,
+            Isolation::ReadCommitted => last_stable_offset,
+        };
+        let epochs = state.epochs_since(log, last_fetched_epoch);
+        let position = fetch_position(&epochs, offsets, request.offset, last_fetched_epoch);
+        // A successor may have more records, so the reader must neither reset its position nor wait here for them.
+        let is_at_stale_end = || end_offset <= request.offset && !self.context.serves_without_session();
+        if !is_serving && (position != FetchPosition::Matches || is_at_stale_end()) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        match position {
             FetchPosition::Diverging(end) => return Ok((ReadResult { diverging: Some(end), ..result }, Source::None)),
             // The leader may have this offset. Return a retriable error, so that the consumer does not reset its
             // position (KIP-392).
@@ -249,12 +263,6 @@ impl Partition {
         if is_follower(&state) && offsets.high_watermark < request.offset {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        let end_offset = match request.isolation {
-            _ if mutation::is_off("high-watermark") => offsets.log_end_offset,
-            Isolation::ReadUncommitted => offsets.high_watermark,
-            Isolation::ReadCommitted if mutation::is_off("txn-stable-offset") => offsets.high_watermark,
-            Isolation::ReadCommitted => last_stable_offset,
-        };
         let (max_bytes, at_least_one_batch) = (request.max_bytes, request.at_least_one_batch);
         let has_space = max_bytes > 0 || at_least_one_batch;
         let offset = request.offset.max(log.log_start_offset());
@@ -285,7 +293,9 @@ impl Partition {
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<(Offset, LeaderEpoch), ErrorCode> {
         let state = self.state.lock();
-        let log = self.readable(&state, current_leader_epoch, false)?;
+        // New consumers need this offset to reach the committed records.
+        let may_read = self.is_serving() || self.context.is_quorum_down() && self.serves_committed_records();
+        let log = self.readable_if(may_read, &state, current_leader_epoch, false)?;
         Ok(state.with_epoch(log, state.log_start_offset()))
     }
 
@@ -331,7 +341,9 @@ impl Partition {
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Option<EpochEndOffset>, ErrorCode> {
         let state = self.state.lock();
-        let log = self.readable(&state, current_leader_epoch, false)?;
+        // A reader that names this replica's epoch has no record of a successor.
+        let may_read = self.is_serving() || current_leader_epoch.is_some() && self.serves_committed_records();
+        let log = self.readable_if(may_read, &state, current_leader_epoch, false)?;
         Ok(state.epochs_since(log, requested).end_offset_for(requested, log.log_end_offset()))
     }
 
@@ -484,9 +496,20 @@ impl Partition {
         }
     }
 
-    /// Returns the log if this replica may serve the read: checks its health, leader epoch, lease and role.
+    /// Returns the log if this replica may serve the read: checks its health, leader epoch, authority and role.
     pub(super) fn readable<'a>(
         &self,
+        state: &'a State,
+        current_leader_epoch: Option<LeaderEpoch>,
+        allow_follower: bool,
+    ) -> Result<&'a Log, ErrorCode> {
+        // A replica that may have been replaced as leader could return stale offsets.
+        self.readable_if(self.is_serving(), state, current_leader_epoch, allow_follower)
+    }
+
+    fn readable_if<'a>(
+        &self,
+        has_authority: bool,
         state: &'a State,
         current_leader_epoch: Option<LeaderEpoch>,
         allow_follower: bool,
@@ -496,8 +519,7 @@ impl Partition {
         }
         let log = state.log.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
         check_leader_epoch(current_leader_epoch, current_epoch(state)).map_err(FencingError::code)?;
-        // A replica that may have been replaced as leader could return stale offsets.
-        if !self.is_serving() || (is_follower(state) && !allow_follower) {
+        if !has_authority || (is_follower(state) && !allow_follower) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if self.awaits_first_records(state, log) || state.is_restoring() {

@@ -50,6 +50,7 @@ impl Partition {
         let actions = match &mut state.role {
             Role::Leader(leader) if leader.leader_epoch() == leader_epoch => {
                 let actions = leader.on_image(assignment, brokers, replication, now_ms);
+                self.update_successors(&state);
                 self.wake_waiters(&state);
                 actions
             }
@@ -72,6 +73,7 @@ impl Partition {
                 }
                 let node_id = self.context.node_id;
                 let mut leader = LeaderState::new(node_id, assignment, brokers, offsets, replication, now_ms);
+                self.keep_promises(&mut leader);
                 if let Some(missing_from) = state.missing_from().filter(|_| !mutation::is_off("keep-committed")) {
                     leader.on_first_records_missing(missing_from, now_ms);
                 }
@@ -144,6 +146,7 @@ impl Partition {
         }
         let replication = config.replication;
         state.config = config;
+        self.update_successors(&state);
         if let Role::Leader(leader) = &mut state.role {
             let actions = leader.on_config(replication, self.context.now_ms());
             self.execute_leader_actions(&mut state, actions);
@@ -166,8 +169,13 @@ impl Partition {
         // Clear the flag first, so that any later change schedules another tick.
         self.transition(Event::Ticked);
         if let Role::Leader(leader) = &mut state.role {
+            let was_bound = leader.is_bound_by_promise();
             let actions = leader.on_tick(now_ms);
             self.execute_leader_actions(&mut state, actions);
+            if was_bound {
+                // DeleteRecords waits for the promise to end.
+                self.wake_waiters(&state);
+            }
         }
         self.settle_log_start(&mut state);
         let flush_ms = state.config.topic.flush_ms;
@@ -193,16 +201,17 @@ impl Partition {
 
     /// On a leader: whether an earlier one may still serve clients, because it has not learned of an election.
     ///
-    /// That ends when it subscribes as a follower, is fenced, or its lease expires. It cannot extend the lease without
-    /// applying the election.
+    /// That ends when it subscribes as a follower, or has neither a session nor this broker's promise. It can renew
+    /// neither after the election.
     pub fn may_former_leader_serve(&self, is_live: impl Fn(BrokerId) -> bool) -> bool {
         let (state, now_ms) = (self.state.lock(), self.context.now_ms());
         let mut leased = state.former_leaders.iter().filter(|(_, end_ms)| now_ms < *end_ms);
         leased.any(|(id, _)| is_live(*id) && !state.streams.contains_key(id))
+            || matches!(&state.role, Role::Leader(leader) if leader.is_bound_by_promise())
     }
 
     /// The maximal ISR, or nothing on a follower.
-    #[must_use]
+    #[cfg(test)]
     pub(crate) fn maximal_isr(&self) -> Vec<BrokerId> {
         match &self.state.lock().role {
             Role::Leader(leader) => leader.maximal_isr().collect(),
@@ -210,10 +219,10 @@ impl Partition {
         }
     }
 
-    /// Wakes waiting requests after a round of liveness probes, which may have changed their outcome.
-    pub(crate) fn on_liveness_probed(&self) {
+    /// Wakes the waiting requests, because this replica may have been replaced.
+    pub(crate) fn on_unconfirmed(&self) {
         self.acknowledged.notify_waiters();
-        // A hung disk may hold the lock. The next round of probes tries again.
+        // A hung disk may hold the lock. The next call tries again.
         if let Some(state) = self.state.try_lock() {
             self.wake_waiters(&state);
         }
@@ -229,6 +238,7 @@ impl Partition {
             state.former_leaders.push((leader, lease_end_ms));
         }
         state.role = role;
+        self.update_successors(state);
         self.transition(Event::RoleChanged(current_epoch(state)));
         self.wake_all(state);
         // Followers subscribe again in the new epoch.
@@ -248,7 +258,10 @@ impl Partition {
                     self.report_if_sole_copy(state);
                     self.wake_all(state);
                 }
-                LeaderAction::ProposeIsr(proposal) => self.context.isr_proposals.add(self.id, proposal),
+                LeaderAction::ProposeIsr(proposal) => {
+                    self.update_successors(state);
+                    self.context.isr_proposals.add(self.id, proposal);
+                }
             }
         }
         self.schedule_tick_unless_idle(state);

@@ -1,6 +1,6 @@
-//! Probes the other nodes while this broker has no session, to learn whether they are down or only unreachable.
+//! Probes the other nodes while this broker's heartbeats are late, to learn whether they are down or only unreachable.
 //!
-//! A broker without a session serves no client either way. The probes decide which error its clients get.
+//! The probes never confirm a leader. They decide whether clients are sent elsewhere, and which error they get.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -11,28 +11,41 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::watch;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::client::{Probe, probe};
-use vltava_replication::{IsolatedBroker, Liveness, LivenessProbe};
+use vltava_replication::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 use vltava_types::BrokerId;
 
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
 use crate::partition::PartitionContext;
 
-/// The pause between rounds of probes. Together with two [`PROBE_TIMEOUT`]s it is well below the age at which a probe's
+/// The pause between rounds of probes. Together with two [`PROBE_TIMEOUT`]s it is below the age at which a probe's
 /// result expires.
 const PROBE_INTERVAL: Duration = Duration::from_millis(300);
 
 /// How long a machine may take to accept or refuse a connection. After that its state is unknown.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// How long after the end of the session the first probes have answered or timed out.
-const FIRST_PROBES: Duration = PROBE_TIMEOUT.saturating_add(Duration::from_millis(100));
+const FIRST_PROBES: Duration = Duration::from_millis(400);
+
+/// At most this long before the end of its session, a broker begins to probe and to ask for promises.
+const LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// How many nodes are probed concurrently.
-const MAX_PROBES: usize = 16;
+const MAX_PROBES: usize = 64;
 
 /// The longest sleep during a session. The initial lease ends far in the future, and the first heartbeat shortens it.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
+
+/// The time until this broker must prepare for the end of its session.
+pub(super) fn until_heartbeats_are_late(broker: &LocalBroker, context: &PartitionContext) -> Duration {
+    if context.is_fenced.load(Ordering::Acquire) {
+        return PROBE_INTERVAL;
+    }
+    let settings = &broker.config.lifecycle;
+    let slack = settings.session_timeout.saturating_sub(settings.heartbeat_interval);
+    context.lease_remaining().saturating_sub(LEAD_TIME.min(slack * 2 / 3))
+}
 
 pub(super) struct IsolationDetector {
     broker: Arc<LocalBroker>,
@@ -56,12 +69,12 @@ impl IsolationDetector {
         })
     }
 
-    /// Probes whenever the session has expired, until the detector is dropped.
+    /// Probes whenever the heartbeats are late, until the detector is dropped.
     pub async fn run(detector: Weak<Self>) {
         loop {
             let pause = match detector.upgrade() {
                 None => return,
-                Some(detector) => match detector.context.lease_remaining() {
+                Some(detector) => match until_heartbeats_are_late(&detector.broker, &detector.context) {
                     Duration::ZERO => {
                         detector.probe_cluster().await;
                         PROBE_INTERVAL
@@ -73,15 +86,18 @@ impl IsolationDetector {
         }
     }
 
-    /// How long ago the session expired, if another node has been unreachable since.
+    /// How long ago the session expired, if another node is unreachable.
     pub fn isolated_for(&self) -> Option<Duration> {
-        let lease_end_ms = self.context.lease_end_ms.load(Ordering::Acquire);
-        let is_unreachable = |result: &LivenessProbe| result.sign == Liveness::Unknown && lease_end_ms <= result.at_ms;
+        let oldest_ms = self.context.now_ms() - MAX_PROBE_AGE_MS;
+        let is_unreachable = |result: &LivenessProbe| result.sign == Liveness::Unknown && oldest_ms <= result.at_ms;
         let view = self.context.isolated()?;
         self.session_expired_for().filter(|_| view.sightings.values().any(is_unreachable))
     }
 
     pub async fn wait_for_first_probes(&self) {
+        if self.context.serves_without_session() {
+            return;
+        }
         if let Some(remaining) = self.session_expired_for().and_then(|elapsed| FIRST_PROBES.checked_sub(elapsed)) {
             tokio::time::sleep(remaining).await;
         }
@@ -92,31 +108,30 @@ impl IsolationDetector {
         u64::try_from(self.context.now_ms().saturating_sub(lease_end_ms)).ok().map(Duration::from_millis)
     }
 
-    /// Probes the voters first. The other in-sync replicas matter only if the voters cannot form a quorum.
+    /// Probes the voters. The other in-sync replicas matter only if the voters cannot form a quorum.
     async fn probe_cluster(&self) {
         let voters = self.broker.controller.voters();
-        let mut view = IsolatedBroker {
-            broker_id: self.broker.id(),
-            voter_sets: voters.sets,
-            sightings: self.probe_nodes(voters.endpoints).await,
-        };
-        if view.precludes_other_quorum(self.context.now_ms()) {
-            let unprobed = self.unprobed_in_sync_replicas(&view);
-            view.sightings.extend(self.probe_nodes(unprobed).await);
-        }
+        let mut nodes = if self.context.is_quorum_down() { self.in_sync_replicas() } else { BTreeMap::new() };
+        nodes.extend(voters.endpoints);
+        let sightings = self.probe_nodes(nodes).await;
+        let view = IsolatedBroker { broker_id: self.broker.id(), voter_sets: voters.sets, sightings };
         *self.context.cut_off.lock() = Some(Arc::new(view));
-        for partition in self.partitions.all() {
-            partition.on_liveness_probed();
+    }
+
+    /// Wakes the waiting requests of a broker without a session, whose outcome changes as promises and probes expire.
+    pub fn wake_unconfirmed_partitions(&self) {
+        if self.context.lease_remaining().is_zero() {
+            let partitions = self.partitions.all();
+            partitions.iter().filter(|it| !it.is_serving()).for_each(|partition| partition.on_unconfirmed());
         }
     }
 
-    /// The brokers in the ISR of any partition that this broker leads, except those that `view` covers.
-    fn unprobed_in_sync_replicas(&self, view: &IsolatedBroker) -> BTreeMap<BrokerId, Endpoint> {
-        let in_sync: BTreeSet<BrokerId> =
-            self.partitions.all().iter().flat_map(|partition| partition.maximal_isr()).collect();
+    /// The brokers in the ISR of any partition that this broker leads.
+    fn in_sync_replicas(&self) -> BTreeMap<BrokerId, Endpoint> {
         let image = self.applied.borrow().clone();
-        let unprobed = in_sync.into_iter().filter(|id| !view.sightings.contains_key(id));
-        unprobed.filter_map(|id| Some((id, image.broker(id)?.peer.clone()))).collect()
+        let led = image.partitions_led_by(self.broker.id());
+        let in_sync: BTreeSet<BrokerId> = led.flat_map(|(_, partition)| partition.isr.iter().copied()).collect();
+        in_sync.into_iter().filter_map(|id| Some((id, image.broker(id)?.peer.clone()))).collect()
     }
 
     async fn probe_nodes(&self, nodes: BTreeMap<BrokerId, Endpoint>) -> BTreeMap<BrokerId, LivenessProbe> {

@@ -16,6 +16,7 @@ use super::local_broker::LocalBroker;
 use super::log_dir_failure::LogDirFailureHandler;
 use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
 use super::maintenance::Maintenance;
+use super::promises;
 use super::scrub::Scrubber;
 use super::set_aside::SetAsideSweeper;
 use super::tasks::every;
@@ -26,6 +27,9 @@ use crate::partition::PartitionContext;
 /// Bounds of the interval between two ticks of the active partitions.
 const MIN_TICK: Duration = Duration::from_millis(50);
 const MAX_TICK: Duration = Duration::from_millis(500);
+
+/// How often a broker without a session checks which of its partitions it can still serve.
+const AUTHORITY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the disks are checked for flushes that hang.
 const HUNG_DISK_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,6 +91,8 @@ impl Jobs {
             spawn(critical("images", images)),
             spawn(critical("isr", isr_changes)),
             spawn(IsolationDetector::run(Arc::downgrade(isolation))),
+            spawn(every(AUTHORITY_INTERVAL, isolation, |job| async move { job.wake_unconfirmed_partitions() })),
+            spawn(critical("promises", promises::renew(Arc::clone(broker), Arc::clone(context)))),
             spawn(critical("replicas", ticks)),
             spawn(retention),
             spawn(LogCleaner::run(Arc::downgrade(cleaner))),

@@ -82,7 +82,7 @@ impl PeerRequests {
         Arc::clone(quotas.entry(follower).or_default())
     }
 
-    fn is_recipient(&self, broker_id: BrokerId, cluster_id: &str) -> bool {
+    pub fn is_recipient(&self, broker_id: BrokerId, cluster_id: &str) -> bool {
         broker_id == self.broker.id() && cluster_id == self.broker.committed_image().cluster_id
     }
 }

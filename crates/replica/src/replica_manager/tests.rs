@@ -7,6 +7,7 @@ mod damage;
 mod disks;
 mod flushing;
 mod last_copy;
+mod promises;
 mod shutdown;
 mod stalls;
 mod transactions;
@@ -554,7 +555,7 @@ async fn a_leader_that_learns_of_a_newer_epoch_stops_serving_until_its_next_role
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_live_broker_answers_acks_all_with_not_enough_replicas_and_serves_no_client() {
+async fn the_last_live_broker_answers_acks_all_with_not_enough_replicas_and_serves_committed_records() {
     let mut cluster = Cluster::start(3, &[]).await;
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
     let survivor = cluster.leader(id).await;
@@ -572,7 +573,7 @@ async fn the_last_live_broker_answers_acks_all_with_not_enough_replicas_and_serv
     assert_eq!(outcome, Ok(Err(ErrorCode::NotEnoughReplicasAfterAppend)));
     // Another broker may have led between the end of the session and the death of the others.
     assert!(matches!(append(&survivor, Acks::Leader, &batch(&["refused"])), Err(AppendError::NotLeader)));
-    assert_eq!(survivor.read(&from_offset(0)).map(drop), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(read_all(&survivor), ["a"]);
 
     cluster.start_broker(2).await;
     cluster.quorum.fence(BrokerId(3));
@@ -588,11 +589,9 @@ async fn an_isolated_leader_answers_not_leader_while_other_brokers_may_be_alive(
     let id = partition_of(cluster.create_topic("t", &[&[1, 2, 3]], &[MIN_ISR_2]));
     let leader = cluster.leader(id).await;
     let rejection = |acks| append(&leader, acks, &batch(&["refused"])).map(|_| ()).map_err(|error| error.code());
-    cluster.end_session(1);
-    cluster.until_probed(1).await;
-    assert_eq!(rejection(Acks::All), Err(ErrorCode::NotLeaderOrFollower));
     // Broker 3 cannot elect a leader alone, but together with broker 1 there are still two in-sync replicas.
     cluster.kill(2).await;
+    cluster.end_session(1);
     cluster.until_probed(1).await;
     assert_eq!(rejection(Acks::All), Err(ErrorCode::NotLeaderOrFollower));
     // Both followers are now dead. Fencing still takes precedence, because the controller may have elected another

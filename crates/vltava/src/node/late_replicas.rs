@@ -6,6 +6,7 @@ use tokio::sync::mpsc;
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_peer::CallError;
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
+use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_types::ErrorCode;
 
@@ -26,6 +27,12 @@ impl ReplicaHandler for LateReplicas {
         if let Some(replicas) = self.replicas.get() {
             replicas.follow(hello, frames, updates).await;
         }
+    }
+}
+
+impl PromiseHandler for LateReplicas {
+    fn promise(&self, request: &PromiseRequest) -> Result<PromiseResponse, CallError> {
+        self.replicas.get().ok_or_else(|| CallError::Refused("the logs are being opened".to_owned()))?.promise(request)
     }
 }
 

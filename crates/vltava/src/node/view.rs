@@ -33,6 +33,12 @@ pub(super) struct BrokerView {
     pub(super) state: watch::Receiver<BrokerState>,
 }
 
+impl BrokerView {
+    fn is_serving(&self) -> bool {
+        *self.state.borrow() != BrokerState::Starting && self.broker.replicas.is_serving()
+    }
+}
+
 /// Why a node is not ready. Clients should avoid it, and a rolling restart should wait for it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unready {
@@ -56,7 +62,7 @@ pub enum Unready {
 pub struct Health {
     /// Why the node is not ready.
     pub problem: Option<String>,
-    /// Replicas that need an operator, each line with the cause and the remedy. A ready node can have them too.
+    /// What needs an operator, each line with the cause and the remedy. A ready node can have them too.
     pub warnings: Vec<String>,
 }
 
@@ -84,15 +90,17 @@ impl NodeView {
 
     /// Whether the node serves and all its replicas are in sync: only then may another broker be stopped.
     pub fn readiness(&self) -> Result<(), Unready> {
-        if self.is_quorum_lost() {
+        let is_serving = self.broker.as_ref().is_some_and(BrokerView::is_serving);
+        if !is_serving && self.is_quorum_lost() {
             return Err(Unready::NoQuorum);
         }
         let Some(running) = &self.broker else {
             return if self.quorum_contact.was_ever_confirmed() { Ok(()) } else { Err(Unready::NoQuorum) };
         };
-        // The session expires by the clock, even if the task that would change the state does not get to run.
+        // The state follows the session, which a broker can serve without.
         let state = match *running.state.borrow() {
-            BrokerState::Running if !running.broker.replicas.is_serving() => BrokerState::Fenced,
+            BrokerState::Running if !is_serving => BrokerState::Fenced,
+            BrokerState::Fenced if is_serving => BrokerState::Running,
             state => state,
         };
         let image = self.quorum.images().borrow().clone();
@@ -109,12 +117,19 @@ impl NodeView {
                 "the metadata log of leader {leader} contradicts this node's, so this node's metadata is stale; see its log for the remedy"
             ));
         }
-        // Advice from stale metadata could be wrong, and no election is possible anyway.
-        let Some(running) = self.broker.as_ref().filter(|_| !self.is_quorum_lost()) else { return health };
+        let Some(running) = &self.broker else { return health };
         let replicas = &running.broker.replicas;
         if !replicas.has_writable_log_dir() {
             health.problem =
                 Some("every log directory is full or has failed, so the broker takes no writes".to_owned());
+        }
+        if self.is_quorum_lost() {
+            let lost = Unready::NoQuorum.to_string();
+            if health.problem.as_ref() != Some(&lost) {
+                health.warnings.push(format!("{lost}. Stop no broker until the quorum is back"));
+            }
+            // Advice from stale metadata could be wrong, and no election is possible anyway.
+            return health;
         }
         let image = self.quorum.images().borrow().clone();
         health.warnings = stuck_replicas::warnings(&image, self.node_id, replicas.offline_partitions());

@@ -14,7 +14,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ int .Values.replicas }}
-  # No broker is ready without a quorum, so the pods must start together.
+  # No broker becomes ready without a quorum, so the pods must start together.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate

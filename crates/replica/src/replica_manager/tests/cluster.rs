@@ -23,7 +23,7 @@ use vltava_metadata::controller::{
 use vltava_metadata::features::{CONTROLLER_VERSION, Feature};
 use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, PartitionImage};
 use vltava_peer::server::{self, Acceptor, PlaneServer, Routes};
-use vltava_peer::{Plane, replica};
+use vltava_peer::{Plane, promises, replica};
 use vltava_protocol::batch::{BatchBuilder, Origin, batches, records};
 use vltava_replication::IsolatedBroker;
 use vltava_storage::{LogDir, LogManager, MetaProperties, StorageError};
@@ -469,6 +469,7 @@ impl Broker {
         let controller: Arc<dyn Controller> = link.clone();
         let manager = ReplicaManager::open(Arc::new(config), controller, logs).await.expect("logs open");
         let routes = replica::add_routes(Routes::new(), Arc::clone(&manager));
+        let routes = promises::add_routes(routes, manager.clone());
         let server = Arc::new(server::serve(Plane::Data, routes));
         let control = Arc::new(server::serve(Plane::Control, vltava_peer::clock::add_routes(Routes::new())));
         let accepting =

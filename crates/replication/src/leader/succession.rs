@@ -1,0 +1,35 @@
+//! What a leader owes to its predecessor, and who could succeed it (ADR 23).
+
+use vltava_types::BrokerId;
+
+use super::LeaderState;
+
+impl LeaderState {
+    /// Keeps a promise to a former leader: until `end_ms`, or until that broker subscribes, this leader commits no
+    /// record, confirms no deletion and admits nobody to the ISR.
+    pub fn keep_promise(&mut self, former_leader: BrokerId, end_ms: i64) {
+        self.promises.push((former_leader, end_ms));
+    }
+
+    /// Whether a former leader may still serve under a promise of this broker.
+    #[must_use]
+    pub fn is_bound_by_promise(&self) -> bool {
+        let has_subscribed = |id: &BrokerId| self.followers.get(id).is_some_and(|follower| follower.stored.is_some());
+        self.promises.iter().any(|(id, _)| !has_subscribed(id))
+    }
+
+    pub(super) fn expire_promises(&mut self, now_ms: i64) {
+        self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
+    }
+
+    /// The other replicas that the controller may elect without an operator.
+    #[must_use]
+    pub fn successors(&self, allows_unclean_election: bool) -> Vec<BrokerId> {
+        let is_electable = |id: &BrokerId| {
+            allows_unclean_election
+                || self.maximal_isr().any(|member| member == *id)
+                || self.assignment.other_candidates.contains(id)
+        };
+        self.followers.keys().copied().filter(is_electable).collect()
+    }
+}

@@ -1,0 +1,72 @@
+"""Brokers serve for as long as the quorum is away, and one that is replaced meanwhile sends its clients elsewhere."""
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from test_health import LOST, readiness
+
+from conftest import create_topic
+from harness import wire
+from harness.history import EAGER
+from harness.links import linked_cluster
+from harness.processes import wait_for
+
+
+def round_trip(cluster, value):
+    """New clients write a transaction to every partition, read it as a group, and commit their offsets."""
+    common = {"bootstrap.servers": cluster.bootstrap, "log_level": 0, **EAGER}
+    producer = Producer({**common, "transactional.id": value})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for topic in ("replicated", "single"):
+        for partition in range(3):
+            producer.produce(topic, value, partition=partition)
+    producer.commit_transaction(60)
+    consumer = Consumer({**common, "group.id": "readers", "auto.offset.reset": "earliest", "enable.auto.commit": False})
+    consumer.subscribe(["replicated", "single"])
+    assert [record.value() for record in consumer.consume(6, 60)] == [value.encode()] * 6
+    consumer.commit(asynchronous=False)
+    consumer.close()
+
+
+@pytest.mark.parametrize("fault", ["killed", "cut"])
+def test_transactions_and_groups_work_without_the_quorum(tmp_path, fault):
+    settings = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}
+    with linked_cluster(tmp_path, brokers=3, controllers=3, **settings) as (cluster, links):
+        create_topic(cluster.start(), "replicated", 3)
+        create_topic(cluster, "single", 3, replicas=1)
+        round_trip(cluster, "before")
+        cluster.wait_in_sync("replicated", "__consumer_offsets", "__transaction_state")
+        for controller in cluster.controllers[:2]:
+            controller.kill() if fault == "killed" else links.cut(controller.node_id)
+        for broker in cluster.brokers:
+            assert readiness(broker, f"ready\nwarning: {LOST}")[0] == 200
+        round_trip(cluster, "during")
+
+
+def test_the_last_node_serves_committed_records(cluster):
+    create_topic(cluster, "orders")
+    survivor = cluster.leader("orders")
+    with survivor.connect() as connection:
+        wait_for("a write", lambda: wire.produce(connection, "orders", 0, wire.record_batch([b"a"]))[0] == "NONE")
+    for broker in cluster.others(survivor):
+        broker.kill()
+    readiness(survivor, LOST)
+    consumer = Consumer({"bootstrap.servers": survivor.address, "group.id": "g", "enable.auto.commit": False, **EAGER})
+    consumer.assign([TopicPartition("orders", 0, -2)])
+    assert consumer.poll(60).value() == b"a"
+
+
+def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(tmp_path):
+    with linked_cluster(tmp_path, brokers=3, controllers=1) as (cluster, links):
+        create_topic(cluster.start(), "orders")
+        former = cluster.leader("orders")
+        producer = Producer({"bootstrap.servers": former.address, "log_level": 0, **EAGER})
+        producer.list_topics("orders", 30)
+        links.cut(former.node_id, cluster.controllers[0].node_id)
+        other = cluster.others(former)[0]
+        wait_for("an election", lambda: cluster.topic_as_known_by(other, "orders")[0]["leader"] != former.node_id, 60)
+        assert readiness(former, "not ready")[0] == 503
+        errors = []
+        producer.produce("orders", b"a", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        assert errors == [None]
