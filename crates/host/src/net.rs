@@ -31,7 +31,7 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 }
 
 /// Opens a connection to another node. `timeout` bounds the attempt on each of its addresses, not the name lookup.
-/// While DNS is slow, an answer from the last 30 seconds is used.
+/// While DNS is slow, the previous answer is used.
 pub async fn connect_to_node(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
     #[cfg(not(vltava_sim))]
     let addresses = resolver::resolve(host, port).await?;

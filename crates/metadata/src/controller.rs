@@ -17,6 +17,7 @@ mod full_disks;
 mod growth;
 mod heartbeats;
 mod isr;
+mod liveness;
 mod log_comparison;
 mod log_evidence;
 mod metric_names;
@@ -257,7 +258,7 @@ impl Controller {
     /// Renews a session for a heartbeat that has arrived but will be decided later.
     pub fn on_heartbeat_queued(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
         if let Some(session) = self.sessions.get_mut(heartbeat.broker_id, heartbeat.broker_epoch) {
-            session.renew(heartbeat, now_ms);
+            session.renew(heartbeat, self.config.session_timeout_ms, now_ms);
         }
     }
 }
@@ -286,7 +287,7 @@ mod tests {
     use crate::codec::sample_request;
     use crate::record::Endpoint;
 
-    fn heartbeat(image: &ClusterImage, id: i32) -> Heartbeat {
+    pub(super) fn heartbeat(image: &ClusterImage, id: i32) -> Heartbeat {
         Heartbeat {
             broker_id: BrokerId(id),
             broker_epoch: image.broker(BrokerId(id)).expect("the broker is registered").broker_epoch,

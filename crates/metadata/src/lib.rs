@@ -8,6 +8,7 @@ pub mod codec;
 mod compat;
 pub mod configs;
 pub mod controller;
+pub mod delays;
 mod elections;
 mod error;
 pub mod features;

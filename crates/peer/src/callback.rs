@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_host::task;
 use vltava_metadata::Endpoint;
 
+use crate::client::FIRST_CALL_TIMEOUT;
 use crate::handshake::Message;
 use crate::security;
 use crate::server::Acceptor;
-use crate::transport::{CONNECT_TIMEOUT, DetachedTransport, Transport};
+use crate::transport::{DetachedTransport, Transport};
 
 /// The first bytes of a spare connection. The broker's address follows.
 pub(crate) const PREAMBLE: &[u8; 8] = b"VLTAVA-R";
@@ -56,7 +57,7 @@ pub async fn offer(voter: Endpoint, own: Endpoint, acceptor: Acceptor) {
 
 /// Stores the spare connection of an admitted node. The caller has read its preamble.
 pub(crate) async fn keep(mut connection: Transport) -> io::Result<()> {
-    let Message::Hello(address) = timeout(CONNECT_TIMEOUT, Message::read(&mut connection)).await?? else {
+    let Message::Hello(address) = timeout(FIRST_CALL_TIMEOUT, Message::read(&mut connection)).await?? else {
         return Err(io::Error::other("a spare connection came without an address"));
     };
     let spare = Spare { connection: Some(connection.detach()?), offered_at: Instant::now() };
@@ -88,7 +89,7 @@ pub(crate) async fn take(endpoint: &Endpoint) -> io::Result<Transport> {
             }
         }
     };
-    timeout(CONNECT_TIMEOUT, next).await.map_err(|_| {
+    timeout(FIRST_CALL_TIMEOUT, next).await.map_err(|_| {
         let protocol = &endpoint.security_protocol;
         io::Error::other(format!("{address} ({protocol}) has opened no connection for this node to use"))
     })?

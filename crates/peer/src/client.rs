@@ -20,6 +20,10 @@ pub use crate::transport::CONNECT_TIMEOUT;
 use crate::transport::{DATA_PREAMBLE, Transport};
 use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
 
+/// A deadline for a call that may have to connect first. TCP, TLS, SASL and the call take up to eight round trips, each of
+/// up to 300 ms.
+pub const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 
@@ -34,6 +38,19 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
 /// this is called on.
 #[must_use]
 pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
+    connect_with_keep_alive(endpoint, plane, KEEP_ALIVE_TIMEOUT)
+}
+
+/// A channel for requests of about `bytes`. It stays open while the peer answers pings, each of which waits behind the
+/// contents of the socket's send buffer.
+pub(crate) fn connect_for_transfer(endpoint: &Endpoint, bytes: u64) -> Channel {
+    const MAX_SEND_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
+    const MIN_BYTES_PER_MS: u64 = 64;
+    let drain_time = Duration::from_millis(bytes.min(MAX_SEND_BUFFER_BYTES) / MIN_BYTES_PER_MS);
+    connect_with_keep_alive(endpoint, Plane::Control, FIRST_CALL_TIMEOUT + drain_time)
+}
+
+fn connect_with_keep_alive(endpoint: &Endpoint, plane: Plane, keep_alive_timeout: Duration) -> Channel {
     let connector = Connector { endpoint: Arc::new(endpoint.clone()), plane, failures: Arc::default() };
     // The connector chooses the address. The URI only has to be well-formed.
     tonic::transport::Endpoint::from_static("http://peer.vltava")
@@ -41,7 +58,7 @@ pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(MAX_FRAME_BYTES)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_timeout(keep_alive_timeout)
         .keep_alive_while_idle(true)
         .connect_with_connector_lazy(connector)
 }
@@ -134,7 +151,7 @@ impl Connector {
 }
 
 /// The longest backoff between connection attempts, which bounds how long a restarted node waits to be reached again.
-/// It is short on the control plane, because a vote request has only 250 ms in total.
+/// It is short on the control plane, because an election may be waiting.
 const fn max_backoff(plane: Plane) -> Duration {
     match plane {
         Plane::Control => Duration::from_millis(50),

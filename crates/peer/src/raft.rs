@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use vltava_metadata::Endpoint;
 
-use crate::client::{connect, unary};
+use crate::client::{connect, connect_for_transfer, unary};
 use crate::controller::ControllerClient;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
@@ -63,6 +63,11 @@ pub trait RaftHandler: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Succeeds if this node can call the first member on the path, and each member the next one.
+    fn relay(&self, _envelope: Envelope, _path: Vec<u64>) -> impl Future<Output = Result<(), CallError>> + Send {
+        std::future::ready(Err(CallError::Refused("this node does not relay".to_owned())))
+    }
+
     fn status(&self) -> impl Future<Output = StatusResponse> + Send;
 
     fn join(&self, request: JoinRequest) -> impl Future<Output = Result<JoinResponse, CallError>> + Send;
@@ -88,7 +93,16 @@ impl RaftClient {
     /// A client that connects when first used.
     #[must_use]
     pub fn new(endpoint: &Endpoint) -> Self {
-        let channel = connect(endpoint, Plane::Control);
+        Self::over(connect(endpoint, Plane::Control))
+    }
+
+    /// A client whose connection survives requests of about `bytes` on a slow link. It is slower to detect a dead one.
+    #[must_use]
+    pub fn for_transfer(endpoint: &Endpoint, bytes: u64) -> Self {
+        Self::over(connect_for_transfer(endpoint, bytes))
+    }
+
+    fn over(channel: Channel) -> Self {
         let client = messages::raft_client::RaftClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -149,6 +163,13 @@ impl RaftClient {
     pub async fn durable_commit(&self, envelope: Envelope, deadline: Duration) -> Result<Option<LogId>, CallError> {
         let mut client = self.client.clone();
         Ok(unary(deadline, envelope, |request| async move { client.durable_commit(request).await }).await?.log_id)
+    }
+
+    /// See [`RaftHandler::relay`].
+    pub async fn relay(&self, envelope: Envelope, path: Vec<u64>, deadline: Duration) -> Result<(), CallError> {
+        let mut client = self.client.clone();
+        let request = messages::RelayRequest { envelope: Some(envelope), path };
+        unary(deadline, request, |request| async move { client.relay(request).await }).await.map(|_| ())
     }
 
     pub async fn status(&self, deadline: Duration) -> Result<StatusResponse, CallError> {
@@ -241,6 +262,15 @@ impl<H: RaftHandler> messages::raft_server::Raft for Service<H> {
         request: Request<Envelope>,
     ) -> Result<Response<messages::DurableCommitResponse>, Status> {
         answer(self.handler.durable_commit(request.get_ref()).map(|log_id| messages::DurableCommitResponse { log_id }))
+    }
+
+    async fn relay(
+        &self,
+        request: Request<messages::RelayRequest>,
+    ) -> Result<Response<messages::RelayResponse>, Status> {
+        let messages::RelayRequest { envelope, path } = request.into_inner();
+        let envelope = envelope.ok_or_else(|| Status::invalid_argument("a relay request without an envelope"))?;
+        answer(self.handler.relay(envelope, path).await.map(|()| messages::RelayResponse {}))
     }
 
     async fn status(&self, _request: Request<messages::StatusRequest>) -> Result<Response<StatusResponse>, Status> {

@@ -3,6 +3,7 @@
 //! One entry is in flight at a time. The queued requests are decided in order on a scratch copy of the image, and their
 //! records are proposed as one entry. Responses wait until that entry is committed and applied, unless they do not
 //! depend on it. Every decision therefore sees all earlier ones, and the scratch copy is discarded if the entry fails.
+//! Heartbeats that only renew a session are answered while an entry is in flight.
 //!
 //! A new leader must not decide on stale metadata, so it first commits a `NoOp` in its own term. Once that is applied,
 //! so is every entry that an earlier leader committed. An entry has no effect in any term other than the one in which
@@ -12,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::ServerState;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{LinearizerOption, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
@@ -22,16 +23,19 @@ use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
 use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
+use crate::lease;
 use crate::membership;
 use crate::metrics;
-use crate::probe::is_dead;
+use crate::probe::{incarnation_of, is_dead};
+use crate::reachability::Reachability;
 use crate::role_state::RoleState;
 use crate::state_machine::Raft;
-use crate::types::{Applied, RecordSet, term_of};
+use crate::types::{Applied, RecordSet};
 
 /// The maximum number of requests that wait to be decided.
 pub(crate) const MAX_QUEUED_REQUESTS: usize = 1024;
@@ -47,7 +51,17 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a broker is probed after its session stream was reset. If that proves nothing, only session expiry fences
 /// it.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = FIRST_CALL_TIMEOUT;
+
+/// How old the view of the quorum's members may be for routine heartbeats.
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The quorum counts as absent once its acknowledgement is this overdue. It exceeds two round trips of 300 ms.
+const MAJORITY_DELAY: Duration = Duration::from_millis(750);
+
+/// After this many election timeouts without a leader, the whole quorum was absent. The previous leader's broker is then
+/// no more suspect than any other.
+const MAX_FAILOVER_TIMEOUTS: u32 = 8;
 
 /// A request and its reply channel. A reply of `None` means that this node is not, or no longer, the active controller.
 pub(crate) struct Request {
@@ -112,10 +126,20 @@ pub(crate) struct ActiveController {
     pub events: mpsc::Receiver<Event>,
     /// Probes send their results here.
     pub event_sender: mpsc::Sender<Event>,
-    /// How long a leader may still respond after a majority last acknowledged it. This is shorter than the lease that
-    /// followers grant, so that it stops before another leader can be elected, even with clock drift.
-    pub lease: Duration,
+    pub election_timeout: Duration,
+    pub leadership: Leadership,
     pub started_at: Instant,
+}
+
+/// The state of one term.
+#[derive(Default)]
+pub(crate) struct Leadership {
+    /// Whether the image is current and the brokers have sessions of this term.
+    is_established: bool,
+    /// Requests that were taken from the queue and are not decided yet.
+    batch: Vec<Request>,
+    quorum_observed_at: Option<Instant>,
+    reachability: Reachability,
 }
 
 /// The backoff before the leader retries an entry that Raft refused to append.
@@ -152,6 +176,7 @@ impl ActiveController {
             };
             tracing::info!(term, "this node is the active controller");
             let resignation = self.lead(term).await;
+            self.leadership = Leadership::default();
             tracing::info!(term, "this node is no longer the active controller");
             if matches!(resignation, Resignation::Stopped) {
                 return;
@@ -193,28 +218,16 @@ impl ActiveController {
                 Err(resignation) => return resignation,
             };
         }
-        for broker_id in self.controller.on_elected(&image, self.now_ms()) {
-            self.probe(&image, broker_id);
-        }
-        if let (Some(leader_id), silence) = self.leader_contact.silence()
-            && leader_id != self.identity.node_id
-            && let Ok(predecessor) = i32::try_from(leader_id)
-        {
-            // The old leader may have renewed its own broker's session for one more lease. Count the session from then,
-            // so that the broker stops serving before it is fenced.
-            let silence = silence.saturating_sub(self.lease);
-            let silent_ms = i64::try_from(silence.as_millis()).unwrap_or(i64::MAX);
-            self.controller.on_predecessor_silent(BrokerId(predecessor), silent_ms);
-        }
+        self.begin_sessions(&image);
         let mut ticks = ticks();
         let mut role_state = self.role_state.clone();
-        let mut batch = Vec::new();
         let mut are_requests_next = false;
         loop {
             if !self.leads(term) {
                 return Resignation::Deposed;
             }
             image = self.images.borrow().clone();
+            let batch = &mut self.leadership.batch;
             let work = tokio::select! {
                 biased;
                 changed = role_state.changed() => {
@@ -223,20 +236,14 @@ impl ActiveController {
                     }
                     continue;
                 }
-                work = next_work(are_requests_next, &mut self.events, &mut ticks, &mut self.requests, &mut batch) => work,
+                work = next_work(are_requests_next, &mut self.events, &mut ticks, &mut self.requests, batch) => work,
             };
             are_requests_next = !matches!(work, Some(Work::Requests));
             let outcome = match work {
                 None => return Resignation::Stopped,
                 Some(Work::Event(event)) => self.on_event(term, &image, event).await,
-                Some(Work::Tick) => {
-                    let now_ms = self.now_ms();
-                    self.drain_requests(&mut batch, now_ms);
-                    let mut records = self.controller.tick(&image, now_ms);
-                    records.extend(membership::voters_to_record(&self.identity, &image));
-                    self.propose_if_any(term, records).await
-                }
-                Some(Work::Requests) => self.decide(term, &image, &mut batch).await,
+                Some(Work::Tick) => self.tick(term, &image).await,
+                Some(Work::Requests) => self.decide(term, &image).await,
             };
             if let Err(resignation) = outcome {
                 return resignation;
@@ -244,9 +251,80 @@ impl ActiveController {
         }
     }
 
-    /// Moves the requests that arrived during a write into the batch, and renews sessions for the heartbeats among
-    /// them. A broker must not be fenced while its heartbeat is queued.
-    fn drain_requests(&mut self, batch: &mut Vec<Request>, now_ms: i64) {
+    fn begin_sessions(&mut self, image: &ClusterImage) {
+        let (leader_id, silence) = self.leader_contact.silence();
+        let metrics = metrics::current(&self.raft);
+        let predecessor = leader_id.filter(|id| !membership::is_live(&metrics, *id));
+        let predecessor = predecessor.and_then(|id| i32::try_from(id).ok()).map(BrokerId);
+        for broker_id in self.controller.on_elected(image, self.now_ms()) {
+            self.probe(image, broker_id, Some(broker_id) == predecessor);
+        }
+        if let Some(predecessor) = predecessor
+            && silence < self.election_timeout * MAX_FAILOVER_TIMEOUTS
+        {
+            // The old leader may have renewed its own broker's session for one more lease. Count the session from then,
+            // so that the broker stops serving before it is fenced.
+            let silence = silence.saturating_sub(lease::duration(self.election_timeout));
+            let silent_ms = i64::try_from(silence.as_millis()).unwrap_or(i64::MAX);
+            self.controller.on_predecessor_silent(predecessor, silent_ms);
+        }
+        self.leadership.is_established = true;
+    }
+
+    async fn tick(&mut self, term: u64, image: &ClusterImage) -> Result<(), Resignation> {
+        let now_ms = self.now_ms();
+        self.discount_own_absence(now_ms);
+        self.drain_requests(now_ms);
+        if let Some(successor) = self.leadership.reachability.check(&self.identity, &mut self.controller, image, now_ms)
+        {
+            tracing::warn!(successor, "another voter reaches brokers that this node does not; handing over to it");
+            self.raft.trigger().transfer_leader(successor).await.map_err(|_| Resignation::Stopped)?;
+            // Raft accepts no more entries and sends no more heartbeats, so the term ends even if the transfer fails.
+            let ended = self.role_state.wait_for(|role| role.term > term).await.map(drop);
+            return Err(ended.map_or(Resignation::Stopped, |()| Resignation::Deposed));
+        }
+        let mut records = self.controller.tick(image, now_ms);
+        records.extend(membership::voters_to_record(&self.identity, image));
+        self.propose_if_any(term, records).await
+    }
+
+    /// Keeps the time in which this node was paused or had no majority from counting as silence of the brokers.
+    fn discount_own_absence(&mut self, now_ms: i64) {
+        self.controller.compensate_for_pause(now_ms);
+        let limit = MAJORITY_DELAY + self.election_timeout / 2;
+        if metrics::majority_silence(&self.raft).is_none_or(|silence| silence > limit) {
+            self.controller.on_quorum_absent(now_ms);
+        }
+    }
+
+    /// Answers a routine heartbeat while `uncommitted` is being written. Any other request joins the next batch.
+    fn on_request_during_write(&mut self, term: u64, uncommitted: &[MetadataRecord], waiting: Request) {
+        if let ControllerRequest::Heartbeat(heartbeat) = &waiting.request {
+            let (image, now_ms) = (self.images.borrow().clone(), self.now_ms());
+            if let Some(reply) = self.controller.handle_routine_heartbeat(&image, uncommitted, heartbeat, now_ms) {
+                let answers = vec![(waiting.reply, ControllerResponse::Heartbeat(Ok(reply)))];
+                task::spawn(lease::respond(self.raft.clone(), term, self.election_timeout, answers));
+                return;
+            }
+            self.controller.on_heartbeat_queued(heartbeat, now_ms);
+        }
+        self.leadership.batch.push(waiting);
+    }
+
+    /// Updates the controller's view of the members. That copies Raft's metrics, so routine heartbeats share one view.
+    fn observe_quorum(&mut self) {
+        let Leadership { batch, quorum_observed_at, .. } = &mut self.leadership;
+        let is_routine = |waiting: &Request| matches!(&waiting.request, ControllerRequest::Heartbeat(heartbeat) if heartbeat.is_routine());
+        if !batch.iter().all(is_routine) || quorum_observed_at.is_none_or(|at| at.elapsed() >= OBSERVATION_INTERVAL) {
+            *quorum_observed_at = Some(Instant::now());
+            self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
+        }
+    }
+
+    /// Moves the queued requests into the batch, and renews sessions for the heartbeats among them. A broker must not be
+    /// fenced while its heartbeat is queued.
+    fn drain_requests(&mut self, now_ms: i64) {
+        let batch = &mut self.leadership.batch;
         while batch.len() < MAX_QUEUED_REQUESTS
             && let Ok(request) = self.requests.try_recv()
         {
@@ -261,17 +339,19 @@ impl ActiveController {
 
     /// Decides as many requests of the batch as fit into one entry. Heartbeats come first: most change nothing, and
     /// need not wait for a commit that may take as long as a session.
-    async fn decide(&mut self, term: u64, image: &ClusterImage, batch: &mut Vec<Request>) -> Result<(), Resignation> {
+    async fn decide(&mut self, term: u64, image: &ClusterImage) -> Result<(), Resignation> {
         let now_ms = self.now_ms();
+        self.observe_quorum();
+        let mut batch = std::mem::take(&mut self.leadership.batch);
         batch.sort_by_key(|waiting| !matches!(waiting.request, ControllerRequest::Heartbeat(_)));
-        self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
         let mut scratch = image.clone();
         let mut records = Vec::new();
         let mut bytes = 0;
         let mut answers = Vec::with_capacity(batch.len());
         // This many leading responses depend only on committed state.
         let mut independent = 0;
-        let mut waiting = std::mem::take(batch).into_iter();
+        let mut delayed_heartbeats = Vec::new();
+        let mut waiting = batch.into_iter();
         while bytes < MAX_ENTRY_BYTES
             && let Some(Request { mut request, reply }) = waiting.next()
         {
@@ -283,38 +363,40 @@ impl ActiveController {
             let decision = self.controller.handle(&scratch, &request, now_ms);
             scratch.replay_all(&decision.records);
             if let Some(broker_id) = duplicate_broker(&request, &decision.response) {
-                self.probe(image, broker_id);
+                self.probe(image, broker_id, true);
             }
             bytes += codec::encode_records(&decision.records).len();
             records.extend(decision.records);
             answers.push((reply, decision.response));
             if records.is_empty() {
                 independent = answers.len();
+            } else if let ControllerRequest::Heartbeat(heartbeat) = request {
+                delayed_heartbeats.push(heartbeat);
             }
         }
-        *batch = waiting.collect();
-        if independent > 0 && self.has_lease(term).await {
-            for (reply, response) in answers.drain(..independent) {
-                // An error means that the caller is no longer waiting.
-                let _ = reply.send(Some(response));
-            }
+        self.leadership.batch = waiting.collect();
+        if independent > 0 {
+            let answers = answers.drain(..independent).collect();
+            task::spawn(lease::respond(self.raft.clone(), term, self.election_timeout, answers));
         }
-        // The remaining responses wait for the entry, whose commit proves that this node still leads. Without an entry
-        // there is no proof, so they get `None`.
-        let has_entry = !records.is_empty();
+        // The remaining responses wait for the entry, whose commit proves that this node still leads.
         let outcome = self.propose_if_any(term, records).await;
-        let is_answered = has_entry && outcome.is_ok();
+        let now_ms = self.now_ms();
+        for heartbeat in &delayed_heartbeats {
+            // Its broker was waiting for the response, and was not silent.
+            self.controller.on_heartbeat_queued(heartbeat, now_ms);
+        }
         let committed_at = self.images.borrow().offset;
         for (reply, mut response) in answers {
             response.set_committed_at(committed_at);
-            let _ = reply.send(is_answered.then_some(response));
+            let _ = reply.send(outcome.is_ok().then_some(response));
         }
         outcome
     }
 
     async fn on_event(&mut self, term: u64, image: &ClusterImage, event: Event) -> Result<(), Resignation> {
         match event {
-            Event::SessionReset(broker_id) => self.probe(image, broker_id),
+            Event::SessionReset(broker_id) => self.probe(image, broker_id, true),
             Event::BrokerDown(broker_id, broker_epoch) => {
                 tracing::warn!(%broker_id, %broker_epoch, "the broker's process is dead");
                 let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
@@ -324,7 +406,9 @@ impl ActiveController {
                 let outcome = match request.decide(image, &nodes) {
                     Ok(records) if !records.is_empty() => self.propose(term, records).await.map(|_| Ok(()))?,
                     // Without an entry, only the lease proves that the image is current.
-                    outcome if self.has_lease(term).await => outcome.map(drop),
+                    outcome if lease::confirm(&self.raft, term, self.election_timeout).await.is_some() => {
+                        outcome.map(drop)
+                    }
                     _ => return Ok(()),
                 };
                 // The caller may have timed out.
@@ -336,13 +420,25 @@ impl ActiveController {
 
     /// Checks in the background whether a broker's process is alive. The epoch is read before the probe, so that a
     /// result cannot apply to a process that has restarted since.
-    fn probe(&self, image: &ClusterImage, broker_id: BrokerId) {
+    ///
+    /// A broker that is not suspect is first asked over the existing connection, because a stale DNS answer may lead a
+    /// new one to a host that refuses it.
+    fn probe(&self, image: &ClusterImage, broker_id: BrokerId, is_suspect: bool) {
         let Some(broker) = image.broker(broker_id).filter(|broker| !broker.fenced).cloned() else {
             return;
         };
         let Ok(node_id) = u64::try_from(broker_id.value()) else { return };
         let events = self.event_sender.clone();
+        if broker.incarnation_id == self.identity.incarnation_id {
+            return;
+        }
+        let connected = self.identity.peers.known(node_id).filter(|_| !is_suspect);
         task::spawn(async move {
+            if let Some(client) = connected
+                && incarnation_of(node_id, &client, PROBE_TIMEOUT).await == Some(broker.incarnation_id)
+            {
+                return;
+            }
             if is_dead(&broker.peer, node_id, Some(broker.incarnation_id), PROBE_TIMEOUT).await {
                 // If the queue is full, expiry of the session fences the broker a little later.
                 let _ = events.try_send(Event::BrokerDown(broker_id, broker.broker_epoch));
@@ -362,24 +458,33 @@ impl ActiveController {
         let set = RecordSet { term, records: Bytes::from(codec::encode_records(&records)) };
         let (proposed_at, unclean) = (Instant::now(), unclean_elections(&self.images.borrow(), &records));
         loop {
-            match self.write(term, set.clone()).await? {
+            match self.write(term, set.clone(), &records).await? {
                 WriteOutcome::Applied => {
                     self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
                     return Ok(self.images.borrow().clone());
                 }
-                WriteOutcome::Refused => sleep(REFUSED_BACKOFF).await,
+                WriteOutcome::Refused => {
+                    self.discount_own_absence(self.now_ms());
+                    sleep(REFUSED_BACKOFF).await;
+                }
             }
         }
     }
 
     /// Writes one entry. Waits until it is applied, Raft refuses to append it, or this node loses its leadership.
-    async fn write(&mut self, term: u64, set: RecordSet) -> Result<WriteOutcome, Resignation> {
+    async fn write(
+        &mut self,
+        term: u64,
+        set: RecordSet,
+        records: &[MetadataRecord],
+    ) -> Result<WriteOutcome, Resignation> {
         let raft = self.raft.clone();
         let mut role_state = self.role_state.clone();
         let mut ticks = ticks();
         let write = raft.client_write(set);
         tokio::pin!(write);
         loop {
+            let takes_requests = self.leadership.is_established && self.leadership.batch.len() < MAX_QUEUED_REQUESTS;
             tokio::select! {
                 biased;
                 written = &mut write => {
@@ -406,8 +511,11 @@ impl ActiveController {
                     }
                 }
                 _ = ticks.tick() => {
-                    let now_ms = self.now_ms();
-                    self.controller.compensate_for_pause(now_ms);
+                    self.discount_own_absence(self.now_ms());
+                    self.leadership.batch.retain(|waiting| !waiting.reply.is_closed());
+                }
+                Some(request) = self.requests.recv(), if takes_requests => {
+                    self.on_request_during_write(term, records, request);
                 }
             }
         }
@@ -416,14 +524,6 @@ impl ActiveController {
     fn leads(&self, term: u64) -> bool {
         let current = metrics::role_state(&self.raft);
         current.state == ServerState::Leader && current.term == term
-    }
-
-    /// Whether a majority has acknowledged this leader so recently that no other leader can have been elected. If not,
-    /// it asks the followers at once, because they acknowledge nothing while their disks are busy with an entry.
-    async fn has_lease(&self, term: u64) -> bool {
-        let option = LinearizerOption::new(Some(self.lease), true).with_wait_timeout(self.lease);
-        let read = self.raft.get_read_linearizer(option).await;
-        read.is_ok_and(|read| term_of(read.read_log_id().log_id()) == term)
     }
 
     fn now_ms(&self) -> i64 {
@@ -459,8 +559,7 @@ fn duplicate_broker(request: &ControllerRequest, response: &ControllerResponse) 
     }
 }
 
-/// The first tick comes after one interval. Time in which Raft refuses writes then counts as a pause of the controller,
-/// and not as silence of the brokers.
+/// The first tick comes after one interval.
 fn ticks() -> Interval {
     let mut ticks = interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -512,7 +611,7 @@ mod tests {
     use vltava_metadata::remote::{Claim, Holder, StoreId};
     use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset};
 
-    use super::{ActiveController, Event, LeaderContact, REFUSED_BACKOFF, Request, Work, next_work, ticks};
+    use super::{ActiveController, Event, LeaderContact, Leadership, Request, Work, next_work, ticks};
     use crate::metrics::publish_role_state;
     use crate::testing::start_raft;
 
@@ -548,12 +647,6 @@ mod tests {
         assert_eq!(handled, 8);
     }
 
-    /// Otherwise all brokers would be fenced for that time when the network recovers.
-    #[tokio::test(start_paused = true)]
-    async fn time_in_which_raft_refuses_entries_does_not_expire_sessions() {
-        assert!(timeout(REFUSED_BACKOFF, ticks().tick()).await.is_err());
-    }
-
     #[tokio::test(start_paused = true)]
     async fn leftover_requests_are_decided_without_waiting_for_a_new_one() {
         let (_event_sender, mut events) = mpsc::channel(1);
@@ -587,7 +680,8 @@ mod tests {
                 requests: request_queue,
                 events,
                 event_sender,
-                lease: ms(250),
+                election_timeout: ms(500),
+                leadership: Leadership::default(),
                 started_at: Instant::now(),
             };
             task::spawn(active_controller.run());

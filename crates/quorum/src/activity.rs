@@ -27,6 +27,8 @@ pub struct Activity {
     pub records_per_second: f64,
     /// From proposing an entry to having applied it. `None` without recent entries.
     pub commit_latency: Option<Duration>,
+    /// How often transfers to a running member have kept failing for 10 seconds.
+    pub transfer_failures: u64,
 }
 
 /// The entries that this node has committed as the controller.
@@ -60,7 +62,7 @@ impl Commits {
         self.current.latency += now - proposed_at;
     }
 
-    pub fn activity(&mut self, metrics: &RaftMetrics, now: Instant) -> Activity {
+    pub fn activity(&mut self, metrics: &RaftMetrics, transfer_failures: u64, now: Instant) -> Activity {
         let (records_per_second, commit_latency) = self.averages(now);
         let vote = &metrics.vote.leader_id;
         Activity {
@@ -76,6 +78,7 @@ impl Commits {
             unclean_elections: self.unclean_elections,
             records_per_second,
             commit_latency,
+            transfer_failures,
         }
     }
 

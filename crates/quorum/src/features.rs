@@ -12,6 +12,7 @@ use vltava_metadata::controller::ControllerError;
 use vltava_metadata::features::{NodeFeatures, SupportedFeatures, UpdateFeatures};
 use vltava_metadata::{ClusterImage, Endpoint, MetadataRecord};
 use vltava_peer::CallError;
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_peer::features::{self, FeaturesHandler};
 
 use crate::active_controller::Event;
@@ -19,7 +20,7 @@ use crate::identity::Identity;
 use crate::types::broker_id;
 
 /// How long a node may take to report its ranges.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = FIRST_CALL_TIMEOUT;
 
 /// An update that waits for the active controller. A node that does not lead drops `reply`.
 #[derive(Debug)]

@@ -21,10 +21,12 @@ use vltava_peer::server::{PlaneServer, Routes};
 use vltava_peer::{Plane, controller, raft, server};
 use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 
-use crate::active_controller::{ActiveController, LeaderContact, MAX_QUEUED_REQUESTS, Request};
+use crate::active_controller::{ActiveController, LeaderContact, Leadership, MAX_QUEUED_REQUESTS, Request};
 use crate::activity::Activity;
 use crate::admission::Admission;
+use crate::appends::Appends;
 use crate::damage;
+use crate::election_delay::ElectionDelay;
 use crate::features::FeatureService;
 use crate::formation;
 use crate::identity::Identity;
@@ -42,6 +44,7 @@ use crate::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
 use crate::standalone::{self, SeparateCluster};
 use crate::state_machine::{Raft, StateMachine};
 use crate::status::{self, QuorumStatus};
+use crate::step_down;
 use crate::types::broker_id;
 use crate::voters::{self, Voters};
 use crate::witness;
@@ -55,7 +58,7 @@ const HEARTBEATS_PER_TIMEOUT: u64 = 5;
 /// The pause before a request is sent to the controller again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The longest a single attempt to reach the controller may take; a caller's deadline may allow several.
+/// The longest a single attempt to update features may take; a caller's deadline may allow several.
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// How long the presumed leader may take to describe the quorum.
@@ -232,9 +235,9 @@ impl Handle {
     pub async fn call(&self, request: ControllerRequest, deadline: Instant) -> Result<ControllerResponse, Unavailable> {
         let encoded = Bytes::from(codec::encode_request(&request));
         loop {
-            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_DEADLINE);
-            let attempt = self.inner.attempt(&request, &encoded, attempt_deadline);
-            if let Ok(Some(response)) = timeout_at(attempt_deadline, attempt).await {
+            // A slow commit is no reason to retry: the request would be decided twice, and fail the second time.
+            let attempt = self.inner.attempt(&request, &encoded, deadline);
+            if let Ok(Some(response)) = timeout_at(deadline, attempt).await {
                 return Ok(response);
             }
             if Instant::now() + RETRY_INTERVAL >= deadline {
@@ -280,7 +283,8 @@ impl Handle {
     #[must_use]
     pub fn activity(&self) -> Activity {
         let metrics = metrics::current(&self.inner.raft);
-        self.inner.identity.commits.lock().activity(&metrics, Instant::now())
+        let transfer_failures = self.inner.identity.transfer_failures.lock().reports;
+        self.inner.identity.commits.lock().activity(&metrics, transfer_failures, Instant::now())
     }
 
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.
@@ -521,12 +525,15 @@ async fn start(
     identity.set_images(images.clone());
     let state_machine = StateMachine::open(&config.metadata_log_dir, image_sender, log_store.clone()).await?;
     let raft_config = Arc::new(raft_config(&config)?);
-    let hold_time = Duration::from_millis(raft_config.election_timeout_min);
+    // Longer than the longest supported round trip, but often over before the same candidate asks again.
+    let hold_time = config.election_timeout * 2 / 3;
+    let election_delay = Arc::new(Mutex::new(ElectionDelay::new(config.election_timeout, Instant::now())));
     let pre_vote_lock = Arc::new(Mutex::new(PreVoteLock::new(node_id, hold_time)));
     let leader_contact = Arc::<LeaderContact>::default();
     let network = Network {
         identity: identity.clone(),
         pre_vote_lock: pre_vote_lock.clone(),
+        election_delay: Arc::clone(&election_delay),
         leader_contact: Arc::clone(&leader_contact),
     };
     let raft = Raft::new(node_id, raft_config, network, log_store.clone(), state_machine)
@@ -552,6 +559,8 @@ async fn start(
         events: events.clone(),
         leader_contact: Arc::clone(&leader_contact),
         pre_vote_lock,
+        election_delay,
+        appends: Appends::default(),
         features: Arc::clone(&features),
     });
     let routes = controller::add_routes(raft::add_routes(Routes::new(), service.clone()), service);
@@ -567,7 +576,8 @@ async fn start(
         requests: request_queue,
         events: event_queue,
         event_sender: events,
-        lease: config.election_timeout / 2,
+        election_timeout: config.election_timeout,
+        leadership: Leadership::default(),
         started_at: Instant::now(),
     };
     let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
@@ -580,6 +590,7 @@ async fn start(
     tasks.spawn(critical("session", session::run(identity.clone(), raft.clone(), role_state.clone(), session_queue)));
     tasks.spawn(critical("role state", metrics::publish_role_state(raft.clone(), role_state_sender, leader_sender)));
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));
+    tasks.spawn(critical("step down", step_down::run(raft.clone(), role_state.clone(), config.election_timeout)));
     tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
     tasks.spawn(critical("formation", forming));
     Ok(Parts { identity, raft, control_plane, images, role_state, leader, requests, session, features, stop_reason })
@@ -621,10 +632,9 @@ fn raft_config(config: &QuorumConfig) -> Result<openraft::Config, StartError> {
         cluster_name: "vltava".to_owned(),
         heartbeat_interval: (election_timeout / HEARTBEATS_PER_TIMEOUT).max(1),
         // OpenRaft uses the maximum as the leader lease. A follower waits for the lease to expire, and then for a
-        // random time between the two values. The minimum is also the timeout of a vote request.
+        // random time between the two values.
         election_timeout_min: election_timeout / 2,
         election_timeout_max: election_timeout,
-        install_snapshot_timeout: 30_000,
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_every),
         max_in_snapshot_log_to_keep: config.snapshot_every / 5,
         enable_pre_vote: Some(true),

@@ -31,7 +31,8 @@ use crate::log_store::LogStore;
 use crate::metrics;
 use crate::peers::Peers;
 use crate::state_machine::Raft;
-use crate::types::StoredMembership;
+use crate::transfers::TransferFailures;
+use crate::types::{RaftMetrics, StoredMembership};
 use crate::witness::VoterLogs;
 
 /// This node's identity and settings, shared by all tasks that talk to other nodes.
@@ -50,6 +51,7 @@ pub(crate) struct Identity {
     pub log_store: LogStore,
     pub refused_leader: Mutex<Option<RefusedLeader>>,
     pub commits: Mutex<Commits>,
+    pub transfer_failures: Mutex<TransferFailures>,
     pub voter_logs: Mutex<VoterLogs>,
     /// `cluster.id`.
     configured_cluster_id: Option<String>,
@@ -78,6 +80,7 @@ impl Identity {
             log_store,
             refused_leader: Mutex::new(None),
             commits: Mutex::default(),
+            transfer_failures: Mutex::default(),
             voter_logs: Mutex::new(VoterLogs::new(state.committed)),
             configured_cluster_id,
             raft,
@@ -141,7 +144,12 @@ impl Identity {
         self.raft.get().map(metrics::membership)
     }
 
-    /// Whether that membership records a node with this directory.
+    /// `None` until Raft has started.
+    pub fn metrics(&self) -> Option<RaftMetrics> {
+        self.raft.get().map(metrics::current)
+    }
+
+    /// Whether the latest membership records a node with this directory.
     pub fn is_member(&self, node_id: u64, directory_id: DirectoryId) -> bool {
         self.membership().is_some_and(|membership| {
             membership.get_node(&node_id).is_some_and(|member| member.directory_id == directory_id)

@@ -20,12 +20,15 @@
 //!
 //! The second time is short enough to allow for one failed election. A follower that was paused may mistake its own
 //! pause for a leader failure, but the voters that still have contact with the leader reject its pre-vote.
+//! Both times stretch while heartbeats keep arriving late (ADR 24).
 
 mod active_controller;
 mod activity;
 mod admission;
+mod appends;
 mod damage;
 mod discovery;
+mod election_delay;
 mod encoding;
 mod features;
 mod formation;
@@ -34,6 +37,7 @@ pub mod fuzzing;
 mod handle;
 mod history;
 mod identity;
+mod lease;
 mod log_store;
 mod membership;
 mod metrics;
@@ -45,6 +49,7 @@ mod peers;
 pub mod power_loss;
 mod pre_vote;
 mod probe;
+mod reachability;
 pub mod recovery;
 mod reserve;
 mod retained;
@@ -57,9 +62,11 @@ mod standalone;
 mod state_file;
 mod state_machine;
 mod status;
+mod step_down;
 mod stored_member;
 #[cfg(test)]
 mod testing;
+mod transfers;
 mod types;
 mod voters;
 mod wire;

@@ -43,6 +43,7 @@ use vltava_protocol::batch::{self, BatchBuilder};
 use vltava_storage::{Log, LogConfig, LogOptions, ReadLimits, StorageError};
 use vltava_types::{LeaderEpoch, Offset, TopicId, Uuid, mutation};
 
+use crate::election_delay::VoteWrite;
 use crate::encoding::{decode_payload, encode_payload};
 use crate::history::{EntryDigest, FormationId, LogSummary};
 use crate::reserve::{ALLOCATE_INTERVAL, FULL_DISK_BACKOFF, Reserve, is_full};
@@ -62,8 +63,8 @@ const SEGMENT_BYTES: u32 = 16 * 1024 * 1024;
 /// The capacity of the writer's queue. Raft waits when it is full.
 const MAX_QUEUED_WRITES: usize = 1024;
 
-/// The approximate size limit of the entries in one AppendEntries request. A request that times out is resent in full.
-const MAX_REQUEST_BYTES: usize = 1024 * 1024;
+/// The approximate size limit of the entries in one AppendEntries request. A request that fails is resent in full.
+pub(crate) const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
 /// How long the commit index on disk may lag behind.
 const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,12 +85,13 @@ pub(crate) struct Shared {
     /// The total size of the entries, by [`size_of_entry`].
     bytes: usize,
     pub state: StateFile,
+    vote_write: Option<VoteWrite>,
 }
 
 impl Shared {
     fn new(entries: BTreeMap<u64, Entry>, state: StateFile) -> Self {
         let bytes = size_of_entries(&entries);
-        Self { entries, bytes, state }
+        Self { entries, bytes, state, vote_write: None }
     }
 
     /// The entry at this index, if it is committed.
@@ -148,6 +150,10 @@ impl LogStore {
     /// The directory's identity, vote, commit index and purge point.
     pub fn state(&self) -> StateFile {
         self.shared.lock().state.clone()
+    }
+
+    pub fn last_vote_write(&self) -> Option<VoteWrite> {
+        self.shared.lock().vote_write
     }
 
     /// Whether this node has never stored an entry, a vote, a formation id or partition data.
@@ -295,9 +301,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let vote = *vote;
+        let (vote, started_at) = (*vote, Instant::now());
         self.write(|done| Write::Vote { vote, done }).await?;
-        self.shared.lock().state.vote = Some(vote);
+        let mut shared = self.shared.lock();
+        shared.state.vote = Some(vote);
+        shared.vote_write = Some(VoteWrite { ended_at: Instant::now(), duration: started_at.elapsed() });
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use vltava_metadata::controller::QuorumMember;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::{ClusterImage, MetadataRecord};
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_peer::raft::{JoinResponse, RaftClient};
 use vltava_types::BrokerId;
 
@@ -47,9 +48,6 @@ const MAX_PROMOTION_LAG: u64 = 100;
 
 /// A member that has answered the leader this recently counts towards the majority that a change of voters needs.
 const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
-
-/// How long the process under a recorded directory may take to prove that it is alive.
-const ALIVE_DEADLINE: Duration = Duration::from_millis(500);
 
 /// A node's request to join.
 pub(crate) struct Join {
@@ -236,7 +234,7 @@ async fn remove(raft: &Raft, metrics: &RaftMetrics, node_id: u64) -> Result<(), 
 /// Whether the recorded member's process is still running. If so, the joining node is a second process with the same
 /// node id, and must not displace it.
 async fn is_alive(recorded: &Member) -> bool {
-    match RaftClient::new(&recorded.endpoint).describe(ALIVE_DEADLINE).await {
+    match RaftClient::new(&recorded.endpoint).describe(FIRST_CALL_TIMEOUT).await {
         Ok(description) => directory_from_wire(&description.directory_id) == Some(recorded.directory_id),
         Err(_) => false,
     }
@@ -300,7 +298,7 @@ pub(crate) fn observe(identity: &Identity, raft: &Raft) -> BTreeMap<BrokerId, Qu
     members.collect()
 }
 
-fn is_live(metrics: &RaftMetrics, node_id: u64) -> bool {
+pub(crate) fn is_live(metrics: &RaftMetrics, node_id: u64) -> bool {
     node_id == metrics.id || has_responded(metrics, node_id, LIVENESS_WINDOW)
 }
 
@@ -397,11 +395,16 @@ fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) 
 
 /// The most up-to-date voter among those that have responded recently.
 pub(crate) fn successor(metrics: &RaftMetrics) -> Option<u64> {
+    successor_within(metrics, HANDOVER_DEADLINE)
+}
+
+/// The most up-to-date voter among those that have responded within `ago`.
+pub(crate) fn successor_within(metrics: &RaftMetrics, ago: Duration) -> Option<u64> {
     let replication = metrics.replication.as_ref()?;
     metrics
         .membership_config
         .voter_ids()
-        .filter(|voter| *voter != metrics.id && has_responded(metrics, *voter, HANDOVER_DEADLINE))
+        .filter(|voter| *voter != metrics.id && has_responded(metrics, *voter, ago))
         .filter_map(|voter| replication.get(&voter)?.as_ref().map(|matched| (matched.index, voter)))
         .max()
         .map(|(_, voter)| voter)

@@ -4,7 +4,9 @@
 //! the node. Only this module takes the lock, and no guard leaves it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use vltava_types::BrokerId;
@@ -26,6 +28,16 @@ pub(crate) fn role_state(raft: &Raft) -> RoleState {
 /// The latest membership in the log, committed or not.
 pub(crate) fn membership(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.metrics().borrow_watched().membership_config)
+}
+
+/// The age of the last message of this leader that a majority has acknowledged. `None` if there is none.
+pub(crate) fn majority_silence(raft: &Raft) -> Option<Duration> {
+    let receiver = raft.metrics();
+    let metrics = receiver.borrow_watched();
+    if metrics.membership_config.voter_ids().eq([metrics.id]) {
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.as_ref().map(|acknowledged| acknowledged.elapsed())
 }
 
 /// Publishes the role state and the leader until Raft stops.

@@ -18,20 +18,28 @@ use openraft::raft::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_metadata::Endpoint;
+use vltava_peer::CallError;
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_peer::raft::{RaftClient, SnapshotHeader};
 
 use crate::active_controller::LeaderContact;
+use crate::election_delay::ElectionDelay;
 use crate::encoding::encode_snapshot_meta;
 use crate::identity::Identity;
+use crate::log_store::MAX_REQUEST_BYTES;
+use crate::membership::has_responded;
 use crate::pre_vote::{Candidacy, PreVoteLock};
 use crate::types::{LogId, Member, Snapshot, TypeConfig, Vote};
 use crate::{wire, witness};
 
-/// A follower responds to an append after its flush, which may take longer than a heartbeat interval.
-const MIN_APPEND_DEADLINE: Duration = Duration::from_millis(1000);
+/// The response to an append or a vote waits for several syncs. Keep-alives detect a dead connection much sooner.
+pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(30);
 
-/// The lowest throughput that is worth waiting for. A message's timeout grows by its transfer time at this rate.
-const MIN_BYTES_PER_MS: u64 = 64;
+/// A longer append uses a connection of its own, so that heartbeats and pings do not wait behind it.
+const MAX_SHARED_BYTES: u64 = 64 * 1024;
+
+/// Keep-alives end a transfer that has stalled. The largest snapshot meets this deadline at 0.1 Mbit/s.
+const TRANSFER_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// How long a candidacy waits for this node's own membership to be published.
 const MEMBERSHIP_WAIT: Duration = Duration::from_millis(50);
@@ -40,6 +48,7 @@ const MEMBERSHIP_WAIT: Duration = Duration::from_millis(50);
 pub(crate) struct Network {
     pub identity: Arc<Identity>,
     pub pre_vote_lock: Arc<Mutex<PreVoteLock>>,
+    pub election_delay: Arc<Mutex<ElectionDelay>>,
     pub leader_contact: Arc<LeaderContact>,
 }
 
@@ -51,8 +60,10 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             identity: self.identity.clone(),
             pre_vote_lock: self.pre_vote_lock.clone(),
             leader_contact: self.leader_contact.clone(),
+            election_delay: self.election_delay.clone(),
             target,
             member: member.clone(),
+            transfer_client: None,
         }
     }
 }
@@ -62,8 +73,11 @@ pub(crate) struct PeerConnection {
     identity: Arc<Identity>,
     pre_vote_lock: Arc<Mutex<PreVoteLock>>,
     leader_contact: Arc<LeaderContact>,
+    election_delay: Arc<Mutex<ElectionDelay>>,
     target: u64,
     member: Member,
+    /// Kept while large appends follow each other.
+    transfer_client: Option<RaftClient>,
 }
 
 impl PeerConnection {
@@ -77,6 +91,21 @@ impl PeerConnection {
 
     fn envelope(&self) -> vltava_peer::raft::Envelope {
         self.identity.envelope(self.target, self.member.directory_id)
+    }
+
+    /// Reports transfers that keep failing although the node answers heartbeats.
+    fn record_transfer(&self, what: &str, error: Option<&CallError>) {
+        let metrics = error.and_then(|_| self.identity.metrics());
+        let metrics = metrics.filter(|metrics| has_responded(metrics, self.target, FIRST_CALL_TIMEOUT));
+        let mut failures = self.identity.transfer_failures.lock();
+        let Some((error, metrics)) = error.zip(metrics) else { return failures.clear(self.target) };
+        if failures.on_failure(self.target, metrics.current_term, Instant::now()) {
+            tracing::warn!(
+                node_id = self.target,
+                %error,
+                "sending metadata {what} to a running node keeps failing; check its log, its disk and the network"
+            );
+        }
     }
 
     /// Withdraws the grant of a voter that has lost committed entries ([`crate::witness`]).
@@ -100,24 +129,36 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::append_to_wire(self.envelope(), &request);
-        let bytes = request.entries.iter().map(|entry| entry.payload.len() as u64).sum();
-        let deadline = option.hard_ttl().max(MIN_APPEND_DEADLINE) + transfer_time(bytes);
-        let response = self.client().append_entries(request, deadline).await.map_err(unreachable)?;
-        wire::appended_from_wire(response).map_err(unreachable)
+        let bytes: u64 = request.entries.iter().map(|entry| entry.payload.len() as u64).sum();
+        let response = if bytes <= MAX_SHARED_BYTES {
+            self.transfer_client = None;
+            self.client().append_entries(request, CALL_DEADLINE).await
+        } else {
+            let endpoint = self.endpoint();
+            let connect = || RaftClient::for_transfer(&endpoint, bytes.max(MAX_REQUEST_BYTES as u64));
+            let client = self.transfer_client.take().unwrap_or_else(connect);
+            let response = client.append_entries(request, TRANSFER_DEADLINE).await;
+            self.transfer_client = response.is_ok().then_some(client);
+            response
+        };
+        if bytes > 0 {
+            self.record_transfer("entries", response.as_ref().err());
+        }
+        wire::appended_from_wire(response.map_err(unreachable)?).map_err(unreachable)
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_candidate().await?;
         let own_last = request.last_log_id;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
-        let response = self.client().vote(request, option.hard_ttl()).await.map_err(unreachable)?;
+        let response = self.client().vote(request, CALL_DEADLINE).await.map_err(unreachable)?;
         self.leader_contact.record_silence(response.leader_id, Duration::from_millis(response.leader_silence_ms));
         Ok(self.check_voter(wire::voted_from_wire(response).map_err(unreachable)?, own_last))
     }
@@ -125,15 +166,19 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.check_candidate().await?;
+        let vote_write = self.identity.log_store.last_vote_write();
+        if self.election_delay.lock().is_too_early(vote_write, Instant::now()) {
+            return Err(unreachable("recent delays have stretched the election timeout"));
+        }
         if !self.pre_vote_lock.lock().try_grant(Candidacy::of(&request), Instant::now()) {
             return Err(unreachable("this node has granted its pre-vote to another candidate"));
         }
         let own_last = request.last_log_id;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
-        let response = self.client().pre_vote(request, option.hard_ttl()).await.map_err(unreachable)?;
+        let response = self.client().pre_vote(request, FIRST_CALL_TIMEOUT).await.map_err(unreachable)?;
         Ok(self.check_voter(wire::voted_from_wire(response).map_err(unreachable)?, own_last))
     }
 
@@ -142,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let header = SnapshotHeader {
             envelope: Some(self.envelope()),
@@ -150,13 +195,13 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             meta: encode_snapshot_meta(&snapshot.meta),
             length: snapshot.snapshot.len() as u64,
         };
-        let deadline = option.hard_ttl() + transfer_time(header.length);
         // A snapshot uses its own connection, so that heartbeats do not wait behind it.
-        let client = RaftClient::new(&self.endpoint());
+        let client = RaftClient::for_transfer(&self.endpoint(), header.length);
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            response = client.install_snapshot(header, snapshot.snapshot, deadline) => {
+            response = client.install_snapshot(header, snapshot.snapshot, TRANSFER_DEADLINE) => {
+                self.record_transfer("snapshots", response.as_ref().err());
                 let response = response.map_err(unreachable).map_err(StreamingError::from)?;
                 let vote = wire::vote_from_wire(response.vote).map_err(unreachable).map_err(StreamingError::from)?;
                 Ok(SnapshotResponse::new(vote))
@@ -167,20 +212,16 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::transfer_to_wire(self.envelope(), &request);
-        let response = self.client().transfer_leader(request, option.hard_ttl()).await.map_err(unreachable)?;
+        let response = self.client().transfer_leader(request, FIRST_CALL_TIMEOUT).await.map_err(unreachable)?;
         if response.accepted {
             Ok(Ok(()))
         } else {
             Err(RPCError::Unreachable(Unreachable::from_string("the node declined the leadership transfer")))
         }
     }
-}
-
-const fn transfer_time(bytes: u64) -> Duration {
-    Duration::from_millis(bytes / MIN_BYTES_PER_MS)
 }
 
 fn unreachable(error: impl ToString) -> RPCError<TypeConfig> {

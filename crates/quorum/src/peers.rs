@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use vltava_metadata::Endpoint;
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_peer::raft::{DescribeResponse, RaftClient};
 use vltava_types::DirectoryId;
 
@@ -28,8 +29,6 @@ use crate::types::{Member, StoredMembership};
 
 /// How often each connection is used at least, so that a broken one is replaced.
 const INTERVAL: Duration = Duration::from_secs(1);
-
-const DEADLINE: Duration = Duration::from_millis(500);
 
 /// One shared client for each other node. The envelope of a request names its target.
 #[derive(Default)]
@@ -91,7 +90,7 @@ pub(crate) async fn keep_connected(identity: Arc<Identity>, stop_reason: watch::
 /// The descriptions of the nodes that answer at these addresses.
 pub(crate) async fn describe(clients: impl IntoIterator<Item = (Endpoint, RaftClient)>) -> Vec<Answer> {
     let ask = |(endpoint, client): (Endpoint, RaftClient)| async move {
-        Some(Answer { endpoint, description: client.describe(DEADLINE).await.ok()? })
+        Some(Answer { endpoint, description: client.describe(FIRST_CALL_TIMEOUT).await.ok()? })
     };
     let asked: Vec<_> = clients.into_iter().map(ask).collect();
     join_all(asked).await.into_iter().flatten().collect()

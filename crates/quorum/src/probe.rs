@@ -8,14 +8,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_metadata::Endpoint;
-use vltava_peer::client::{Probe, probe};
+use vltava_peer::client::{FIRST_CALL_TIMEOUT, Probe, probe};
 use vltava_peer::raft::{DescribeResponse, RaftClient};
 use vltava_types::IncarnationId;
 
 use crate::identity::incarnation_from_wire;
-
-/// How long a process that accepts connections may take to report its incarnation id.
-const DESCRIBE_DEADLINE: Duration = Duration::from_millis(500);
 
 /// The backoff after an inconclusive probe. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -57,7 +54,7 @@ async fn probe_once(endpoint: &Endpoint, node_id: u64, known: Option<Incarnation
         Probe::Refused => Liveness::Dead,
         Probe::Unknown => Liveness::Unknown,
         Probe::Listening => {
-            let found = incarnation_of(node_id, &RaftClient::new(endpoint), DESCRIBE_DEADLINE).await;
+            let found = incarnation_of(node_id, &RaftClient::new(endpoint), FIRST_CALL_TIMEOUT).await;
             match (found, known) {
                 (Some(found), Some(known)) if found != known => Liveness::Dead,
                 (Some(_), _) => Liveness::Alive,

@@ -20,6 +20,8 @@ use vltava_types::BrokerId;
 
 use crate::active_controller::{Event, LeaderContact, Request};
 use crate::admission::Admission;
+use crate::appends::Appends;
+use crate::election_delay::ElectionDelay;
 use crate::encoding::decode_snapshot_meta;
 use crate::features::FeatureService;
 use crate::history::{self, LogSummary};
@@ -30,7 +32,7 @@ use crate::pre_vote::{Candidacy, PreVoteLock};
 use crate::recovery::successor;
 use crate::state_machine::Raft;
 use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig};
-use crate::{status, wire};
+use crate::{reachability, status, wire};
 
 /// The handlers of the control plane.
 pub(crate) struct Service {
@@ -42,6 +44,8 @@ pub(crate) struct Service {
     pub events: mpsc::Sender<Event>,
     pub leader_contact: Arc<LeaderContact>,
     pub pre_vote_lock: Arc<Mutex<PreVoteLock>>,
+    pub election_delay: Arc<Mutex<ElectionDelay>>,
+    pub appends: Appends,
     pub features: Arc<FeatureService>,
 }
 
@@ -51,9 +55,11 @@ impl RaftHandler for Service {
         let envelope = self.admission.check_leader(envelope.as_ref())?;
         let request = wire::append_from_wire(request)?;
         self.admission.admit_entries(envelope, &request).await?;
-        let response = self.raft.append_entries(request).await.map_err(failed)?;
+        let vote = request.vote;
+        let response = self.appends.append(&self.raft, request).await.map_err(failed)?;
         if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
             self.leader_contact.record_contact(envelope.sender_id);
+            self.election_delay.lock().on_leader_contact(vote, Instant::now());
             self.identity.voter_logs.lock().on_leader_contact();
         }
         Ok(wire::appended_to_wire(&response))
@@ -74,6 +80,8 @@ impl RaftHandler for Service {
         let request = wire::vote_request_from_wire(request)?;
         let candidacy = Candidacy::of(&request);
         let mut response = self.raft.pre_vote(request).await.map_err(failed)?;
+        let vote_write = self.identity.log_store.last_vote_write();
+        response.vote_granted &= !self.election_delay.lock().is_too_early(vote_write, Instant::now());
         response.vote_granted = response.vote_granted && self.pre_vote_lock.lock().try_grant(candidacy, Instant::now());
         Ok(wire::voted_to_wire(&response))
     }
@@ -122,6 +130,14 @@ impl RaftHandler for Service {
     fn durable_commit(&self, envelope: &Envelope) -> Result<Option<LogId>, CallError> {
         self.identity.check(Some(envelope))?;
         Ok(self.identity.log_store.durable_commit().as_ref().map(wire::log_id_to_wire))
+    }
+
+    async fn relay(&self, envelope: Envelope, path: Vec<u64>) -> Result<(), CallError> {
+        self.identity.check(Some(&envelope))?;
+        if path.len() > reachability::MAX_HOPS {
+            return Err(wire::malformed("a relay request with too many hops"));
+        }
+        reachability::relay(&self.identity, &path).await
     }
 
     async fn status(&self) -> StatusResponse {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerReply, Session};
@@ -36,7 +36,7 @@ const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a lost leader is probed. After that, the election timeout is about to expire anyway.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The delay between the elections of successive voters. It is longer than an uncontested election takes.
+/// The delay between the elections of successive voters, on top of a round trip. It is longer than an uncontested election takes.
 const STAGGER: Duration = Duration::from_millis(75);
 
 /// An encoded request and its reply channel.
@@ -75,11 +75,13 @@ pub(crate) async fn run(
             () = leader_moves(&identity, leader_id, &endpoint) => SessionEnd::LeaderChanged,
             end = run_session(&identity, &mut calls, leader_id, &endpoint) => end,
         };
+        let ended_at = Instant::now();
         if let SessionEnd::Lost(incarnation_id) = end
             && (incarnation_id.is_some() || is_recorded_address(&identity, leader_id, &endpoint))
             && is_dead(&endpoint, leader_id, incarnation_id, PROBE_TIMEOUT).await
         {
-            start_election(&identity, &raft, leader_id, vote).await;
+            // The probe took about one round trip.
+            start_election(&identity, &raft, leader_id, vote, ended_at.elapsed()).await;
         }
         sleep(RETRY_INTERVAL).await;
     }
@@ -172,7 +174,7 @@ async fn run_session(
 
 /// Starts an election after the leader's process has died. It cannot renew its lease, so there is no need to wait for
 /// that.
-async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote: Vote) {
+async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote: Vote, round_trip: Duration) {
     if !identity.may_start_election() {
         return;
     }
@@ -180,7 +182,7 @@ async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote
         membership.voter_ids().filter(|voter| *voter != dead_leader && *voter < identity.node_id).count()
     });
     let rank = u32::try_from(rank).expect("voters are few");
-    sleep(STAGGER * rank).await;
+    sleep((STAGGER + round_trip) * rank).await;
     if metrics::role_state(raft).vote != vote {
         // This node has since voted in another election.
         return;

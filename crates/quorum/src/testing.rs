@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_types::IncarnationId;
 
+use crate::election_delay::ElectionDelay;
 use crate::identity::Identity;
 use crate::log_store::LogStore;
 use crate::network::Network;
@@ -36,7 +38,8 @@ pub(crate) async fn start_raft(directory: &Path, config: openraft::Config) -> (A
     let identity = Identity::new(log_store.clone(), IncarnationId::ZERO, endpoint, voters, vec![], None);
     let identity = Arc::new(identity);
     let pre_vote_lock = Arc::new(Mutex::new(PreVoteLock::new(1, Duration::ZERO)));
-    let network = Network { identity: identity.clone(), pre_vote_lock, leader_contact: Arc::default() };
+    let election_delay = Arc::new(Mutex::new(ElectionDelay::new(Duration::ZERO, Instant::now())));
+    let network = Network { identity: identity.clone(), pre_vote_lock, election_delay, leader_contact: Arc::default() };
     let raft = Raft::new(1, Arc::new(config), network, log_store.clone(), state_machine).await.expect("raft starts");
     identity.set_raft(raft.clone());
     (identity, raft, log_store, images)

@@ -28,8 +28,8 @@ use crate::wire;
 /// The shortest time between two rounds of requests.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Short, because a shutdown waits for one round.
-const DEADLINE: Duration = Duration::from_millis(250);
+/// Little more than the longest supported round trip, because a shutdown waits for one round.
+const DEADLINE: Duration = Duration::from_millis(500);
 
 /// How long a vote response stands for the voter's log. It spans several election attempts.
 const RESPONSE_LIFETIME: Duration = Duration::from_secs(10);

@@ -10,24 +10,16 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::task;
 
 /// How long a caller waits for a new answer before it uses the previous one.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How long an answer may be reused. This is the JVM's default.
-const MAX_ANSWER_AGE: Duration = Duration::from_secs(30);
-
 /// One entry for each host name of another node.
 static LOOKUPS: Mutex<BTreeMap<String, watch::Receiver<Option<Answer>>>> = Mutex::new(BTreeMap::new());
 
-#[derive(Clone)]
-struct Answer {
-    addresses: Result<Vec<SocketAddr>, String>,
-    received: Instant,
-}
+type Answer = Result<Vec<SocketAddr>, String>;
 
 /// The addresses of `host`. At most one lookup of a name runs at a time.
 pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -43,12 +35,12 @@ pub(super) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>
         let _ = lookup.changed().await;
     }
     let answer = lookup.borrow().clone().ok_or(io::ErrorKind::Interrupted)?;
-    let mut addresses = answer.addresses.map_err(io::Error::other)?;
+    let mut addresses = answer.map_err(io::Error::other)?;
     addresses.iter_mut().for_each(|address| address.set_port(port));
     Ok(addresses)
 }
 
-/// A running lookup. Until it answers, it holds the previous answer if that may be reused.
+/// A running lookup. Until it answers, it holds the previous answer of any age (as in RFC 8767), unless that was an error.
 fn start_or_join(host: &str) -> watch::Receiver<Option<Answer>> {
     let mut lookups = LOOKUPS.lock().expect("nothing panics under this lock");
     let previous = match lookups.get(host) {
@@ -56,14 +48,14 @@ fn start_or_join(host: &str) -> watch::Receiver<Option<Answer>> {
         Some(finished) => finished.borrow().clone(),
         None => None,
     };
-    let reusable = previous.filter(|answer| answer.addresses.is_ok() && answer.received.elapsed() < MAX_ANSWER_AGE);
+    let reusable = previous.filter(Result::is_ok);
     let (sender, lookup) = watch::channel(reusable);
     let host = host.to_owned();
     lookups.insert(host.clone(), lookup.clone());
     task::spawn(task::blocking(move || {
         let found = (host.as_str(), 0).to_socket_addrs();
         let addresses = found.map(Iterator::collect).map_err(|error| format!("cannot resolve {host}: {error}"));
-        sender.send_replace(Some(Answer { addresses, received: Instant::now() }));
+        sender.send_replace(Some(addresses));
     }));
     lookup
 }

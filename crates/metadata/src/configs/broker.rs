@@ -93,7 +93,7 @@ const GENERAL: &[ConfigDef] = &[
     unset_string("broker.rack", Medium)
         .honoured()
         .doc("The broker's rack; replicas of a partition are spread over racks."),
-    int("broker.session.timeout.ms", "2000", Medium).honoured().doc("A broker silent for this long is fenced. Use the same value on all nodes."),
+    int("broker.session.timeout.ms", "2000", Medium).honoured().doc("A broker silent for this long is fenced; up to 5 s later while its heartbeats are often late. Use the same value on all nodes."),
     unset_class("client.quota.callback.class", Low),
     unset_string("cluster.id", High).honoured().doc("The id of a new cluster."),
     int("compression.gzip.level", "-1", Medium).valid(Valid::BetweenOr(1, 9, -1)).cluster_wide().honoured(),
@@ -120,7 +120,7 @@ const GENERAL: &[ConfigDef] = &[
     int("controller.quorum.election.timeout.ms", "500", High)
         .at_least(0)
         .honoured()
-        .doc("Without a leader for this long, a voter starts an election."),
+        .doc("Without a leader for this long, a voter starts an election; up to 5 s later while heartbeats are often late."),
     int("controller.quorum.fetch.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.snapshot.max.bytes", "1048576", Low),
     int("controller.quorum.fetch.timeout.ms", "2000", High),

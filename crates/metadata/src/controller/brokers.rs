@@ -91,10 +91,11 @@ impl Controller {
         Err(error(ErrorCode::DuplicateBrokerRegistration, "Another broker is registered with that broker id."))
     }
 
-    /// Whether an unfenced broker has sent no heartbeat for the session timeout.
+    /// Whether an unfenced broker has sent no heartbeat for the session timeout, as its recent delays have stretched it.
     pub(super) fn is_expired(&mut self, image: &ClusterImage, broker: &BrokerImage, now_ms: i64) -> bool {
         let session = self.sessions.get_or_begin(broker.broker_id, broker.broker_epoch, image.offset, now_ms);
-        now_ms.saturating_sub(session.last_heartbeat_ms) >= self.config.session_timeout_ms
+        now_ms.saturating_sub(session.last_heartbeat_ms)
+            >= session.delays.timeout_ms(self.config.session_timeout_ms, now_ms)
     }
 
     /// Fences a broker whose process a probe has found dead. Does nothing if the epoch is not current.

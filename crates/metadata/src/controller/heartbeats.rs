@@ -33,7 +33,7 @@ impl Controller {
             return Decision { records: vec![], response: Err(refused) };
         }
         session.sequence = request.sequence;
-        session.renew(request, now_ms);
+        session.renew(request, self.config.session_timeout_ms, now_ms);
         session.applied = session.applied.max(request.applied);
         session.log_ends.retain(|partition, _| is_awaited(image, *partition, broker_id));
         let offline: BTreeSet<TopicPartition> = request.offline_partitions.iter().copied().collect();

@@ -3,6 +3,7 @@
 //! A session starts at registration, and each heartbeat renews it. The controller fences a broker whose session is
 //! older than `broker.session.timeout.ms`, or whose process a probe has found dead. Fencing removes it from all ISRs
 //! and moves its leaderships. A later heartbeat unfences it, once the broker has applied the record that fenced it.
+//! A session lasts longer while its heartbeats keep arriving late ([`crate::delays`]).
 //!
 //! The broker tracks its session too, and stops serving as a leader when it expires. It extends the session only after
 //! it has applied the metadata that was committed when the controller responded ([`super::HeartbeatReply::decided`]). A
@@ -18,6 +19,7 @@ use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset, TopicPartition};
 
 use super::Heartbeat;
 use super::log_evidence::ReportedLog;
+use crate::delays::DelayEstimator;
 
 /// How long a report of full replicas is valid unless the broker repeats it.
 const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
@@ -27,6 +29,7 @@ const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
 pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) last_heartbeat_ms: i64,
+    pub(super) delays: DelayEstimator,
     /// The last metadata offset that the broker has applied.
     pub(super) applied: MetadataOffset,
     /// A broker that has applied this offset knows its own registration.
@@ -49,8 +52,9 @@ pub(super) struct Session {
 impl Session {
     /// Renews the session, unless the broker asks to be fenced. Such a broker cannot serve, so it counts as absent, and
     /// elections stop waiting for it after a while.
-    pub(super) fn renew(&mut self, heartbeat: &Heartbeat, now_ms: i64) {
+    pub(super) fn renew(&mut self, heartbeat: &Heartbeat, timeout_ms: i64, now_ms: i64) {
         if !heartbeat.want_fence {
+            self.delays.observe(now_ms.saturating_sub(self.last_heartbeat_ms), timeout_ms, now_ms);
             self.last_heartbeat_ms = now_ms;
         }
     }
@@ -92,6 +96,7 @@ impl Sessions {
         let session = Session {
             broker_epoch,
             last_heartbeat_ms: now_ms,
+            delays: DelayEstimator::default(),
             applied: MetadataOffset::default(),
             registered_at,
             fenced_at: None,

@@ -146,6 +146,11 @@ fn quorum(out: &mut Out<'_, '_>, view: &NodeView, cluster: &ClusterState) -> fmt
         leader,
     )?;
     out.gauge_signed("vltava_raft_term", "The term of the metadata quorum", status.term)?;
+    out.counter(
+        "vltava_raft_transfer_failures",
+        "Times that metadata transfers to a running node had kept failing for 10 seconds",
+        view.quorum.activity().transfer_failures,
+    )?;
     out.gauge_signed(
         "vltava_raft_committed_offset",
         "The committed end of the metadata log",
