@@ -42,6 +42,8 @@ use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_mirror::Mirrors;
+use vltava_peer::pacer::Pacer;
+use vltava_replica::memory::MemoryBudget;
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::admission::RequestMemory;
@@ -54,7 +56,8 @@ use crate::groups::lag::GroupLags;
 use crate::lifecycle::recently_fenced::RecentlyFenced;
 use crate::metrics::Metrics;
 use crate::mirror_groups::MirrorGroups;
-use crate::network::connection::LargeFrames;
+use crate::network::buffers::ConnectionBuffers;
+use crate::network::frame_pools::FramePools;
 use crate::producer_ids::ProducerIds;
 use crate::quotas::Quotas;
 use crate::replica_manager::ReplicaManager;
@@ -90,8 +93,13 @@ pub struct Broker {
     producer_ids: ProducerIds,
     schemas: schemas::Schemas,
     transactions: TransactionCoordinators,
-    large_frames: LargeFrames,
-    login_frames: LargeFrames,
+    memory: MemoryBudget,
+    connection_buffers: Arc<ConnectionBuffers>,
+    frames: Arc<FramePools>,
+    login_frames: Arc<FramePools>,
+    login_pacer: Pacer,
+    /// Set when the listeners open.
+    handshake_pacer: OnceLock<Arc<Pacer>>,
     request_memory: RequestMemory,
     unsent_records: UnsentRecords,
     /// Set when the listeners open.
@@ -105,6 +113,9 @@ impl Broker {
     #[must_use]
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Arc<Self> {
         let authorizer = authorizer::configured_authorizer(&config);
+        let memory = MemoryBudget::new(&config);
+        tracing::info!("the memory budget is {} MiB", memory.total_bytes() >> 20);
+        let unsent_records = UnsentRecords::new(memory.unsent_record_bytes());
         let broker = Arc::new_cyclic(|broker| Self {
             is_audited: authorizer.is_some() || config.values().text("vltava.audit.log.file").is_some(),
             authorizer,
@@ -129,11 +140,15 @@ impl Broker {
             images: controller.images(),
             recently_fenced: RecentlyFenced::start(controller.images()),
             quotas: Quotas::new(&config),
-            unsent_records: UnsentRecords::default(),
-            request_memory: RequestMemory::new(config.values().size("vltava.request.max.memory.bytes")),
+            memory,
+            connection_buffers: ConnectionBuffers::start(memory.connection_bytes(), unsent_records.clone()),
+            unsent_records,
+            request_memory: RequestMemory::new(memory.request_bytes()),
             security: OnceLock::new(),
-            large_frames: LargeFrames::new(config.network.socket_request_max_bytes),
-            login_frames: LargeFrames::for_logins(),
+            frames: FramePools::new(memory.frame_bytes(), memory.spare_buffer_bytes()),
+            login_frames: FramePools::for_logins(memory.login_bytes()),
+            login_pacer: Pacer::default(),
+            handshake_pacer: OnceLock::new(),
             logins: metrics::Logins::default(),
             counters: metrics::Counters::new(&config),
             fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),

@@ -1,7 +1,10 @@
 //! Listeners and client connections. The server starts connections, and connections call [`crate::api`].
 
+pub(crate) mod buffers;
 pub(crate) mod connection;
 pub mod controller_listener;
+pub(crate) mod frame_pools;
+mod metrics;
 pub mod server;
 pub(crate) mod stream;
 

@@ -5,6 +5,7 @@
 //! enforces them on its own.
 
 mod buckets;
+pub(crate) mod connection_rate;
 
 use std::future::poll_fn;
 use std::hash::{BuildHasher as _, RandomState};
@@ -17,7 +18,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::time::Instant;
-use vltava_metadata::quotas::{ClientQuotas, QuotaKey};
+use vltava_metadata::quotas::{ClientQuotas, IpQuota, QuotaKey};
 use vltava_security::Principal;
 
 use crate::config::{BrokerConfig, Values};
@@ -63,8 +64,8 @@ impl Quotas {
         // As in Kafka, the last window is the one in progress.
         let burst = window.saturating_mul(u32::try_from(values.int("quota.window.num") - 1).unwrap_or(0).max(1));
         let throttled = Family::default();
-        for key in QuotaKey::ALL {
-            drop(throttled.get_or_create(&QuotaLabel { quota: key.name() }));
+        for quota in QuotaKey::ALL.map(QuotaKey::name).into_iter().chain([IpQuota::KEY]) {
+            drop(throttled.get_or_create(&QuotaLabel { quota }));
         }
         let buckets = Mutex::new(Buckets::new(burst, Instant::now()));
         Self { throttled, window, burst, hasher: RandomState::new(), buckets }

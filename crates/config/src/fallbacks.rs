@@ -26,15 +26,23 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 
 const HEARTBEATS_PER_SESSION: i64 = 4;
 
-/// The settings of share groups and tiered storage. Earlier releases start whatever their values are.
-const LENIENT_PREFIXES: [&str; 6] =
-    ["errors.deadletterqueue.", "follower.fetch.last.", "group.share.", "log.local.", "log.remote.", "remote."];
+/// The settings that earlier releases start with, whatever their values are.
+const LENIENT_PREFIXES: [&str; 8] = [
+    "errors.deadletterqueue.",
+    "follower.fetch.last.",
+    "group.share.",
+    "log.local.",
+    "log.remote.",
+    "max.connection.creation.",
+    "queued.max.",
+    "remote.",
+];
 
 /// Runs before validation, which would refuse these values.
 pub(super) fn replace_invalid_lenient_values(reader: &mut Reader) {
     let is_lenient = |name: &str| LENIENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     for (name, value) in reader.properties.clone() {
-        let config = broker_config(&name).filter(|config| config.is_honoured && is_lenient(&name));
+        let config = broker_config(&name).filter(|config| config.is_honoured && is_lenient(config.name));
         if let Some(Err(error)) = config.map(|config| config.parse(value.trim())) {
             reader.warning(format!("{error}; using the default"));
             reader.properties.remove(&name);

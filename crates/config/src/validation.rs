@@ -15,8 +15,7 @@ pub(super) fn check(reader: &mut Reader) {
             Some(config) if config.is_honoured && config.is_security_setting() => {
                 security::check_setting(reader, config, name, value);
             }
-            // The names differ for a per-listener variant, and only security settings are honoured as such.
-            Some(config) if config.is_honoured && config.name == name => {
+            Some(config) if config.is_honoured_as(name) => {
                 if let Err(error) = config.parse(value) {
                     reader.problem(error.to_string());
                 } else if value.starts_with(['"', '\'']) {

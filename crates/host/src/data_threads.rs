@@ -5,14 +5,17 @@
 //!
 //! A process that never calls [`start`] has one data thread: the caller's runtime.
 
+mod watchdog;
+
 use std::cell::Cell;
 use std::io;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::task::{self, JoinHandle};
+use watchdog::Watchdog;
 
 /// Each thread has a stream to every leader, so more of them make frames smaller and connections more numerous.
 const MAX_DEFAULT_COUNT: usize = 16;
@@ -21,8 +24,7 @@ static THREADS: OnceLock<Vec<DataThread>> = OnceLock::new();
 
 struct DataThread {
     runtime: Runtime,
-    /// When [`stalled_for`] sent the probe that the thread has not run yet.
-    probed_at: Mutex<Option<Instant>>,
+    watchdog: Arc<Watchdog>,
 }
 
 thread_local! {
@@ -38,13 +40,15 @@ pub fn start(count: usize) -> io::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let count = if count == 0 { (cores - 1).clamp(1, MAX_DEFAULT_COUNT) } else { count };
     let build = |index| {
-        Builder::new_multi_thread()
+        let mut builder = Builder::new_multi_thread();
+        let watchdog = Watchdog::install(&mut builder);
+        builder
             .worker_threads(1)
             .thread_name(format!("data-{index}"))
             .on_thread_start(move || CURRENT.set(index))
             .enable_all()
             .build()
-            .map(|runtime| DataThread { runtime, probed_at: Mutex::default() })
+            .map(|runtime| DataThread { runtime, watchdog })
     };
     let threads = (0..count).map(build).collect::<io::Result<_>>()?;
     THREADS.get_or_init(|| threads);
@@ -88,22 +92,10 @@ where
     task::spawn(task)
 }
 
-/// The longest time for which a thread has not run the probe of an earlier call. Call it periodically.
+/// The longest time for which a thread has been blocked. A thread that is busy, or waits for a CPU, is not blocked. Call
+/// it periodically.
 #[must_use]
 pub fn stalled_for() -> Duration {
-    THREADS.get().into_iter().flatten().map(DataThread::probe).max().unwrap_or_default()
-}
-
-impl DataThread {
-    fn probe(&'static self) -> Duration {
-        let send = || {
-            self.runtime.spawn(async { *self.probed_at() = None });
-            Instant::now()
-        };
-        self.probed_at().get_or_insert_with(send).elapsed()
-    }
-
-    fn probed_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.probed_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    let threads = THREADS.get().into_iter().flatten();
+    threads.map(|thread| thread.watchdog.check(&thread.runtime, Instant::now())).max().unwrap_or_default()
 }

@@ -18,6 +18,7 @@ pub mod disk;
 pub mod fs;
 #[cfg(vltava_sim)]
 pub mod machine;
+pub mod memory;
 pub mod net;
 #[cfg(not(vltava_sim))]
 mod os;

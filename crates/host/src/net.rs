@@ -1,5 +1,6 @@
 //! TCP sockets.
 
+pub mod buffers;
 #[cfg(not(vltava_sim))]
 mod dual_stack;
 #[cfg(not(vltava_sim))]

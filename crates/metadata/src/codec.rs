@@ -132,6 +132,7 @@ wire_frames! {
         21 => Mirror { 0: record },
         22 => Remote { 0: record },
         23 => ElectionState { partition, state },
+        24 => IpQuota { 0: quota },
     }
 }
 
@@ -157,6 +158,7 @@ wire_frames! {
         18 => ReportFullReplicas { 0: report },
         19 => ChangeMirror { name, change },
         20 => ChangeRemote { 0: change },
+        21 => AlterIpQuotas { quotas, validate_only },
     }
 }
 
@@ -182,6 +184,7 @@ wire_frames! {
         18 => ReportFullReplicas { 0: result },
         19 => ChangeMirror { 0: result },
         20 => ChangeRemote { 0: result },
+        21 => AlterIpQuotas { 0: result },
     }
 }
 

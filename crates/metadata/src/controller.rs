@@ -217,6 +217,9 @@ impl Controller {
             Request::StoreInitialUsers(credentials) => {
                 decided(image, Self::store_initial_users(image, credentials)).map(Response::StoreInitialUsers)
             }
+            Request::AlterIpQuotas { quotas, validate_only } => {
+                decided(image, Self::alter_ip_quotas(image, quotas, *validate_only)).map(Response::AlterIpQuotas)
+            }
             Request::AlterClientQuotas { alterations, validate_only } => {
                 decided(image, Self::alter_client_quotas(image, alterations, *validate_only))
                     .map(Response::AlterClientQuotas)

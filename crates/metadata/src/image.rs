@@ -131,6 +131,7 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.scram_credentials).set(user, *mechanism, credential.as_ref());
             }
             MetadataRecord::InitialUsersStored => Arc::make_mut(&mut self.scram_credentials).mark_initial_users(),
+            MetadataRecord::IpQuota(quota) => Arc::make_mut(&mut self.client_quotas).set_ip(quota),
             MetadataRecord::ClientQuotas { entity, values } => {
                 Arc::make_mut(&mut self.client_quotas).set(entity, values);
             }
@@ -201,6 +202,7 @@ impl ClusterImage {
                 records.push(MetadataRecord::ScramCredential { user, mechanism, credential });
             }
         }
+        records.extend(self.client_quotas.ips().map(MetadataRecord::IpQuota));
         for (entity, values) in self.client_quotas.iter() {
             records.push(MetadataRecord::ClientQuotas { entity: entity.clone(), values: values.clone() });
         }

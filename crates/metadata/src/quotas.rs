@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use crate::map::ImageMap;
 
@@ -10,6 +11,17 @@ use crate::map::ImageMap;
 pub struct ClientQuotas {
     /// Invariant: every entity has a value.
     entities: ImageMap<QuotaEntity, QuotaValues>,
+    ips: ImageMap<Option<String>, u32>,
+}
+
+/// The limit on new connections from one address to each broker (KIP-612).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IpQuota {
+    /// In canonical form. `None` is the default, which each address without a quota of its own gets.
+    pub address: Option<String>,
+    /// Connections per second, at least 1. `None` removes the quota.
+    pub rate: Option<u32>,
 }
 
 /// The quotas of one entity.
@@ -100,12 +112,47 @@ impl ClientQuotas {
         self.entities.is_empty()
     }
 
+    /// The connections per second that an address may open.
+    #[must_use]
+    pub fn connection_rate(&self, address: IpAddr) -> Option<u32> {
+        self.ip_rate(&IpQuota::new(Some(address), None).address).or_else(|| self.ip_rate(&None))
+    }
+
+    /// The rate set on exactly this [`IpQuota::address`].
+    #[must_use]
+    pub fn ip_rate(&self, address: &Option<String>) -> Option<u32> {
+        self.ips.get(address).copied()
+    }
+
+    /// The quotas of addresses, which [`Self::iter`] and [`Self::is_empty`] leave out.
+    pub fn ips(&self) -> impl ExactSizeIterator<Item = IpQuota> {
+        self.ips.iter().map(|(address, rate)| IpQuota { address: address.clone(), rate: Some(*rate) })
+    }
+
+    pub(crate) fn set_ip(&mut self, quota: &IpQuota) {
+        if let Some(rate) = quota.rate {
+            self.ips.insert(quota.address.clone(), rate);
+        } else {
+            self.ips.remove(&quota.address);
+        }
+    }
+
     pub(crate) fn set(&mut self, entity: &QuotaEntity, values: &QuotaValues) {
         if values.is_empty() {
             self.entities.remove(entity);
         } else {
             self.entities.insert(entity.clone(), values.clone());
         }
+    }
+}
+
+impl IpQuota {
+    /// Kafka's name of the quota.
+    pub const KEY: &'static str = "connection_creation_rate";
+
+    #[must_use]
+    pub fn new(address: Option<IpAddr>, rate: Option<u32>) -> Self {
+        Self { address: address.map(|address| address.to_canonical().to_string()), rate }
     }
 }
 

@@ -10,7 +10,7 @@ use vltava_types::{
 
 use crate::elections::ElectionState;
 use crate::mirrors::MirrorRecord;
-use crate::quotas::{QuotaEntity, QuotaValues};
+use crate::quotas::{IpQuota, QuotaEntity, QuotaValues};
 use crate::remote::RemoteRecord;
 use crate::scram::{ScramCredential, ScramMechanism};
 
@@ -61,6 +61,8 @@ pub enum MetadataRecord {
     InitialUsersStored,
     /// Replaces all quotas of an entity. No values remove the entity.
     ClientQuotas { entity: QuotaEntity, values: QuotaValues },
+    /// Sets or removes the quota of an address. Needs `controller.version` 3.
+    IpQuota(IpQuota),
     /// A change to a mirror or its topics. Needs `mirror.version` 1.
     Mirror(MirrorRecord),
     /// A change to what is in the object store. Needs `remote.storage.version` 1.

@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{sleep, timeout};
+use vltava_host::net::slots::{Slot, Slots};
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{fs, random, task};
 use vltava_security::sasl::{ClientConfig, Mechanism, ScramCredential, ScramMechanism, ScramUsers, ServerConfig, Step};
@@ -18,6 +19,7 @@ use vltava_security::{AUDIT, Principal};
 
 use crate::handshake::{self, Message};
 use crate::listener::SecuredListener;
+use crate::pacer::Pacer;
 use crate::security::Throttle;
 use crate::server::{Acceptor, plane_of, read_first_bytes};
 use crate::transport::Transport;
@@ -26,7 +28,8 @@ use crate::{callback, registry};
 /// A node that has not logged in after this is disconnected.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most connections of a secured listener that are in their handshake.
+/// The most connections of a secured listener that are in their handshake. A further one replaces the oldest, so that
+/// silent connections keep nobody out.
 const MAX_PENDING_CONNECTIONS: usize = 4096;
 
 /// Finds a SCRAM user other than the node's own.
@@ -39,8 +42,9 @@ pub struct Gate {
     listener: Arc<SecuredListener>,
     /// `None` admits every peer.
     nodes: Option<Arc<Nodes>>,
-    /// On a secured listener, a permit for each connection that is not known yet to be a client's or a node's.
-    pending: Option<Arc<Semaphore>>,
+    /// On a secured listener, a slot for each connection that is not known yet to be a client's or a node's.
+    pending: Option<Arc<Mutex<Slots>>>,
+    pacer: Option<Arc<Pacer>>,
 }
 
 /// The principals that count as nodes on one listener.
@@ -65,8 +69,14 @@ impl Gate {
     /// Admits every peer: for PLAINTEXT, and for TLS without client certificates on a port that only nodes use.
     #[must_use]
     pub fn open(acceptor: Acceptor, listener: Arc<SecuredListener>) -> Self {
-        let permits = || Arc::new(Semaphore::new((fs::max_open_files() / 16).min(MAX_PENDING_CONNECTIONS)));
-        Self { acceptor, pending: (!listener.is_plaintext()).then(permits), listener, nodes: None }
+        let slots = || Arc::new(Mutex::new(Slots::new((fs::max_open_files() / 16).clamp(2, MAX_PENDING_CONNECTIONS))));
+        Self { acceptor, pending: (!listener.is_plaintext()).then(slots), listener, nodes: None, pacer: None }
+    }
+
+    /// Makes the TLS handshakes of clients wait for `pacer`.
+    #[must_use]
+    pub fn paced(self, pacer: Arc<Pacer>) -> Self {
+        Self { pacer: Some(pacer), ..self }
     }
 
     /// Runs the listener's TLS handshake. A gRPC connection is served if it belongs to a node, and rejected otherwise.
@@ -76,13 +86,28 @@ impl Gate {
         stream: TcpStream,
         from: SocketAddr,
     ) -> io::Result<Option<(Transport, Principal, Vec<u8>)>> {
-        let pending = self.pending.as_ref().map(|pending| pending.try_acquire()).transpose();
-        let _pending = pending.map_err(|_| io::Error::other("too many connections have not authenticated yet"))?;
-        let (mut connection, principal) = self.listener.accept(stream, from).await?;
+        let Some(pending) = &self.pending else { return self.identify(stream, from, None).await };
+        let slot = pending.lock().await.take().await;
+        let identified = slot.unless_evicted(Box::pin(self.identify(stream, from, Some(&slot)))).await;
+        identified.ok_or_else(|| io::Error::other("too many connections have not authenticated yet"))?
+    }
+
+    async fn identify(
+        &self,
+        stream: TcpStream,
+        from: SocketAddr,
+        slot: Option<&Slot>,
+    ) -> io::Result<Option<(Transport, Principal, Vec<u8>)>> {
+        // In a long burst, every handshake would otherwise be evicted just after its costly part.
+        let mut protection = None;
+        let protect = || protection = slot.and_then(Slot::protect);
+        let (mut connection, principal) =
+            self.listener.accept_paced(stream, from, self.pacer.as_deref(), protect).await?;
         let mut first_bytes = read_first_bytes(&mut connection).await?;
         let is_for_nodes =
             plane_of(&first_bytes).is_some() || first_bytes == callback::PREAMBLE || first_bytes == registry::PREAMBLE;
         if first_bytes == handshake::PREAMBLE {
+            let _protection = protection.or_else(|| slot?.protect());
             timeout(LOGIN_TIMEOUT, Box::pin(self.log_in(&mut connection, &principal, from))).await??;
             first_bytes = read_first_bytes(&mut connection).await?;
         } else if !is_for_nodes {

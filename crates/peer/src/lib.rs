@@ -23,6 +23,7 @@ pub mod fuzzing;
 pub mod gate;
 mod handshake;
 pub mod listener;
+pub mod pacer;
 pub mod positions;
 pub mod promises;
 pub mod raft;

@@ -17,6 +17,7 @@ use vltava_security::tls::{Connector, HandshakeError};
 use vltava_security::{SecurityProtocol, sasl};
 
 use crate::handshake::{self, Message};
+use crate::listener::NODE_PROTOCOL;
 use crate::transport::{CONNECT_TIMEOUT, Socket, Transport};
 use crate::{Plane, callback};
 
@@ -72,10 +73,14 @@ impl Credentials {
     async fn introduce(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
         let mut connection = match &self.tls {
             None => Transport::Plain(stream),
-            Some(tls) => Transport::tls(tls.connect(host, Socket::new(stream)).await.map_err(|error| match error {
-                HandshakeError::Io(error) => error,
-                HandshakeError::Refused(_) => refused(error),
-            })?),
+            Some(tls) => Transport::tls(
+                tls.connect_offering(host, Socket::new(stream), vec![NODE_PROTOCOL.to_vec()]).await.map_err(
+                    |error| match error {
+                        HandshakeError::Io(error) => error,
+                        HandshakeError::Refused(_) => refused(error),
+                    },
+                )?,
+            ),
         };
         let mechanism = self.login.as_ref().map_or("", |login| login.mechanism().name());
         connection.write_all(handshake::PREAMBLE).await?;

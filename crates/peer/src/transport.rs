@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
+use vltava_host::net::buffers::SocketBuffers;
 use vltava_host::net::{Detached, TcpStream};
 
 /// How long connecting to one address may take.
@@ -53,6 +54,15 @@ impl Transport {
             TlsStream::Server(server) => server.get_mut().1.set_buffer_limit(limit),
         }
         Self::Tls(stream)
+    }
+
+    /// The kernel's buffers of this connection.
+    #[must_use]
+    pub fn buffers(&self) -> Option<SocketBuffers> {
+        match self {
+            Self::Plain(stream) => Some(SocketBuffers::of(stream)),
+            Self::Tls(tls) => tls.get_ref().0.stream.as_ref().map(SocketBuffers::of),
+        }
     }
 
     pub(crate) fn detach(self) -> io::Result<DetachedTransport> {
@@ -100,6 +110,10 @@ impl AsyncRead for Socket {
         let count = read_ahead.len().min(buffer.remaining());
         buffer.put_slice(&read_ahead[..count]);
         read_ahead.advance(count);
+        // After a short read, the next one may be a long poll away.
+        if read_ahead.is_empty() && read_ahead.capacity() > 0 {
+            *read_ahead = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 }

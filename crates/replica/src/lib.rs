@@ -12,6 +12,7 @@ pub mod coordinator_log;
 mod dirty_set;
 pub mod disk;
 mod isr;
+pub mod memory;
 pub mod metrics;
 pub mod partition;
 mod partition_config;

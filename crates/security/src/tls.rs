@@ -19,7 +19,7 @@ mod tests;
 mod trust;
 mod verifier;
 
-pub use acceptor::{Accepted, Acceptor, ClientAuth};
+pub use acceptor::{Accepted, Acceptor, ClientAuth, Hello};
 pub use authority::{CertificateAuthority, Issued};
 pub use certificate::{CertificateInfo, StoreKind};
 pub use connector::Connector;

@@ -9,6 +9,9 @@ const MMAP_THRESHOLD_BYTES: c_int = 4 << 20;
 /// record buffers to the kernel many times a second and faults them in again.
 const TRIM_THRESHOLD_BYTES: c_int = 16 << 20;
 
+/// A small container on a large machine cannot afford the free memory of an arena for each core.
+const MEMORY_PER_ARENA_BYTES: u64 = 256 << 20;
+
 /// Limits the number of arenas, their largest buffer and the free memory that they keep. A limit that the operator has set
 /// stays. Call it before any thread starts.
 ///
@@ -16,7 +19,8 @@ const TRIM_THRESHOLD_BYTES: c_int = 16 << 20;
 /// memory that its threads ever used, so a busy broker would grow to more than twice its working set.
 pub fn configure() {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let arenas = c_int::try_from(cores.max(2)).unwrap_or(c_int::MAX);
+    let affordable = vltava_host::memory::limit_bytes() / MEMORY_PER_ARENA_BYTES;
+    let arenas = c_int::try_from(affordable.min(cores as u64).max(2)).unwrap_or(c_int::MAX);
     let tunables = std::env::var("GLIBC_TUNABLES").unwrap_or_default();
     for (parameter, value, tunable, variable) in [
         (libc::M_ARENA_MAX, arenas, "arena_max", "MALLOC_ARENA_MAX"),

@@ -26,7 +26,7 @@ use crate::shards::for_large_request;
 use budget::PRIVATE_BYTES;
 pub(crate) use budget::{Budget, RequestMemory};
 use error_responses::ErrorResponse;
-pub(crate) use pool::{Lease, READ_TIMEOUT};
+pub(crate) use pool::{Lease, Pool, READ_TIMEOUT, Share};
 
 /// The memory of one request entry: its decoded form, its part of the response, and the handler's state. Fetch needs
 /// the most.
@@ -55,7 +55,7 @@ const BYTES_PER_UNIT: usize = 8 << 10;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A JoinGroup or SyncGroup may wait for minutes. After this long it is part of its group's state and leaves the pool.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts or refuses a request. Returns `None` if no response can express the refusal; it is then logged, and the
 /// connection closes.

@@ -1,5 +1,7 @@
-//! AlterClientQuotas: sets and removes quotas of users and client ids (KIP-546). A quota that brokers would not enforce
-//! is refused.
+//! AlterClientQuotas: sets and removes quotas of users, client ids and addresses (KIP-546). A quota that brokers would
+//! not enforce is refused.
+
+mod ips;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,11 +36,16 @@ pub async fn handle(context: &AccessContext<'_>, request: AlterClientQuotasReque
         by_entity
             .entry(parts(entry))
             .and_modify(|item| *item = Err(invalid("Ignoring duplicate entity")))
-            .or_insert_with_key(|parts| read(parts, &entry.ops));
+            .or_insert(Ok(&entry.ops[..]));
     }
-    let (entities, items): (Vec<_>, Vec<_>) = by_entity.into_iter().unzip();
-    let results = alter(context, &items, request.validate_only).await;
-    let entries = entities.iter().zip(&results).map(|(parts, result)| write(parts, result));
+    let (of_ips, of_clients): (Vec<_>, Vec<_>) = by_entity.into_iter().partition(|(parts, _)| parts.contains_key(IP));
+    let items: Vec<_> = of_clients.iter().map(|(parts, operations)| read(parts, operations.clone()?)).collect();
+    let mut results = alter(context, &items, request.validate_only).await;
+    if !of_ips.is_empty() {
+        let items = of_ips.iter().map(|(parts, operations)| ips::read(parts, operations.clone()?)).collect();
+        results.extend(ips::alter(context, items, request.validate_only).await);
+    }
+    let entries = of_clients.iter().chain(&of_ips).zip(&results).map(|((parts, _), result)| write(parts, result));
     make!(AlterClientQuotasResponse { entries: entries.collect() })
 }
 
@@ -106,17 +113,13 @@ fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, Con
         match *kind {
             QuotaEntity::USER => entity.user = name,
             QuotaEntity::CLIENT_ID => entity.client_id = name,
-            IP => return Err(invalid("Quotas for IP addresses are not supported. Use max.connections.per.ip.")),
             other => return Err(invalid(format!("Unhandled client quota entity type: {other}"))),
         }
     }
-    let mut seen = BTreeSet::new();
+    check_distinct(operations)?;
     let mut changes = BTreeMap::new();
     for operation in operations {
         let name = operation.key.as_str();
-        if !seen.insert(name) {
-            return Err(invalid(format!("Duplicate quota key {name} not updating quota for this entity")));
-        }
         match QuotaKey::from_name(name) {
             Some(key) => drop(changes.insert(key, (!operation.remove).then_some(QuotaValue(operation.value)))),
             // As in Kafka, removing a quota that is not set succeeds, whatever its key.
@@ -132,6 +135,14 @@ fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, Con
     }
     let alteration = QuotaAlteration { entity, changes };
     alteration.check().map(|()| alteration)
+}
+
+fn check_distinct(operations: &[OpData]) -> Result<(), ControllerError> {
+    let mut seen = BTreeSet::new();
+    match operations.iter().map(|operation| operation.key.as_str()).find(|name| !seen.insert(*name)) {
+        Some(name) => Err(invalid(format!("Duplicate quota key {name} not updating quota for this entity"))),
+        None => Ok(()),
+    }
 }
 
 fn write(parts: &Parts<'_>, result: &Result<(), ControllerError>) -> alter_client_quotas_response::EntryData {

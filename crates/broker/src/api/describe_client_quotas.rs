@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_acl::Operation;
 use vltava_metadata::controller::ControllerError;
-use vltava_metadata::quotas::{QuotaEntity, QuotaValues};
+use vltava_metadata::quotas::{IpQuota, QuotaEntity, QuotaValues};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_client_quotas_request::ComponentData;
 use vltava_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
@@ -14,7 +14,7 @@ use vltava_types::ErrorCode;
 use crate::api::access::{Access, AccessContext};
 use crate::api::refused::{error_fields, refuse};
 
-/// Kafka's entity type for connection quotas. No entity has it here.
+/// Kafka's entity type for connection quotas.
 pub const IP: &str = "ip";
 
 const MATCH_EXACT: i8 = 0;
@@ -35,7 +35,9 @@ pub const ACCESS: Access<DescribeClientQuotasRequest> =
 pub async fn handle(context: &AccessContext<'_>, request: DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
     respond(read(&request.components).map(|filter| {
         let quotas = context.image.client_quotas.iter();
-        quotas.filter(|(entity, _)| matches(&filter, request.strict, entity)).map(write).collect()
+        let of_clients = quotas.filter(|(entity, _)| matches(&filter, request.strict, entity)).map(write);
+        let of_ips = context.image.client_quotas.ips().filter(|quota| matches_ip(&filter, request.strict, quota));
+        of_clients.chain(of_ips.map(write_ip)).collect()
     }))
 }
 
@@ -88,6 +90,22 @@ fn matches(filter: &BTreeMap<&str, Wanted<'_>>, is_strict: bool, entity: &QuotaE
         None => false,
     });
     matching.count() == filter.len() && (!is_strict || entity.parts().count() == filter.len())
+}
+
+fn matches_ip(filter: &BTreeMap<&str, Wanted<'_>>, is_strict: bool, quota: &IpQuota) -> bool {
+    match filter.get(IP) {
+        Some(Wanted::Only(name)) => {
+            name.map(str::parse).transpose().is_ok_and(|address| IpQuota::new(address, quota.rate) == *quota)
+        }
+        Some(Wanted::Any) => true,
+        None => filter.is_empty() && !is_strict,
+    }
+}
+
+fn write_ip(quota: IpQuota) -> EntryData {
+    let entity = make!(EntityData { entity_type: IP.into(), entity_name: quota.address.as_deref().map(Into::into) });
+    let values = quota.rate.iter().map(|rate| make!(ValueData { key: IpQuota::KEY.into(), value: f64::from(*rate) }));
+    make!(EntryData { entity: vec![entity], values: values.collect() })
 }
 
 fn write((entity, values): (&QuotaEntity, &QuotaValues)) -> EntryData {

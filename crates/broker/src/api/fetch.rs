@@ -42,6 +42,9 @@ const FUTURE_REPLICA: i32 = -3;
 /// The memory of one partition of a waiting request, excluding its topic name.
 const WAITING_PARTITION_BYTES: usize = 512;
 
+/// A request that found no memory for its records ends after this long, so that its client asks again.
+const MEMORY_BACKOFF: Duration = Duration::from_millis(250);
+
 /// A list that needs no allocation for a request with few partitions.
 type PerPartition<T> = SmallVec<[T; 8]>;
 
@@ -278,6 +281,8 @@ struct Target {
     aborted: Vec<AbortedTransaction>,
     /// The records are being downloaded from the object store.
     is_pending: bool,
+    /// The last read could not afford a large first batch.
+    lacked_memory: bool,
 }
 
 impl Target {
@@ -298,6 +303,7 @@ impl Target {
             result,
             aborted: vec![],
             is_pending: false,
+            lacked_memory: false,
         }
     }
 
@@ -380,9 +386,13 @@ impl Target {
                 let read = move || {
                     // Other reads may have used up memory while this one was queued.
                     let max_copied_bytes = request.max_copied_bytes.min(unsent_records.share());
-                    partition.fetch(&ReadRequest { max_copied_bytes, ..request })
+                    let lacked_memory = unsent_records.is_exhausted();
+                    let at_least_one_batch = request.at_least_one_batch && !lacked_memory;
+                    (partition.fetch(&ReadRequest { max_copied_bytes, at_least_one_batch, ..request }), lacked_memory)
                 };
-                disk.cold_reads.run(read).await
+                let (read, lacked_memory) = disk.cold_reads.run(read).await;
+                self.lacked_memory = lacked_memory;
+                read
             }
             Err(error) => Err(error),
         };
@@ -418,6 +428,8 @@ async fn read_until(
     if is_enough(broker, targets, limits) || Instant::now() >= deadline {
         return;
     }
+    let lacked_memory = targets.iter().any(|target| target.lacked_memory);
+    let deadline = if lacked_memory { deadline.min(Instant::now() + MEMORY_BACKOFF) } else { deadline };
     context.budget.shrink_to(waiting_bytes(plan));
     let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, context.budget.contended()));
     let changed = Arc::new(Notify::new());

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// The limit for all responses together. Above it, a response still gets [`MIN_SHARE`] or its first batch.
+/// Above this, or above half of the limit, a response gets only [`MIN_SHARE`] or its first batch.
 const MAX_BYTES: usize = 256 << 20;
 
 /// The limit for one response.
@@ -17,9 +17,10 @@ pub const MAX_SHARE: usize = 4 << 20;
 const MIN_SHARE: usize = 64 << 10;
 
 /// Counts the bytes of unsent records.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct UnsentRecords {
     bytes: Arc<AtomicUsize>,
+    limit: usize,
 }
 
 /// Records that are counted until the last reference to any part of them is dropped.
@@ -29,9 +30,18 @@ struct Counted {
 }
 
 impl UnsentRecords {
+    pub fn new(limit: usize) -> Self {
+        Self { bytes: Arc::default(), limit }
+    }
+
+    /// Whether a response must do without a first batch that exceeds its share.
+    pub fn is_exhausted(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= self.limit
+    }
+
     /// How many bytes a new response may copy. Concurrent reads do not account for each other.
     pub fn share(&self) -> usize {
-        MAX_BYTES.saturating_sub(self.bytes.load(Ordering::Relaxed)).clamp(MIN_SHARE, MAX_SHARE)
+        MAX_BYTES.min(self.limit / 2).saturating_sub(self.bytes.load(Ordering::Relaxed)).clamp(MIN_SHARE, MAX_SHARE)
     }
 
     /// Wraps `records` so that they are counted until they are sent or dropped.
@@ -64,7 +74,7 @@ mod tests {
 
     #[test]
     fn shares_are_small_while_clients_leave_much_unread() {
-        let unsent = UnsentRecords::default();
+        let unsent = UnsentRecords::new(2 * MAX_BYTES);
         let unread = unsent.count(Bytes::from(vec![0; MAX_BYTES - MAX_SHARE]));
         assert_eq!(unsent.share(), MAX_SHARE);
         let mut being_sent = unsent.count(Bytes::from(vec![0; MAX_SHARE - MIN_SHARE - 1]));

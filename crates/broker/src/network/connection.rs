@@ -4,11 +4,12 @@
 //! request's wait for replication overlaps with later requests.
 //!
 //! A connection's memory is bounded:
-//! - `socket.request.max.bytes` limits a frame, and is checked before any allocation. The buffer grows with the bytes
-//!   received, not with the declared length.
+//! - `socket.request.max.bytes` limits a frame, and is checked before any allocation. A large frame waits for
+//!   [`super::frame_pools`].
 //! - Unread responses are limited to [`MAX_UNWRITTEN_BYTES`] plus one response.
 //! - `vltava.connection.max.requests.in.flight` limits the requests in flight.
 //! - [`admission`] limits what a request allocates.
+//! - [`super::buffers`] limits what waits in all connections together.
 
 mod discovery;
 mod encrypted;
@@ -36,13 +37,12 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
-use crate::api::admission::{self, Budget};
+use crate::api::admission::{self, Budget, HANDOVER_TIMEOUT, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
 use crate::network::connection::discovery::Discovery;
 use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
-pub(crate) use crate::network::connection::reader::LargeFrames;
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
 use crate::network::stopped;
@@ -139,6 +139,8 @@ async fn exchange(
     let idle = network.connections_max_idle;
     let Accepted { transport, first_bytes, principal, sasl } = accepted;
     let (responses, queued) = response_queue(network.max_requests_in_flight);
+    let socket = if let Stream::Socket(socket) = &transport { socket.buffers() } else { None };
+    let is_tls = matches!(transport, Stream::Socket(Transport::Tls(_)));
     let (read_half, mut writer): (Box<dyn AsyncRead + Send + Unpin>, _) = match transport {
         Stream::Socket(Transport::Plain(stream)) => {
             let (read_half, write_half) = stream.into_split();
@@ -157,8 +159,16 @@ async fn exchange(
             (Box::new(read_half), task::spawn(writer))
         }
     };
-    let mut frames =
-        FrameReader::new(read_half, first_bytes, network.socket_request_max_bytes, broker.large_frames.clone());
+    let mut frames = FrameReader::new(
+        read_half,
+        first_bytes,
+        network.socket_request_max_bytes,
+        broker.frames.clone(),
+        responses.usage(),
+    );
+    // Declared after `frames`, which keeps the socket open, so that it is dropped first.
+    let _registration = socket
+        .map(|socket| broker.connection_buffers.register(socket, is_tls, responses.usage(), writer.abort_handle()));
 
     let ended = tokio::select! {
         biased;
@@ -207,7 +217,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
         };
         let Some(frame) = frame else { return Ok(()) };
 
-        let Frame { bytes, permits } = frame;
+        let Frame { bytes, mut share } = frame;
         let incoming = frame::read_header(bytes);
         if let Some(session) = &mut session {
             if let Ok(Incoming::Request { header, body }) = &incoming
@@ -247,6 +257,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     biased;
                     never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
                     answer = begin(&caller, &context, &header, body) => answer,
+                    never = release_while_waiting(&mut share, header.api) => match never {},
                 };
                 let answer = answer.map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
@@ -262,7 +273,8 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             Ok(Incoming::ApiVersionsTooNew { correlation_id }) => Answer::Frame(api_versions::too_new(correlation_id)),
             Err(error) => return Err(Ended::Refused { refusal: error.into(), client_id: String::new() }),
         };
-        drop(permits);
+        frames.on_served();
+        drop(share);
         responses.send(answer).await;
         if !meter.delay().is_zero() && tokio::time::timeout(meter.delay(), stopped(stopping)).await.is_ok() {
             return Ok(());
@@ -271,7 +283,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
 }
 
 /// The next frame, or `None` if the client closed the connection. The idle timeout does not apply while requests are in
-/// flight.
+/// flight, or while a frame is arriving or waits for memory.
 async fn next_frame<R: AsyncRead + Unpin>(
     frames: &mut FrameReader<R>,
     responses: &ResponseQueue,
@@ -279,12 +291,22 @@ async fn next_frame<R: AsyncRead + Unpin>(
 ) -> Result<Option<Frame>, Ended> {
     let Some(idle) = idle else { return Ok(frames.next().await?) };
     loop {
+        let received = frames.received_bytes();
         match tokio::time::timeout(idle, frames.next()).await {
             Ok(frame) => return Ok(frame?),
-            Err(_) if responses.has_unwritten() => {}
+            Err(_) if responses.has_unwritten() || frames.is_pushed_back() || frames.received_bytes() != received => {}
             Err(_) => return Err(Ended::Idle),
         }
     }
+}
+
+/// A request that waits for other clients must not keep the memory that their frames need.
+async fn release_while_waiting(share: &mut Option<Share>, api: ApiKey) -> Infallible {
+    if share.is_some() && matches!(api, ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::JoinGroup | ApiKey::SyncGroup) {
+        tokio::time::sleep(HANDOVER_TIMEOUT).await;
+        *share = None;
+    }
+    std::future::pending().await
 }
 
 /// A ShareFetch must acquire nothing for a client that has gone, because that would count towards the delivery limit.

@@ -22,7 +22,9 @@ use vltava_host::task::{self, JoinHandle};
 use vltava_host::{data_threads, fs};
 use vltava_peer::gate::Gate;
 use vltava_peer::listener::SecuredListener;
+use vltava_peer::pacer::Pacer;
 use vltava_peer::server::Acceptor;
+use vltava_replica::memory::MemoryBudget;
 
 use crate::Broker;
 use crate::api::ConnectionInfo;
@@ -31,6 +33,7 @@ use crate::network::connection::Accepted;
 use crate::network::server::limits::{Bounds, ConnectionLimits, Slot, TooMany};
 use crate::network::stream::Stream;
 use crate::network::{connection, stopped};
+use crate::quotas::connection_rate::Verdict;
 use crate::security::Security;
 
 /// The backoff after `accept` fails, typically for lack of file descriptors.
@@ -51,6 +54,7 @@ pub struct Server {
     stopping: watch::Sender<bool>,
     accepting: Vec<JoinHandle<()>>,
     security: Arc<Security>,
+    handshakes: Arc<Pacer>,
 }
 
 /// How one listener receives its connections.
@@ -68,13 +72,39 @@ struct Shared {
     stopping: watch::Receiver<bool>,
     limits: Arc<ConnectionLimits>,
     config: Arc<BrokerConfig>,
+    memory: MemoryBudget,
+    handshakes: Arc<Pacer>,
 }
 
 impl Shared {
-    /// Takes a connection slot. Until the broker is open, only the static limits are known.
-    fn admit(&self, ip: IpAddr) -> Result<Slot, TooMany> {
+    /// Takes a connection slot, and waits for the limits on the rate of connections. `None` if the connection must close.
+    async fn admit(&self, info: &ConnectionInfo) -> Option<Slot> {
+        let broker = self.broker.borrow().clone();
+        let refuse = |limit: TooMany| {
+            if let Some(counters) = broker.as_ref().and_then(|broker| broker.counters.listeners().get(&info.listener)) {
+                counters.over_limit.fetch_add(1, Ordering::Relaxed);
+            }
+            if self.limits.should_log_rejection(Instant::now()) {
+                warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
+            }
+        };
+        let slot = self.take_slot(info.peer.ip()).map_err(refuse).ok()?;
+        match broker.as_ref().map(|broker| broker.quotas.on_connection(&self.config, &broker.image(), info)) {
+            Some(Verdict::CloseAfter(delay)) => {
+                refuse(TooMany::Rate);
+                tokio::time::sleep(delay).await;
+                return None;
+            }
+            Some(Verdict::ServeAfter(delay)) if !delay.is_zero() => tokio::time::sleep(delay).await,
+            Some(Verdict::ServeAfter(_)) | None => {}
+        }
+        Some(slot)
+    }
+
+    /// Until the broker is open, only the static limits are known.
+    fn take_slot(&self, ip: IpAddr) -> Result<Slot, TooMany> {
         let image = self.broker.borrow().as_ref().map(|broker| broker.image()).unwrap_or_default();
-        self.limits.admit(ip, Bounds::new(&self.config.with_image(&image), ip, fs::max_open_files()))
+        self.limits.admit(ip, Bounds::new(&self.config.with_image(&image), ip, fs::max_open_files(), self.memory))
     }
 }
 
@@ -93,12 +123,21 @@ impl Server {
     ) -> io::Result<Self> {
         let (broker, is_open) = watch::channel(None);
         let (stopping, is_stopping) = watch::channel(false);
-        let shared =
-            Shared { broker: is_open, stopping: is_stopping, limits: Arc::default(), config: Arc::new(config.clone()) };
-        let mut server = Self { addresses: BTreeMap::new(), broker, stopping, accepting: Vec::new(), security };
+        let shared = Shared {
+            broker: is_open,
+            stopping: is_stopping,
+            limits: Arc::default(),
+            config: Arc::new(config.clone()),
+            memory: MemoryBudget::new(config),
+            handshakes: Arc::default(),
+        };
+        let handshakes = Arc::clone(&shared.handshakes);
+        let mut server =
+            Self { addresses: BTreeMap::new(), broker, stopping, accepting: Vec::new(), security, handshakes };
         for listener in &config.listeners {
             let secured = server.security.listener(&listener.name).expect("every listener was loaded");
             let gate = peers.clone().and_then(|peers| server.security.gate(&listener.name, peers));
+            let gate = gate.map(|gate| gate.paced(Arc::clone(&shared.handshakes)));
             let listener_security = ListenerSecurity { listener: Arc::clone(secured), gate };
             for socket in bind(listener).await? {
                 let address = socket.local_addr()?;
@@ -130,6 +169,7 @@ impl Server {
             warn!("{warning}");
         }
         broker.security.get_or_init(|| Arc::clone(&self.security));
+        broker.handshake_pacer.get_or_init(|| Arc::clone(&self.handshakes));
         self.broker.send_replace(Some(broker));
     }
 
@@ -192,7 +232,7 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
                     let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                     let info = ConnectionInfo { peer, listener: name.clone() };
                     let connection = admit(stream, info, listener_security.clone(), shared.clone());
-                    connections.spawn_on(connection, &data_threads::runtime(thread));
+                    connections.spawn_on(task::pausable(connection), &data_threads::runtime(thread));
                     thread = (thread + 1) % data_threads::count();
                 }
                 Err(error) => {
@@ -228,7 +268,7 @@ async fn admit(stream: Detached, info: ConnectionInfo, listener_security: Listen
     connection::serve(broker, info, accepted, shared.stopping).await;
 }
 
-/// Runs the TLS handshake and takes a connection slot. `None` if no slot is free, or if the connection is from another
+/// Runs the TLS handshake and takes a connection slot. `None` if a limit forbids it, or if the connection is from another
 /// node.
 async fn receive(
     stream: Detached,
@@ -237,31 +277,17 @@ async fn receive(
     shared: &Shared,
 ) -> io::Result<Option<(Accepted, Slot)>> {
     let stream = stream.attach()?;
-    let take_slot = || {
-        let admitted = shared.admit(info.peer.ip());
-        if admitted.is_err()
-            && let Some(broker) = &*shared.broker.borrow()
-            && let Some(counters) = broker.counters.listeners().get(&info.listener)
-        {
-            counters.over_limit.fetch_add(1, Ordering::Relaxed);
-        }
-        if let Err(limit) = &admitted
-            && shared.limits.should_log_rejection(Instant::now())
-        {
-            warn!(peer = %info.peer, listener = info.listener, "connection refused: {limit}");
-        }
-        admitted.ok()
-    };
     let ((transport, principal, first_bytes), slot) = match &listener_security.gate {
         // The limits do not apply to nodes, so on a shared listener the slot is taken only after the first bytes.
         Some(gate) => {
             let Some(offered) = gate.offer(stream, info.peer).await? else { return Ok(None) };
-            let Some(slot) = take_slot() else { return Ok(None) };
+            let Some(slot) = shared.admit(info).await else { return Ok(None) };
             (offered, slot)
         }
         None => {
-            let Some(slot) = take_slot() else { return Ok(None) };
-            let (transport, principal) = listener_security.listener.accept(stream, info.peer).await?;
+            let Some(slot) = shared.admit(info).await else { return Ok(None) };
+            let (transport, principal) =
+                listener_security.listener.accept_paced(stream, info.peer, Some(&shared.handshakes), || ()).await?;
             ((transport, principal, Vec::new()), slot)
         }
     };

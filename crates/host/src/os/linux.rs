@@ -3,11 +3,13 @@
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::{AsFd, AsRawFd as _, RawFd};
 
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::ReadWriteFlags;
 use rustix::process::Signal;
+
+use crate::net::buffers::Limit;
 
 pub fn drop_from_cache(file: &File, position: u64, bytes: NonZeroU64) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, position, Some(bytes), Advice::DontNeed)?)
@@ -49,4 +51,45 @@ pub fn dirty_bytes() -> Option<u64> {
         memory.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok())
     };
     Some((kibibytes("Dirty:")? + kibibytes("Writeback:")?) << 10)
+}
+
+/// The memory of a socket's receive queue and of its send queue.
+pub fn socket_memory(socket: RawFd) -> (usize, usize) {
+    let mut info = [0_u32; 6];
+    let mut length = size_of_val(&info) as libc::socklen_t;
+    // SAFETY: The kernel writes at most `length` bytes, which is the size of `info`.
+    #[allow(unsafe_code, reason = "neither socket2 nor rustix wraps SO_MEMINFO")]
+    let _ = unsafe {
+        libc::getsockopt(socket, libc::SOL_SOCKET, libc::SO_MEMINFO, info.as_mut_ptr().cast(), &raw mut length)
+    };
+    let [rmem_alloc, .., wmem_queued] = info;
+    (rmem_alloc as usize, wmem_queued as usize)
+}
+
+pub fn limit_socket(socket: RawFd, limit: Limit) {
+    let int = |bytes: usize| libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
+    let set = |level, name, value: &[libc::c_int]| {
+        // SAFETY: The kernel reads only the bytes of `value`.
+        #[allow(unsafe_code, reason = "the wrappers need a borrow of the socket")]
+        let _ = unsafe {
+            libc::setsockopt(socket, level, name, value.as_ptr().cast(), size_of_val(value) as libc::socklen_t)
+        };
+    };
+    match limit {
+        Limit::Unsent(bytes) => set(libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, &[int(bytes)]),
+        // The kernel doubles the value.
+        Limit::Received(bytes) => set(libc::SOL_SOCKET, libc::SO_RCVBUF, &[int(bytes / 2)]),
+        Limit::DiscardOnClose => set(libc::SOL_SOCKET, libc::SO_LINGER, &[1, 0]),
+    }
+}
+
+/// The calling thread's id in `/proc`.
+pub fn thread_id() -> Option<u32> {
+    std::fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
+}
+
+/// Whether a thread of this process is running or waits for a CPU.
+pub fn is_runnable(thread_id: u32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
 }

@@ -3,11 +3,13 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::num::NonZeroU64;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, RawFd};
 use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use rustix::process::{Signal, getpid, getppid, kill_process};
+
+use crate::net::buffers::Limit;
 
 const MAX_COPY_BYTES: usize = 256 << 10;
 
@@ -61,4 +63,22 @@ pub fn start_writeback(_file: &File, _position: u64, _bytes: u64) {}
 /// No portable call reports them.
 pub fn dirty_bytes() -> Option<u64> {
     None
+}
+
+/// No portable call reports it.
+pub fn socket_memory(_socket: RawFd) -> (usize, usize) {
+    (0, 0)
+}
+
+/// Buffers that cannot be measured are left to the system.
+pub fn limit_socket(_socket: RawFd, _limit: Limit) {}
+
+/// Only [`is_runnable`] would need it.
+pub fn thread_id() -> Option<u32> {
+    None
+}
+
+/// No portable call reports a thread's state.
+pub fn is_runnable(_thread_id: u32) -> bool {
+    false
 }

@@ -81,6 +81,13 @@ fn the_fallback_never_claims_to_have_synced_a_file_system() {
     assert_eq!(super::portable::dirty_bytes(), None);
 }
 
+#[test]
+fn the_fallback_knows_nothing_about_sockets_and_threads() {
+    super::portable::limit_socket(-1, crate::net::buffers::Limit::DiscardOnClose);
+    assert_eq!(super::portable::socket_memory(-1), (0, 0));
+    assert!(!super::portable::thread_id().is_some_and(super::portable::is_runnable));
+}
+
 fn unlinked_file(contents: &[u8]) -> File {
     let path = std::env::temp_dir().join(format!("vltava-os-{:016x}", crate::random::u64()));
     let file = File::create_new(&path).unwrap();

@@ -5,7 +5,7 @@ use vltava_acl::{AclBinding, AclFilter, Operation, PatternFilter, PatternType, P
 use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::controller::security::{QuotaAlteration, ScramAlteration};
-use crate::quotas::{EntityName, QuotaEntity, QuotaKey};
+use crate::quotas::{EntityName, IpQuota, QuotaEntity, QuotaKey};
 use crate::scram::{ScramCredential, ScramMechanism};
 
 /// An enumeration of the ACL model: one byte, its code in Kafka's protocol.
@@ -41,4 +41,5 @@ wire_struct! { ScramAlteration { user, mechanism, credential } }
 wire_enum! { EntityName { 0 => Absent {}, 1 => Default {}, 2 => Named { 0: name } } }
 wire_enum! { QuotaKey { 0 => ProducerByteRate {}, 1 => ConsumerByteRate {}, 2 => RequestPercentage {} } }
 wire_struct! { QuotaEntity { user, client_id } }
+wire_struct! { IpQuota { address, rate } }
 wire_struct! { QuotaAlteration { entity, changes } }

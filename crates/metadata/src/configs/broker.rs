@@ -40,9 +40,8 @@ const NEED_RESTART: [&str; 2] = ["listener.security.protocol.map", "listeners"];
 const STATIC_TUNING: [&str; 2] = ["num.recovery.threads.per.data.dir", "num.replica.fetchers"];
 
 /// Dynamic in Kafka and not implemented here. These are not tuning: an operator who sets one relies on its effect.
-const NOT_TUNING: [&str; 5] = [
+const NOT_TUNING: [&str; 4] = [
     "cordoned.log.dirs",
-    "max.connection.creation.rate",
     "max.decompressed.message.bytes",
     "metric.reporters",
     "transaction.partition.verification.enable",
@@ -61,6 +60,13 @@ impl ConfigDef {
     #[must_use]
     pub fn is_security_setting(&self) -> bool {
         security::TABLE.iter().any(|config| config.name == self.name)
+    }
+
+    /// Whether this broker config takes effect under `name`, which may have a listener's prefix.
+    #[must_use]
+    pub fn is_honoured_as(&self, name: &str) -> bool {
+        let is_per_listener = self.is_security_setting() || self.name == "max.connection.creation.rate";
+        self.is_honoured && (self.name == name || is_per_listener)
     }
 
     /// Whether a running broker applies a change of this broker config.
@@ -340,7 +346,11 @@ const GENERAL: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("How long the files of a deleted segment stay."),
-    int("max.connection.creation.rate", "2147483647", Medium).cluster_wide(),
+    int("max.connection.creation.rate", "2147483647", Medium)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("New client connections per second; further ones wait. With a listener's prefix, a limit for that listener."),
     int("max.connections", "2147483647", Medium)
         .at_least(0)
         .cluster_wide()
@@ -438,7 +448,9 @@ const GENERAL: &[ConfigDef] = &[
         .honoured()
         .doc("How long a partition remembers an idle producer."),
     int("producer.purgatory.purge.interval.requests", "1000", Medium),
-    long("queued.max.request.bytes", "-1", Medium),
+    long("queued.max.request.bytes", "-1", Medium)
+        .honoured()
+        .doc("The memory for requests that are being read or served. If not positive, a share of vltava.memory.bytes."),
     int("queued.max.requests", "500", High).at_least(1),
     int("quota.window.num", "11", Low).at_least(1).honoured().doc("A client may use one window fewer than this of its quota at once."),
     int("quota.window.size.seconds", "1", Low).at_least(1).honoured().doc("The length of a quota window."),
@@ -597,6 +609,10 @@ const GENERAL: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("No retention or compaction runs before this Unix time. A recovery of the quorum sets it."),
+    long("vltava.memory.bytes", "0", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The memory that a broker divides among its pools, at least 256 MiB. 0 is the limit of its container, or the machine's memory."),
     long("vltava.metadata.reserve.bytes", "16777216", Medium)
         .at_least(0)
         .honoured()
@@ -611,7 +627,7 @@ const GENERAL: &[ConfigDef] = &[
     long("vltava.request.max.memory.bytes", "268435456", Medium)
         .at_least(16_777_216)
         .honoured()
-        .doc("A request that would take more memory to serve is refused. All large requests together take at most twice this."),
+        .doc("A request that would take more memory to serve is refused. All large requests together take at most twice this. If unset, at most an eighth of vltava.memory.bytes."),
     string("vltava.schema.registry.listener", "", Medium)
         .honoured()
         .doc("Where this broker serves the schema registry, as host:port. Empty disables it."),

@@ -269,9 +269,7 @@ fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option
     let reason = match broker_config(name) {
         None if name.starts_with("vltava.") => "it is not a Vltava setting",
         Some(config) if config.is_ignored_tuning() => return None,
-        Some(config) if !config.is_honoured || (config.name != name && !config.is_security_setting()) => {
-            "it has no effect in Vltava"
-        }
+        Some(config) if !config.is_honoured_as(name) => "it has no effect in Vltava",
         Some(config) if !config.applies_without_restart() => "set it in the properties file and restart the broker",
         Some(_) if name == UNCLEAN_LEADER_ELECTION && *resource != ConfigResource::ClusterDefault => {
             "it applies to a topic or to all brokers, not to one broker"

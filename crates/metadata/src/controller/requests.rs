@@ -14,6 +14,7 @@ use super::security::{QuotaAlteration, ScramAlteration};
 use super::{FullReplicas, LogEvidence, VoterChange};
 use crate::configs::operation::ConfigOperation;
 use crate::error::ControllerError;
+use crate::quotas::IpQuota;
 use crate::record::{ConfigResource, Endpoint};
 use crate::scram::{ScramCredential, ScramMechanism};
 
@@ -36,6 +37,7 @@ pub enum ControllerRequest {
     AlterScramCredentials(Vec<ScramAlteration>),
     StoreInitialUsers(Vec<(String, ScramMechanism, ScramCredential)>),
     AlterClientQuotas { alterations: Vec<QuotaAlteration>, validate_only: bool },
+    AlterIpQuotas { quotas: Vec<IpQuota>, validate_only: bool },
     ChangeVoter(VoterChange),
     ReportFullReplicas(FullReplicas),
     ChangeMirror { name: String, change: MirrorChange },
@@ -66,6 +68,8 @@ pub enum ControllerResponse {
     StoreInitialUsers(Decided<bool>),
     /// One result for each alteration.
     AlterClientQuotas(Decided<Vec<Result<(), ControllerError>>>),
+    /// One result for each quota.
+    AlterIpQuotas(Decided<Vec<Result<(), ControllerError>>>),
     /// The change is recorded. The quorum carries it out afterwards.
     ChangeVoter(Result<(), ControllerError>),
     ReportFullReplicas(Result<(), ControllerError>),

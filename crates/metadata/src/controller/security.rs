@@ -1,6 +1,7 @@
 //! Decisions on ACLs, SCRAM credentials and client quotas, and the limits and the feature level that they share.
 
 mod acls;
+mod ip_quotas;
 mod quotas;
 mod scram;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use crate::features::SECURITY_VERSION;
 use crate::image::ClusterImage;
 
 pub use acls::check_acl;
+pub use ip_quotas::check_ip_quotas_enabled;
 pub use quotas::QuotaAlteration;
 pub use scram::ScramAlteration;
 

@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::mapping::MappingRules;
 use super::reload::{Reloading, Stores};
@@ -28,6 +28,20 @@ pub struct Acceptor {
     config: Arc<Reloading<ServerConfig>>,
     client_auth: ClientAuth,
     rules: Arc<MappingRules>,
+}
+
+/// A connection whose ClientHello has arrived. The costly part of its handshake has not begun.
+pub struct Hello<S>(StartHandshake<S>);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Hello<S> {
+    pub async fn read(stream: S) -> Result<Self, HandshakeError> {
+        Ok(Self(LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?))
+    }
+
+    /// Whether the client offers this application protocol (ALPN).
+    pub fn offers(&self, protocol: &[u8]) -> bool {
+        self.0.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == protocol))
+    }
 }
 
 /// A connection after its handshake.
@@ -72,8 +86,18 @@ impl Acceptor {
 
     /// Runs the handshake with the current certificates.
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<Accepted<S>, HandshakeError> {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.config.current().config));
-        let stream = acceptor.accept(stream).await?;
+        self.respond(Hello::read(stream).await?, ()).await
+    }
+
+    /// Completes a handshake. `permit` is dropped after the signature, before any wait for the client.
+    pub async fn respond<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        hello: Hello<S>,
+        permit: impl Sized,
+    ) -> Result<Accepted<S>, HandshakeError> {
+        let signed = hello.0.into_stream(Arc::clone(&self.config.current().config));
+        drop(permit);
+        let stream = signed.await?;
         let unreadable = || HandshakeError::Refused("the subject of the client's certificate cannot be read".into());
         let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let subject = leaf.map(|leaf| certificate::subject(leaf).ok_or_else(unreadable)).transpose()?;

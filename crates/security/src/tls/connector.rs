@@ -52,10 +52,20 @@ impl Connector {
         host: &str,
         stream: S,
     ) -> Result<ClientStream<S>, HandshakeError> {
+        self.connect_offering(host, stream, Vec::new()).await
+    }
+
+    /// As [`Self::connect`], and offers application protocols (ALPN), which the server may ignore.
+    pub async fn connect_offering<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        stream: S,
+        protocols: Vec<Vec<u8>>,
+    ) -> Result<ClientStream<S>, HandshakeError> {
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
             .map_err(|_| HandshakeError::Refused(format!("{host:?} is not a valid host name or IP address")))?;
         self.config.refresh().await;
-        Ok(TlsConnector::from(self.client_config()).connect(name, stream).await?)
+        Ok(TlsConnector::from(self.client_config()).with_alpn(protocols).connect(name, stream).await?)
     }
 
     /// The current configuration, for libraries that run the handshake themselves.

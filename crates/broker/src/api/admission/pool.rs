@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The unit of a pool's permits.
 const PERMIT_BYTES: usize = 1024;
@@ -16,7 +16,7 @@ const STARVED_AFTER: Duration = Duration::from_secs(1);
 /// How long a client may take to read a response whose memory a starved request needs.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Pool {
+pub(crate) struct Pool {
     pub name: &'static str,
     pub capacity: usize,
     pub disconnects: AtomicU64,
@@ -53,19 +53,31 @@ impl Pool {
 
     /// Waits in order of arrival. `None` at the deadline.
     pub async fn take(self: &Arc<Self>, bytes: usize, deadline: Instant) -> Option<Share> {
+        timeout_at(deadline, self.wait_for(bytes)).await.ok()
+    }
+
+    /// Waits in order of arrival. `bytes` must not exceed the capacity.
+    pub async fn wait_for(self: &Arc<Self>, bytes: usize) -> Share {
         if let Some(share) = self.try_take(bytes) {
-            return Some(share);
+            return share;
         }
         let mut waiter = Waiter::new(self);
         let mut acquire = std::pin::pin!(Arc::clone(&self.permits).acquire_many_owned(permits_for(bytes)));
-        let acquired = match timeout_at(deadline.min(Instant::now() + STARVED_AFTER), &mut acquire).await {
+        let acquired = match timeout(STARVED_AFTER, &mut acquire).await {
             Ok(acquired) => acquired,
             Err(_) => {
                 waiter.starve();
-                timeout_at(deadline, acquire).await.ok()?
+                acquire.await
             }
         };
-        acquired.ok().map(|permit| self.share(permit))
+        self.share(acquired.expect("the semaphore is never closed"))
+    }
+
+    /// Whether a holder that is overdue must close its connection. Counts the disconnect if so.
+    pub fn revoke_if_starved(&self) -> bool {
+        let is_starved = self.starved.load(Ordering::Relaxed) > 0;
+        self.disconnects.fetch_add(u64::from(is_starved), Ordering::Relaxed);
+        is_starved
     }
 
     /// Completes when a request waits for this pool.
@@ -104,7 +116,7 @@ impl Drop for Waiter<'_> {
 }
 
 /// Memory that returns to its pool when this is dropped.
-pub(super) struct Share {
+pub(crate) struct Share {
     pub pool: Arc<Pool>,
     permit: OwnedSemaphorePermit,
     alive: Arc<()>,
@@ -145,10 +157,7 @@ impl Lease {
 
     /// Whether the connection must close to free the memory. Counts the disconnect if so.
     pub(crate) fn revoke_if_overdue(&self) -> bool {
-        let is_overdue =
-            self.is_held() && self.since.elapsed() >= READ_TIMEOUT && self.pool.starved.load(Ordering::Relaxed) > 0;
-        self.pool.disconnects.fetch_add(u64::from(is_overdue), Ordering::Relaxed);
-        is_overdue
+        self.is_held() && self.since.elapsed() >= READ_TIMEOUT && self.pool.revoke_if_starved()
     }
 }
 

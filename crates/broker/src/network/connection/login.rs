@@ -113,7 +113,7 @@ async fn attempt<R: AsyncRead + Unpin>(
     match outcome {
         Ok(session) => {
             drop(conversation);
-            channel.frames.set_limits(max_frame_bytes, broker.large_frames.clone());
+            channel.frames.set_limits(max_frame_bytes, broker.frames.clone());
             let principal = session.principal.as_str();
             info!(target: AUDIT, principal, %peer, listener, mechanism, reauthentication, "logged in");
             let outcome = if reauthentication { LoginOutcome::Reauthenticated } else { LoginOutcome::Success };

@@ -2,22 +2,22 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
-/// The buffer's usual size, and the space for later requests that is added when it grows.
+use crate::api::admission::{READ_TIMEOUT, Share};
+use crate::network::buffers::Usage;
+use crate::network::frame_pools::{FramePools, Speed};
+
+/// The buffer's usual size, and the unit in which it grows.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
 /// The most bytes of later requests to read into an enlarged buffer. They may have to be moved to its start.
 const MAX_READ_AHEAD_BYTES: usize = 64 * 1024;
-
-/// The buffer grows by this multiple of the bytes received so far, and by at most [`MAX_GROWTH_BYTES`] at a time.
-const GROWTH: usize = 8;
-const MAX_GROWTH_BYTES: usize = 1024 * 1024;
 
 /// How long an idle connection keeps an enlarged buffer. A busy producer reuses it at once, but thousands of idle
 /// connections would hold gigabytes.
@@ -25,71 +25,38 @@ const GROWN_BUFFER_KEPT: Duration = Duration::from_millis(100);
 
 const LENGTH_BYTES: usize = 4;
 
-/// A longer frame must reserve memory from the broker's [`LargeFrames`].
-const LARGE_FRAME_BYTES: usize = 1024 * 1024;
+/// A frame that receives less within [`READ_TIMEOUT`] has stalled.
+const MIN_PROGRESS_BYTES: usize = 1024;
 
-/// The minimum transfer rate of a large frame, after a grace period.
-const LARGE_FRAME_MIN_BYTES_PER_SECOND: u64 = 256 * 1024;
-const LARGE_FRAME_START: Duration = Duration::from_secs(30);
-
-/// A memory limit for large frames that all connections share, so that together they cannot exhaust the broker's
-/// memory.
-#[derive(Clone)]
-pub(crate) struct LargeFrames {
-    /// One permit per KiB.
-    permits: Arc<Semaphore>,
-    /// Longer frames need permits.
-    threshold_bytes: usize,
-    total_bytes: usize,
-}
-
-impl LargeFrames {
-    /// The limit for all large frames together. It is raised if one frame of the maximum size would not fit.
-    const BYTES: usize = 256 * 1024 * 1024;
-
-    /// A separate limit for unauthenticated clients, so that they cannot starve authenticated ones.
-    const LOGIN_BYTES: usize = 32 * 1024 * 1024;
-
-    pub(crate) fn new(max_frame_bytes: usize) -> Self {
-        Self::with(LARGE_FRAME_BYTES, Self::BYTES.max(max_frame_bytes))
-    }
-
-    /// The messages of an ordinary login are below the threshold, and so never wait.
-    pub(crate) fn for_logins() -> Self {
-        Self::with(READ_AHEAD_BYTES, Self::LOGIN_BYTES)
-    }
-
-    fn with(threshold_bytes: usize, total_bytes: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(total_bytes.div_ceil(1024))), threshold_bytes, total_bytes }
-    }
-
-    /// Reserves memory for a frame, and returns the deadline for receiving it. A connection holds at most one
-    /// reservation, for a bounded time.
-    async fn admit(&self, length: usize) -> (OwnedSemaphorePermit, Instant) {
-        let share = u32::try_from(length.min(self.total_bytes).div_ceil(1024)).expect("a frame's length is an i32");
-        let permits = Arc::clone(&self.permits).acquire_many_owned(share).await.expect("the semaphore is never closed");
-        let seconds = length as u64 / LARGE_FRAME_MIN_BYTES_PER_SECOND;
-        (permits, Instant::now() + LARGE_FRAME_START + Duration::from_secs(seconds))
-    }
-}
-
-/// A frame without its length prefix. A large frame also holds its reservation in [`LargeFrames`].
-#[derive(Debug)]
+/// A frame without its length prefix. A large frame also holds its reservation in [`FramePools`].
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
-    pub(super) permits: Option<OwnedSemaphorePermit>,
+    pub(super) share: Option<Share>,
 }
 
 /// Reads frames: `int32 length`, then that many bytes.
 pub(super) struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
-    /// The buffer's memory may be larger than usual.
-    has_grown: bool,
+    /// By how much the buffer's memory exceeds the usual size.
+    extra_bytes: usize,
+    /// Covers `extra_bytes` between frames.
+    spare: Option<Share>,
     max_frame_bytes: usize,
-    large_frames: LargeFrames,
-    /// The reservation and the deadline of the large frame that is being read.
-    reservation: Option<(OwnedSemaphorePermit, Instant)>,
+    pools: Arc<FramePools>,
+    usage: Arc<Usage>,
+    /// The large frame that is being read.
+    transfer: Option<Transfer>,
+    /// The speed of the last large frame.
+    speed: Option<Speed>,
+}
+
+struct Transfer {
+    /// Moved forward by the time that the frame waited for memory.
+    begun: Instant,
+    share: Option<Share>,
+    /// When the frame's progress is checked next, and the bytes that it must have by then.
+    due: (Instant, usize),
 }
 
 /// Why no frame could be read.
@@ -101,8 +68,8 @@ pub(super) enum ReadError {
     TooLarge { length: usize, max: usize },
     #[error("the client disconnected in the middle of a frame")]
     Truncated,
-    #[error("a frame of {length} bytes arrived too slowly")]
-    TooSlow { length: usize },
+    #[error("a frame of {length} bytes stopped arriving, and others wait for its memory (queued.max.request.bytes)")]
+    Stalled { length: usize },
     #[error("cannot read: {0}")]
     Io(#[from] io::Error),
 }
@@ -116,57 +83,71 @@ impl ReadError {
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// `first_bytes` were already read from `stream`.
-    pub(super) fn new(stream: R, first_bytes: BytesMut, max_frame_bytes: usize, large_frames: LargeFrames) -> Self {
-        Self { stream, buffer: first_bytes, has_grown: false, max_frame_bytes, large_frames, reservation: None }
+    pub(super) fn new(
+        stream: R,
+        first_bytes: BytesMut,
+        max_frame_bytes: usize,
+        pools: Arc<FramePools>,
+        usage: Arc<Usage>,
+    ) -> Self {
+        let buffer = first_bytes;
+        Self { stream, buffer, extra_bytes: 0, spare: None, max_frame_bytes, pools, usage, transfer: None, speed: None }
     }
 
     /// Changes the limits for the frames that follow.
-    pub(super) fn set_limits(&mut self, max_frame_bytes: usize, large_frames: LargeFrames) {
-        (self.max_frame_bytes, self.large_frames) = (max_frame_bytes, large_frames);
+    pub(super) fn set_limits(&mut self, max_frame_bytes: usize, pools: Arc<FramePools>) {
+        (self.max_frame_bytes, self.pools) = (max_frame_bytes, pools);
     }
 
     /// The next frame, or `None` if the client closed the connection between frames. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             let length = self.frame_length()?;
-            let wanted = match length {
-                Some(length) if self.buffer.len() >= LENGTH_BYTES + length => {
-                    self.has_grown |= length > READ_AHEAD_BYTES;
-                    self.buffer.advance(LENGTH_BYTES);
-                    let bytes = self.buffer.split_to(length).freeze();
-                    return Ok(Some(Frame { bytes, permits: self.reservation.take().map(|(permits, _)| permits) }));
-                }
-                Some(length) => LENGTH_BYTES + length - self.buffer.len(),
-                None => READ_AHEAD_BYTES - self.buffer.len(),
+            let end = match length {
+                Some(length) if self.buffer.len() >= LENGTH_BYTES + length => return Ok(Some(self.take(length))),
+                Some(length) if length > self.pools.free_bytes => self.admit(length).await,
+                Some(length) => LENGTH_BYTES + length,
+                None => READ_AHEAD_BYTES,
             };
-            if let Some(length) = length.filter(|length| *length > self.large_frames.threshold_bytes)
-                && self.reservation.is_none()
-            {
-                self.reservation = Some(self.large_frames.admit(length).await);
-            }
+            let wanted = end - self.buffer.len();
             self.make_space(wanted);
             let mut space = (&mut self.buffer).limit(wanted + MAX_READ_AHEAD_BYTES);
             let read = self.stream.read_buf(&mut space);
-            let read = match &self.reservation {
-                None if self.has_grown && length.is_none() => match tokio::time::timeout(GROWN_BUFFER_KEPT, read).await
-                {
-                    Ok(read) => read?,
-                    Err(_) => {
-                        // Keep any bytes of the next length prefix.
-                        self.buffer = BytesMut::from(&self.buffer[..]);
-                        self.has_grown = false;
-                        continue;
-                    }
-                },
-                None => read.await?,
-                Some((_, complete_by)) => tokio::time::timeout_at(*complete_by, read)
-                    .await
-                    .map_err(|_| ReadError::TooSlow { length: length.unwrap_or_default() })??,
+            let read = match &self.transfer {
+                Some(Transfer { share: Some(_), due, .. }) => timeout_at(due.0, read).await,
+                None if self.extra_bytes > 0 && length.is_none() => timeout(GROWN_BUFFER_KEPT, read).await,
+                _ => Ok(read.await),
             };
-            if read == 0 {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(ReadError::Truncated) };
+            match (read.ok().transpose()?, length) {
+                (Some(0), _) if self.buffer.is_empty() => return Ok(None),
+                (Some(0), _) => return Err(ReadError::Truncated),
+                (Some(count), _) => _ = self.usage.transferred.fetch_add(count, Relaxed),
+                (None, Some(length)) => self.check_progress(length)?,
+                (None, None) => self.shrink(),
             }
         }
+    }
+
+    /// Call it before the last frame's share is dropped. An enlarged buffer is kept only if there is spare memory for it.
+    pub(super) fn on_served(&mut self) {
+        // A buffer that is mostly unread would be copied again after each of its frames.
+        if self.uncovered_bytes() > 0 && self.extra_bytes > 2 * self.buffer.len() {
+            self.spare = self.pools.spare.try_take(self.extra_bytes);
+            if self.spare.is_none() {
+                self.shrink();
+            }
+        }
+        self.report_buffer();
+    }
+
+    /// The bytes of frames that have not been returned yet.
+    pub(super) fn received_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Whether the next frame waits for memory.
+    pub(super) fn is_pushed_back(&self) -> bool {
+        self.transfer.is_some() && !self.is_reserved() && self.buffer.len() >= self.pools.free_bytes
     }
 
     /// Waits until the stream ends or fails, and keeps what arrives for [`Self::next`]. It does not see an end that follows
@@ -176,21 +157,80 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Ok(0) | Err(_) = self.stream.read_buf(&mut (&mut self.buffer).limit(READ_AHEAD_BYTES)).await {
                 return;
             }
-            self.has_grown |= self.buffer.len() > READ_AHEAD_BYTES;
+            self.extra_bytes = self.extra_bytes.max(self.buffer.len().saturating_sub(READ_AHEAD_BYTES));
         }
         std::future::pending().await
     }
 
-    /// Makes space for some of the next `wanted` bytes, and for all of them if the buffer is large enough already.
+    /// How many bytes of a large frame may be in the buffer. Waits for memory once its free part has arrived, so a false
+    /// length costs little.
+    async fn admit(&mut self, length: usize) -> usize {
+        if self.is_reserved() {
+            return LENGTH_BYTES + length;
+        }
+        let (received, now) = (self.buffer.len(), Instant::now());
+        let transfer = self.transfer.get_or_insert(Transfer { begun: now, share: None, due: (now, 0) });
+        if received < self.pools.free_bytes {
+            return self.pools.free_bytes;
+        }
+        let speed = self.speed.unwrap_or_else(|| Speed::New.unless_slow(received, now - transfer.begun));
+        transfer.share = Some(self.pools.reserve(length, speed).await);
+        let admitted = Instant::now();
+        transfer.begun += admitted - now;
+        transfer.due = (admitted + READ_TIMEOUT, received + MIN_PROGRESS_BYTES);
+        LENGTH_BYTES + length
+    }
+
+    fn check_progress(&mut self, length: usize) -> Result<(), ReadError> {
+        if let Some(Transfer { share: Some(share), due, .. }) = &mut self.transfer {
+            if self.buffer.len() < due.1 && share.pool.revoke_if_starved() {
+                return Err(ReadError::Stalled { length });
+            }
+            *due = (Instant::now() + READ_TIMEOUT, self.buffer.len() + MIN_PROGRESS_BYTES);
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, length: usize) -> Frame {
+        let share = self.transfer.take().and_then(|transfer| {
+            self.speed = Some(Speed::Fast.unless_slow(length, transfer.begun.elapsed()));
+            transfer.share
+        });
+        self.buffer.advance(LENGTH_BYTES);
+        Frame { bytes: self.buffer.split_to(length).freeze(), share }
+    }
+
+    /// Makes space for the next `wanted` bytes.
     fn make_space(&mut self, wanted: usize) {
         let (received, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
         // Asking for more than is left returns to the start of the buffer, which is likely to be in the CPU's cache.
         if received == 0 && self.buffer.try_reclaim(wanted.max(spare + 1)) || self.buffer.try_reclaim(wanted) {
             return;
         }
-        // Grow with the bytes received, so that a false length costs little. Each step may copy the buffer.
-        let affordable = (received * GROWTH).clamp(READ_AHEAD_BYTES, MAX_GROWTH_BYTES);
-        self.buffer.reserve((wanted + READ_AHEAD_BYTES).min(affordable));
+        self.reallocate((received + wanted).next_multiple_of(READ_AHEAD_BYTES));
+    }
+
+    fn shrink(&mut self) {
+        self.reallocate(self.buffer.len());
+    }
+
+    fn reallocate(&mut self, capacity: usize) {
+        let old = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
+        self.buffer.extend_from_slice(&old);
+        (self.extra_bytes, self.spare) = (capacity.saturating_sub(READ_AHEAD_BYTES), None);
+        self.report_buffer();
+    }
+
+    fn report_buffer(&self) {
+        self.usage.read_buffer.store(self.uncovered_bytes(), Relaxed);
+    }
+
+    fn uncovered_bytes(&self) -> usize {
+        if self.is_reserved() || self.spare.is_some() { 0 } else { self.extra_bytes }
+    }
+
+    fn is_reserved(&self) -> bool {
+        matches!(self.transfer, Some(Transfer { share: Some(_), .. }))
     }
 
     fn frame_length(&self) -> Result<Option<usize>, ReadError> {
@@ -212,12 +252,34 @@ mod tests {
     use bytes::BytesMut;
     use expect_test::{Expect, expect};
     use tokio::io::AsyncWriteExt as _;
+    use vltava_host::task::{self, JoinHandle};
 
-    use super::{FrameReader, LargeFrames};
+    use super::{Arc, FramePools, FrameReader, Instant};
+
+    fn pools() -> Arc<FramePools> {
+        FramePools::new(4 << 20, 4 << 20)
+    }
+
+    /// Sends `sent` KiB of a frame of 100 KiB, with a pause after each. Returns the outcome and its time in seconds.
+    fn transfer(pools: &Arc<FramePools>, sent: usize, pause_ms: u64) -> JoinHandle<(bool, u64)> {
+        let (mut client, stream) = tokio::io::duplex(1024);
+        let length = BytesMut::from(&(100_i32 << 10).to_be_bytes()[..]);
+        let mut reader = FrameReader::new(stream, length, 1 << 20, Arc::clone(pools), Arc::default());
+        task::spawn(async move {
+            for _ in 0..sent {
+                client.write_all(&[0; 1024]).await.expect("the reader reads");
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            }
+            std::future::pending::<()>().await;
+        });
+        let begun = Instant::now();
+        task::spawn(async move { (reader.next().await.is_ok(), begun.elapsed().as_secs()) })
+    }
 
     /// Reads all frames of at most 100 bytes from `bytes`.
     async fn check(first_bytes: &[u8], bytes: &[u8], expected: Expect) {
-        let mut reader = FrameReader::new(Cursor::new(bytes), BytesMut::from(first_bytes), 100, LargeFrames::new(100));
+        let mut reader =
+            FrameReader::new(Cursor::new(bytes), BytesMut::from(first_bytes), 100, pools(), Arc::default());
         let mut story = String::new();
         loop {
             let next = reader.next().await;
@@ -282,7 +344,7 @@ mod tests {
         let mut bytes = vec![0x7f, 0xff, 0xff, 0xff];
         bytes.resize(1000, 1);
         let max = i32::MAX as usize;
-        let mut reader = FrameReader::new(Cursor::new(bytes), BytesMut::new(), max, LargeFrames::new(max));
+        let mut reader = FrameReader::new(Cursor::new(bytes), BytesMut::new(), max, pools(), Arc::default());
         assert!(reader.next().await.is_err());
         assert!(reader.buffer.capacity() < 128 * 1024, "grew to {}", reader.buffer.capacity());
     }
@@ -291,7 +353,7 @@ mod tests {
     async fn idle_connection_releases_its_enlarged_buffer() {
         const LENGTH: usize = 1 << 20;
         let (mut client, stream) = tokio::io::duplex(64 * 1024);
-        let mut reader = FrameReader::new(stream, BytesMut::new(), LENGTH, LargeFrames::new(LENGTH));
+        let mut reader = FrameReader::new(stream, BytesMut::new(), LENGTH, pools(), Arc::default());
         let frame = [&(LENGTH as i32).to_be_bytes()[..], &vec![7; LENGTH], &[0, 0]].concat();
         let (written, frame) = tokio::join!(client.write_all(&frame), reader.next());
         written.expect("the reader reads");
@@ -304,30 +366,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_frames_wait_for_memory_and_time_out_when_slow() {
-        let large_frames = LargeFrames::new(100);
-        let length = 200 * 1024 * 1024_i32;
-        let start = length.to_be_bytes();
-        let max = length as usize;
-        let (_first_client, first) = tokio::io::duplex(64);
-        let (_second_client, second) = tokio::io::duplex(64);
-        let mut first = FrameReader::new(first, BytesMut::from(&start[..]), max, large_frames.clone());
-        let mut second = FrameReader::new(second, BytesMut::from(&start[..]), max, large_frames);
-        let minute = Duration::from_secs(60);
-        assert!(tokio::time::timeout(minute, first.next()).await.is_err(), "still waits for bytes");
-        assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "still waits for memory");
-        assert!(second.reservation.is_none());
-        assert!(first.next().await.expect_err("nothing came").to_string().contains("too slowly"));
-        drop(first);
-        assert!(tokio::time::timeout(minute, second.next()).await.is_err(), "now waits for bytes");
-        assert!(second.reservation.is_some());
+    async fn slow_frames_take_turns_and_do_not_delay_a_fast_one() {
+        let pools = FramePools::new(400 << 10, 0);
+        let slow = [(); 6].map(|()| transfer(&pools, 100, 1000));
+        tokio::time::sleep(Duration::from_secs(50)).await;
+        assert_eq!(pools.pools().map(|pool| pool.waiting()).sum::<usize>(), 4);
+        assert_eq!(transfer(&pools, 100, 1).await.unwrap(), (true, 0));
+        for frame in slow {
+            assert!(frame.await.unwrap().0);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_frame_is_closed_only_when_another_needs_its_memory() {
+        let pools = FramePools::new(1, 0);
+        let stalled = transfer(&pools, 99, 1);
+        tokio::time::sleep(Duration::from_secs(102)).await;
+        assert_eq!(transfer(&pools, 100, 1).await.unwrap(), (true, 3));
+        assert_eq!(stalled.await.unwrap(), (false, 105));
     }
 
     #[tokio::test]
     async fn successive_frames_use_the_same_memory() {
         for length in [100, 300_000] {
             let (mut client, stream) = tokio::io::duplex(64 * 1024);
-            let mut reader = FrameReader::new(stream, BytesMut::new(), length, LargeFrames::new(length));
+            let mut reader = FrameReader::new(stream, BytesMut::new(), length, pools(), Arc::default());
             let mut addresses = Vec::new();
             for byte in 0..4 {
                 let sent = [&(length as i32).to_be_bytes()[..], &vec![byte; length]].concat();

@@ -17,6 +17,7 @@ use vltava_host::net::FileSink;
 
 use crate::api::admission::{Lease, READ_TIMEOUT};
 use crate::api::{Answer, Piece, Refusal};
+use crate::network::buffers::Usage;
 
 /// The most buffers in one vectored write. A Fetch response has two for each partition with records.
 const MAX_SLICES: usize = 256;
@@ -65,6 +66,7 @@ struct Backlog {
     /// The shared memory that the responses hold.
     leases: Mutex<Vec<Lease>>,
     shrank: Notify,
+    usage: Arc<Usage>,
 }
 
 impl Backlog {
@@ -96,11 +98,13 @@ impl ResponseQueue {
             Answer::Nothing => return,
             Answer::Frame(frame) => {
                 self.backlog.bytes.fetch_add(frame.len(), Ordering::Relaxed);
+                self.backlog.usage.responses.fetch_add(frame.len(), Ordering::Relaxed);
                 Queued::Frame(frame)
             }
             Answer::Pieces(pieces) => {
                 let bytes: usize = pieces.iter().map(Piece::len).sum();
                 self.backlog.bytes.fetch_add(bytes, Ordering::Relaxed);
+                self.backlog.usage.responses.fetch_add(pieces.iter().map(memory_of).sum(), Ordering::Relaxed);
                 Queued::Pieces(pieces)
             }
             Answer::Later(later) => Queued::Later(later),
@@ -108,6 +112,10 @@ impl ResponseQueue {
         self.backlog.responses.fetch_add(1, Ordering::Relaxed);
         // The writer ends first only if the connection is closing. The reader detects that through `closed`.
         let _ = self.responses.send(queued).await;
+    }
+
+    pub(super) fn usage(&self) -> Arc<Usage> {
+        Arc::clone(&self.backlog.usage)
     }
 
     /// Records the shared memory that the next response holds.
@@ -183,6 +191,7 @@ pub(super) async fn write_responses<W: FileSink>(
                     }
                 };
                 queued.backlog.bytes.fetch_add(frame.len(), Ordering::Relaxed);
+                queued.backlog.usage.responses.fetch_add(frame.len(), Ordering::Relaxed);
                 frame
             }
         };
@@ -199,14 +208,20 @@ struct Ready {
 
 struct ReadyPiece {
     piece: Piece,
+    /// It is freed only when the whole piece is written.
+    memory: usize,
     ends_response: bool,
+}
+
+fn memory_of(piece: &Piece) -> usize {
+    if let Piece::Bytes(bytes) = piece { bytes.len() } else { 0 }
 }
 
 impl Ready {
     /// Appends the pieces of one response, which must not be empty.
     fn push(&mut self, pieces: impl IntoIterator<Item = Piece>) {
         let pieces = pieces.into_iter().filter(|piece| !piece.is_empty());
-        self.pieces.extend(pieces.map(|piece| ReadyPiece { piece, ends_response: false }));
+        self.pieces.extend(pieces.map(|piece| ReadyPiece { memory: memory_of(&piece), piece, ends_response: false }));
         self.pieces.back_mut().expect("a frame has at least a length prefix").ends_response = true;
     }
 }
@@ -239,6 +254,7 @@ async fn write_and_flush<W: FileSink>(
         };
         let Ok(mut written @ 1..) = written else { return false };
         backlog.bytes.fetch_sub(written, Ordering::Relaxed);
+        backlog.usage.transferred.fetch_add(written, Ordering::Relaxed);
         while let Some(first) = ready.pieces.front_mut() {
             let taken = written.min(first.piece.len());
             first.piece.advance(taken);
@@ -247,6 +263,7 @@ async fn write_and_flush<W: FileSink>(
                 break;
             }
             backlog.responses.fetch_sub(usize::from(first.ends_response), Ordering::Relaxed);
+            backlog.usage.responses.fetch_sub(first.memory, Ordering::Relaxed);
             ready.pieces.pop_front();
         }
         backlog.shrank.notify_one();

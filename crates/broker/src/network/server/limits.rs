@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_metadata::configs::{Configs, per_ip_overrides};
+use vltava_replica::memory::MemoryBudget;
 
 /// Rejected clients reconnect at once, so at most one rejection is logged per interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -28,7 +29,7 @@ pub(super) struct Bounds {
 
 impl Bounds {
     /// From `max.connections`, `max.connections.per.ip` and its overrides, all of which are dynamic.
-    pub(super) fn new(configs: &Configs<'_>, ip: IpAddr, max_open_files: usize) -> Self {
+    pub(super) fn new(configs: &Configs<'_>, ip: IpAddr, max_open_files: usize, memory: MemoryBudget) -> Self {
         let limit =
             |name| configs.broker_number(name).and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let overrides = configs.broker_value("max.connections.per.ip.overrides").value.unwrap_or_default();
@@ -41,7 +42,8 @@ impl Bounds {
             None if overrides.is_empty() => nonzero(limit("max.connections.per.ip")),
             None => limit("max.connections.per.ip"),
         };
-        Self { max: nonzero(limit("max.connections")).min(affordable_connections(max_open_files)), max_per_ip }
+        let affordable = affordable_connections(max_open_files).min(memory.max_connections());
+        Self { max: nonzero(limit("max.connections")).min(affordable), max_per_ip }
     }
 }
 
@@ -68,10 +70,12 @@ pub(super) struct Slot {
 /// Which bound a connection would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TooMany {
-    #[error("the limit of {0} connections is reached (max.connections or the open-file limit)")]
+    #[error("the limit of {0} connections is reached (max.connections, vltava.memory.bytes or the open-file limit)")]
     All(usize),
     #[error("the address has reached max.connections.per.ip ({0})")]
     PerIp(usize),
+    #[error("connections arrive faster than the address's connection_creation_rate or max.connection.creation.rate")]
+    Rate,
 }
 
 impl ConnectionLimits {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
 use tokio::io::AsyncRead;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use vltava_host::clock;
 use vltava_protocol::frame::{self, FrameError, Header, Incoming};
@@ -18,7 +17,7 @@ use vltava_security::Principal;
 use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerConfig, ServerExchange, Step};
 use vltava_types::ErrorCode;
 
-use crate::api::admission::Budget;
+use crate::api::admission::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, Grants, RequestContext, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;
@@ -34,7 +33,7 @@ pub(super) struct Conversation<'a, 'c, R> {
     previous: Option<&'a Session>,
     mechanism: Option<Mechanism>,
     /// The reader keeps the memory of a large frame, so its share of the budget is held until the login ends.
-    memory: Vec<OwnedSemaphorePermit>,
+    memory: Vec<Share>,
 }
 
 /// Why a login failed. The connection is closed after `response`.
@@ -87,6 +86,8 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                 Ok(read) => read,
                 Err(failure) => return Err(exchange.pending_failure().map_or(failure, Failure::from)),
             };
+            // A step may wait for an identity provider, so it only starts in turn and keeps no permit.
+            drop(self.channel.broker.login_pacer.permit().await);
             let image = self.channel.broker.image();
             let find = |mechanism, user: &str| scram_credential(&image, mechanism, user);
             match exchange.step(&message, ScramUsers { find: &find, decoy_seed: image.cluster_id.as_bytes() }).await {
@@ -208,7 +209,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
         self.channel.responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         match self.channel.frames.next().await {
             Ok(Some(frame)) => {
-                self.memory.extend(frame.permits);
+                self.memory.extend(frame.share);
                 Ok(frame.bytes)
             }
             Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => {
