@@ -16,6 +16,8 @@ pub fn raft_message<M: prost::Message + Default>(bytes: Bytes) -> Option<M> {
 pub fn follower_frame(bytes: Bytes) {
     let Ok(message) = replica::messages::FollowerFrame::decode(bytes) else { return };
     let _hello = message.hello.clone().map(replica::Hello::from);
+    let flow = message.flow.clone().map(replica::FollowerFlow::from);
+    assert_eq!(flow.map(replica::messages::FollowerFlow::from), message.flow, "flow control survives the round trip");
     let Ok(frame) = replica::read_frame(BrokerId(1), message) else { return };
     let sent = replica::messages::FollowerFrame::from(frame.clone());
     assert_eq!(replica::read_frame(BrokerId(1), sent), Ok(frame), "a frame survives the round trip");
@@ -24,6 +26,8 @@ pub fn follower_frame(bytes: Bytes) {
 /// Decodes a leader's frame as a follower does, and checks the round trip.
 pub fn leader_frame(bytes: Bytes) {
     let Ok(message) = replica::messages::LeaderFrame::decode(bytes) else { return };
+    let flow = message.flow.clone().map(replica::LeaderFlow::from);
+    assert_eq!(flow.map(replica::messages::LeaderFlow::from), message.flow, "flow control survives the round trip");
     let Ok(frame) = replica::LeaderFrame::try_from(message) else { return };
     let sent = replica::messages::LeaderFrame::from(frame.clone());
     assert_eq!(replica::LeaderFrame::try_from(sent), Ok(frame), "a frame survives the round trip");

@@ -4,6 +4,7 @@
 //! the high watermark.
 
 mod body;
+mod flow;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -27,6 +28,7 @@ use vltava_types::{
     BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid,
 };
 
+pub use self::flow::{FollowerFlow, FollowerMessage, LeaderFlow, LeaderMessage};
 #[allow(deprecated)]
 pub use crate::compat::News;
 use crate::server::Routes;
@@ -41,7 +43,7 @@ const MAX_LEADER_FRAME_BYTES: usize = i32::MAX as usize + MAX_MESSAGE_BYTES;
 const MAX_WAITING_FRAMES: usize = 4;
 
 /// How long a follower may take to send its [`Hello`].
-const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Identifies a subscription within its stream. It is never reused in that stream.
 pub type SubscriptionId = u32;
@@ -150,17 +152,35 @@ fn add_service(routes: Routes, service: Service) -> Routes {
     routes.with(service)
 }
 
-/// Opens a stream to the leader behind a data-plane channel.
+/// Opens a stream to the leader behind a data-plane channel, without flow control beyond the hello's credit.
 pub async fn follow(
     channel: Channel,
     hello: Hello,
     deadline: Duration,
 ) -> Result<(mpsc::Sender<FollowerFrame>, LeaderFrames), CallError> {
-    let (frames, outgoing) = mpsc::channel::<FollowerFrame>(MAX_WAITING_FRAMES);
+    open_with(channel, hello, deadline, |frame| (frame, None)).await
+}
+
+/// As [`follow`], for frames with flow control.
+pub async fn follow_with_flow(
+    channel: Channel,
+    hello: Hello,
+    deadline: Duration,
+) -> Result<(mpsc::Sender<FollowerMessage>, LeaderFrames), CallError> {
+    open_with(channel, hello, deadline, std::convert::identity).await
+}
+
+async fn open_with<T: Send + 'static>(
+    channel: Channel,
+    hello: Hello,
+    deadline: Duration,
+    to_message: fn(T) -> FollowerMessage,
+) -> Result<(mpsc::Sender<T>, LeaderFrames), CallError> {
+    let (frames, outgoing) = mpsc::channel::<T>(MAX_WAITING_FRAMES);
     let first = messages::FollowerFrame { hello: Some(hello.into()), ..Default::default() };
-    let later = stream::unfold(outgoing, |mut outgoing| async move {
-        let frame = outgoing.recv().await?;
-        Some((messages::FollowerFrame::from(frame), outgoing))
+    let later = stream::unfold(outgoing, move |mut outgoing| async move {
+        let (frame, flow) = to_message(outgoing.recv().await?);
+        Some((messages::FollowerFrame { flow: flow.map(Into::into), ..frame.into() }, outgoing))
     });
     let mut client = messages::replica_client::ReplicaClient::new(channel)
         .max_decoding_message_size(MAX_LEADER_FRAME_BYTES)
@@ -181,8 +201,16 @@ pub struct LeaderFrames {
 impl LeaderFrames {
     /// The next frame, or `None` after an orderly close. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<LeaderFrame, CallError>> {
+        Some(self.next_with_flow().await?.map(|(frame, _)| frame))
+    }
+
+    /// As [`Self::next`], with the frame's flow control.
+    pub async fn next_with_flow(&mut self) -> Option<Result<LeaderMessage, CallError>> {
         Some(match self.frames.next().await? {
-            Ok(frame) => LeaderFrame::try_from(frame),
+            Ok(mut frame) => {
+                let flow = frame.flow.take().map(Into::into);
+                LeaderFrame::try_from(frame).map(|frame| (frame, flow))
+            }
             Err(status) => Err(status.into()),
         })
     }
@@ -192,13 +220,29 @@ impl LeaderFrames {
 pub struct FollowerFrames {
     follower: BrokerId,
     frames: Streaming<messages::FollowerFrame>,
+    replies: mpsc::Sender<LeaderMessage>,
 }
 
 impl FollowerFrames {
+    /// Sends frames with flow control. Use it in place of the handler's `updates`, and keep that open: the two are not
+    /// ordered, and the stream ends when `updates` is dropped.
+    #[must_use]
+    pub fn replies(&self) -> mpsc::Sender<LeaderMessage> {
+        self.replies.clone()
+    }
+
     /// The next frame, or `None` after an orderly close. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<FollowerFrame, CallError>> {
+        Some(self.next_with_flow().await?.map(|(frame, _)| frame))
+    }
+
+    /// As [`Self::next`], with the frame's flow control.
+    pub async fn next_with_flow(&mut self) -> Option<Result<FollowerMessage, CallError>> {
         Some(match self.frames.next().await? {
-            Ok(frame) => read_frame(self.follower, frame),
+            Ok(mut frame) => {
+                let flow = frame.flow.take().map(Into::into);
+                read_frame(self.follower, frame).map(|frame| (frame, flow))
+            }
             Err(status) => Err(status.into()),
         })
     }
@@ -253,9 +297,10 @@ impl Service {
             .ok_or_else(|| Status::invalid_argument("the stream ended before the hello"))??;
         let hello = Hello::from(first.hello.ok_or_else(|| Status::invalid_argument("the first frame has no hello"))?);
         let (updates, outgoing) = mpsc::channel(MAX_WAITING_FRAMES);
-        let frames = FollowerFrames { follower: hello.follower, frames };
+        let (replies, with_flow) = mpsc::channel(MAX_WAITING_FRAMES);
+        let frames = FollowerFrames { follower: hello.follower, frames, replies };
         (self.follow)(hello, frames, updates);
-        let mut response = http::Response::new(body::encode(outgoing));
+        let mut response = http::Response::new(body::encode(outgoing, with_flow));
         response.headers_mut().insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
         Ok(response)
     }
@@ -287,6 +332,7 @@ impl From<FollowerFrame> for messages::FollowerFrame {
     fn from(frame: FollowerFrame) -> Self {
         Self {
             hello: None,
+            flow: None,
             subscribe: frame.subscribe.into_iter().map(messages::Subscribe::from).collect(),
             unsubscribe: frame.unsubscribe,
             acknowledge: frame.acknowledge.into_iter().map(messages::Acknowledge::from).collect(),
@@ -358,7 +404,7 @@ impl From<messages::Acknowledge> for Acknowledge {
 
 impl From<LeaderFrame> for messages::LeaderFrame {
     fn from(frame: LeaderFrame) -> Self {
-        Self { updates: frame.updates.into_iter().map(messages::Update::from).collect() }
+        Self { updates: frame.updates.into_iter().map(messages::Update::from).collect(), flow: None }
     }
 }
 

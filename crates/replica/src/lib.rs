@@ -20,4 +20,5 @@ pub mod quota;
 mod replica_fetcher;
 pub mod replica_manager;
 mod replica_stream;
+mod stream_memory;
 mod validator;

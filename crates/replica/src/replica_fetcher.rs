@@ -4,6 +4,8 @@
 //! A stream is opened when there is a partition to follow, and reopened after a backoff when it breaks. In a new stream
 //! every partition subscribes again from its log end offset, so no state is kept across streams.
 
+mod granter;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,21 +18,29 @@ use tokio::time::Instant;
 use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::Endpoint;
+use vltava_peer::failures::{Transfer, TransferFailures};
 use vltava_peer::replica::{
-    FollowerFrame, Hello, LeaderFrame, LeaderFrames, Subscribe, SubscriptionId, Update, UpdateKind, follow,
+    FollowerFlow, FollowerFrame, FollowerMessage, Hello, LeaderFrame, LeaderFrames, Subscribe, SubscriptionId, Update,
+    UpdateKind, follow_with_flow,
 };
-use vltava_peer::{Plane, client};
+use vltava_peer::{CallError, Plane, client};
+use vltava_replication::catch_up::Grant;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
+use self::granter::{Granter, StreamGrants};
 use crate::dirty_set::DirtySet;
 use crate::partition::{LeaderUpdateError, Partition};
+use crate::stream_memory::MemoryShare;
 
 /// The backoff after a stream breaks. It doubles up to [`MAX_BACKOFF`] while no stream can be opened.
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// How long opening a stream may take.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long opening a stream may take. The connection's own timeouts detect a silent leader much sooner.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most subscriptions in one frame, so that the leader serves the first while the others cross a slow link.
+const FRAME_SUBSCRIPTIONS: usize = 256;
 
 /// The pause before a partition resubscribes when one side has not learned of an election yet.
 const ELECTION_PAUSE: Duration = Duration::from_millis(20);
@@ -59,6 +69,8 @@ pub(crate) trait FetcherContext: Send + Sync + 'static {
     fn peer(&self, broker: BrokerId) -> Option<Endpoint>;
     /// The most bytes of records that may be in flight in one stream.
     fn credit_bytes(&self) -> u64;
+    fn memory_share(&self) -> MemoryShare;
+    fn failures(&self) -> &TransferFailures;
     /// `num.replica.fetchers`.
     fn min_shards(&self) -> usize;
 }
@@ -69,6 +81,8 @@ pub(crate) struct Fetchers {
     shards: Vec<Mutex<BTreeMap<BrokerId, Fetcher>>>,
     /// The number of streams opened so far. A leader uses a stream's number to recognize the latest one.
     streams: Arc<AtomicU64>,
+    granter: Arc<Granter>,
+    granting: JoinHandle<()>,
 }
 
 struct Fetcher {
@@ -92,9 +106,18 @@ struct AssignedPartitions {
 }
 
 impl Fetchers {
-    pub(crate) fn new(context: Arc<dyn FetcherContext>) -> Self {
+    /// `throttled_rate` returns the current `follower.replication.throttled.rate`.
+    pub(crate) fn new(context: Arc<dyn FetcherContext>, throttled_rate: impl Fn() -> u64 + Send + 'static) -> Self {
         let shards = context.min_shards().max(data_threads::count()).min(MAX_SHARDS);
-        Self { context, shards: (0..shards).map(|_| Mutex::default()).collect(), streams: Arc::default() }
+        let granter = Arc::new(Granter::new());
+        let granting = task::spawn(task::critical("catch-up grants", Arc::clone(&granter).run(throttled_rate)));
+        Self {
+            context,
+            shards: (0..shards).map(|_| Mutex::default()).collect(),
+            streams: Arc::default(),
+            granter,
+            granting,
+        }
     }
 
     /// A topic's partitions are hashed and not dealt out in turn: leaders are, so one leader's would share a shard. The
@@ -119,7 +142,10 @@ impl Fetchers {
             let (context, streams) = (Arc::clone(&self.context), Arc::clone(&self.streams));
             let task = data_threads::spawn(
                 shard,
-                task::critical("replica fetcher", run(context, leader, Arc::clone(&assignment), streams)),
+                task::critical(
+                    "replica fetcher",
+                    run(context, leader, Arc::clone(&assignment), streams, Arc::clone(&self.granter)),
+                ),
             );
             Fetcher { assignment, task }
         });
@@ -158,6 +184,7 @@ impl Fetchers {
 impl Drop for Fetchers {
     fn drop(&mut self) {
         self.stop();
+        self.granting.abort();
     }
 }
 
@@ -206,7 +233,13 @@ impl Assignment {
 }
 
 /// Keeps a stream to `leader` open while any partition is assigned to it.
-async fn run(context: Arc<dyn FetcherContext>, leader: BrokerId, assignment: Arc<Assignment>, streams: Arc<AtomicU64>) {
+async fn run(
+    context: Arc<dyn FetcherContext>,
+    leader: BrokerId,
+    assignment: Arc<Assignment>,
+    streams: Arc<AtomicU64>,
+    granter: Arc<Granter>,
+) {
     let mut backoff = MIN_BACKOFF;
     loop {
         while assignment.is_empty() {
@@ -219,16 +252,21 @@ async fn run(context: Arc<dyn FetcherContext>, leader: BrokerId, assignment: Arc
                 leader,
                 credit_bytes: context.credit_bytes(),
             };
-            match follow(client::connect(&peer, Plane::Data), hello, OPEN_TIMEOUT).await {
+            let outcome = match follow_with_flow(client::connect(&peer, Plane::Data), hello, OPEN_TIMEOUT).await {
                 Ok((frames, updates)) => {
                     tracing::debug!(%leader, "opened a replica stream");
                     let number = streams.fetch_add(1, Ordering::Relaxed);
-                    let has_received = Stream::new(&*context, leader, number, &assignment, frames).run(updates).await;
-                    if has_received {
+                    let mut stream = Stream::new(&*context, leader, number, &assignment, frames, &granter);
+                    let outcome = stream.run(updates).await;
+                    if stream.has_received || outcome.is_ok() {
                         backoff = MIN_BACKOFF;
                     }
+                    outcome
                 }
-                Err(error) => tracing::debug!(%leader, %error, "cannot open a replica stream"),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = outcome {
+                context.failures().record(Transfer::ReplicaStream, leader, &error);
             }
         }
         tokio::time::sleep(backoff).await;
@@ -243,7 +281,7 @@ struct Stream<'a> {
     /// Greater than those of all earlier streams.
     number: u64,
     assignment: &'a Assignment,
-    frames: mpsc::Sender<FollowerFrame>,
+    frames: mpsc::Sender<FollowerMessage>,
     /// The broker epoch of all subscriptions in this stream.
     broker_epoch: BrokerEpoch,
     /// Marked by partitions that have something to acknowledge, or whose leadership changed.
@@ -259,6 +297,13 @@ struct Stream<'a> {
     received_bytes: u64,
     reported_bytes: u64,
     outgoing: FollowerFrame,
+    has_received: bool,
+    grants: StreamGrants<'a>,
+    outgoing_grants: Vec<Grant>,
+    memory: MemoryShare,
+    /// The credits that each side has announced last. The lower one applies.
+    own_credit_bytes: Option<u64>,
+    leader_credit_bytes: u64,
 }
 
 struct Following {
@@ -272,7 +317,8 @@ impl<'a> Stream<'a> {
         leader: BrokerId,
         number: u64,
         assignment: &'a Assignment,
-        frames: mpsc::Sender<FollowerFrame>,
+        frames: mpsc::Sender<FollowerMessage>,
+        granter: &'a Granter,
     ) -> Self {
         Self {
             context,
@@ -290,25 +336,27 @@ impl<'a> Stream<'a> {
             received_bytes: 0,
             reported_bytes: 0,
             outgoing: FollowerFrame::default(),
+            has_received: false,
+            grants: granter.register((leader, number)),
+            outgoing_grants: Vec::new(),
+            memory: context.memory_share(),
+            own_credit_bytes: None,
+            leader_credit_bytes: u64::MAX,
         }
     }
 
-    /// Runs until the stream breaks or is no longer needed. Returns whether the backoff may be reset: a frame arrived,
-    /// or this side closed the stream.
-    async fn run(mut self, mut updates: LeaderFrames) -> bool {
-        let mut has_received = false;
+    /// Runs until the stream breaks or is no longer needed.
+    async fn run(&mut self, mut updates: LeaderFrames) -> Result<(), CallError> {
         self.reconcile(self.assignment.take_all());
         loop {
-            if self.send().await.is_break() {
-                return has_received;
-            }
+            self.send().await?;
             let next_retry = self.paused.values().min().copied();
             tokio::select! {
                 biased;
                 () = self.dirty.wait() => self.acknowledge(),
                 () = self.assignment.changed.notified() => {
                     if self.assignment.is_empty() || self.context.broker_epoch() != self.broker_epoch {
-                        return true;
+                        return Ok(());
                     }
                     self.reconcile(self.assignment.take_changes());
                 }
@@ -318,17 +366,16 @@ impl<'a> Stream<'a> {
                     let is_due = |(_, until): &(&TopicPartition, &Instant)| **until <= now;
                     self.reconcile(self.paused.iter().filter(is_due).map(|(partition, _)| *partition).collect());
                 }
-                frame = updates.next() => match frame {
-                    Some(Ok(frame)) => {
-                        has_received = true;
-                        self.receive(frame);
+                () = self.grants.receive(&mut self.outgoing_grants) => {}
+                message = updates.next_with_flow() => {
+                    let (frame, flow) = message.ok_or_else(closed)??;
+                    self.has_received = true;
+                    self.receive(frame);
+                    if let Some(flow) = flow {
+                        self.leader_credit_bytes = flow.credit_bytes;
+                        self.grants.on_flow(&flow, self.credit_bytes().min(flow.credit_bytes));
                     }
-                    Some(Err(error)) => {
-                        tracing::debug!(leader = %self.leader, %error, "replica stream broke");
-                        return has_received;
-                    }
-                    None => return has_received,
-                },
+                }
             }
         }
     }
@@ -501,23 +548,39 @@ impl<'a> Stream<'a> {
     }
 
     /// Sends the collected messages, or only the received byte count once it has grown by a quarter of the credit.
-    async fn send(&mut self) -> ControlFlow<()> {
-        let unreported = self.received_bytes - self.reported_bytes;
+    async fn send(&mut self) -> Result<(), CallError> {
+        let (unreported, credit_bytes) = (self.received_bytes - self.reported_bytes, self.credit_bytes());
+        let is_new_credit = self.own_credit_bytes.replace(credit_bytes) != Some(credit_bytes);
+        let flow = (is_new_credit || !self.outgoing_grants.is_empty())
+            .then(|| FollowerFlow::new(credit_bytes, std::mem::take(&mut self.outgoing_grants)));
         let outgoing = &mut self.outgoing;
-        let should_send = !outgoing.subscribe.is_empty()
+        let should_send = flow.is_some()
+            || !outgoing.subscribe.is_empty()
             || !outgoing.unsubscribe.is_empty()
             || !outgoing.acknowledge.is_empty()
-            || unreported * 4 >= self.context.credit_bytes();
+            || unreported * 4 >= credit_bytes.min(self.leader_credit_bytes);
         if !should_send {
-            return ControlFlow::Continue(());
+            return Ok(());
         }
-        self.reported_bytes = self.received_bytes;
-        let frame = FollowerFrame { received_bytes: self.received_bytes, ..std::mem::take(outgoing) };
-        match self.frames.send(frame).await {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
+        let received_bytes = self.received_bytes;
+        self.reported_bytes = received_bytes;
+        let later = outgoing.subscribe.split_off(outgoing.subscribe.len().min(FRAME_SUBSCRIPTIONS));
+        let frame = FollowerFrame { received_bytes, ..std::mem::take(outgoing) };
+        self.frames.send((frame, flow)).await.map_err(|_| closed())?;
+        for subscribe in later.chunks(FRAME_SUBSCRIPTIONS) {
+            let frame = FollowerFrame { subscribe: subscribe.to_vec(), received_bytes, ..FollowerFrame::default() };
+            self.frames.send((frame, None)).await.map_err(|_| closed())?;
         }
+        Ok(())
     }
+
+    fn credit_bytes(&self) -> u64 {
+        self.context.credit_bytes().min(self.memory.credit_bytes())
+    }
+}
+
+fn closed() -> CallError {
+    CallError::Unreachable("the stream was closed".to_owned())
 }
 
 /// `paused` is the number of the stream's partitions that already wait to retry.

@@ -57,6 +57,7 @@ use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
+use vltava_peer::failures::TransferFailures;
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
@@ -154,10 +155,12 @@ impl ReplicaManager {
         let log_dirs = LogDirs::new(&broker.config, logs, &flush_durations);
         let partitions = Arc::<HostedPartitions>::default();
         let tasks = Arc::<Tasks>::default();
-        let fetchers = Arc::new(Fetchers::new(broker.clone()));
         let (assigned_sender, assigned) = watch::channel(Arc::default());
         let (applied_sender, applied) = watch::channel(Arc::default());
         let config = DynamicConfig::new(&broker.config, &applied);
+        let rates = config.clone();
+        let throttled_rate = move || rates.rate("follower.replication.throttled.rate");
+        let fetchers = Arc::new(Fetchers::new(broker.clone(), throttled_rate));
 
         let log_ends = LogEndReporter::new(&broker, &context, &log_dirs, &partitions);
         let mover = LogMover::new(&config, &log_dirs, &partitions, &tasks);
@@ -305,6 +308,12 @@ impl ReplicaManager {
     #[must_use]
     pub const fn flush_durations(&self) -> &FlushDurations {
         &self.flush_durations
+    }
+
+    /// The failed transfers between this broker and others.
+    #[must_use]
+    pub fn transfer_failures(&self) -> &TransferFailures {
+        &self.broker.transfer_failures
     }
 
     #[must_use]

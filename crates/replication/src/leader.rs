@@ -489,8 +489,8 @@ impl LeaderState {
         // Accepting the subscription now could let the change admit an empty replica.
         let member = (subscription.follower, subscription.broker_epoch);
         let is_proposed = self.proposed.as_ref().is_some_and(|proposal| proposal.new_isr.contains(&member));
-        let has_lost_records = subscription.fetch_offset < self.offsets.high_watermark;
-        if is_proposed && has_lost_records && !self.isr.contains(&subscription.follower) {
+        let lacks_committed_records = subscription.fetch_offset < self.offsets.high_watermark;
+        if is_proposed && lacks_committed_records && !self.isr.contains(&subscription.follower) {
             return Err(FollowerError::Proposed(subscription.follower));
         }
         let position = fetch_position(epochs, self.offsets, subscription.fetch_offset, subscription.last_fetched_epoch);
@@ -499,6 +499,10 @@ impl LeaderState {
             // Its records beyond the divergence are not the leader's, so its offsets must not count.
             progress.stored = None;
             return Ok((position, vec![]));
+        }
+        if lacks_committed_records && !self.isr.contains(&subscription.follower) {
+            // It may have been caught up seconds ago, but writes must not wait while it copies what it has missed.
+            (progress.last_caught_up_ms, progress.end_offset_sample) = (i64::MIN, None);
         }
         // Count only flushed records, because the follower's durability mode may differ from the leader's. A follower
         // in `page-cache` mode acknowledges the rest next.

@@ -11,6 +11,7 @@
 //!
 //! Start with [`LeaderState`] and [`FollowerState`].
 
+pub mod catch_up;
 mod compat;
 mod completeness;
 mod discard;

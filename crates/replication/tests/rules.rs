@@ -622,6 +622,35 @@ fn unresponsive_follower_rejoins_only_after_it_acknowledges() {
 }
 
 #[test]
+fn writes_do_not_wait_for_a_follower_that_returns_with_a_backlog() {
+    check(
+        page_cache(10, &[1, 2]),
+        &[
+            "fence 3",
+            "subscribe 3 10 3",
+            "subscribe 2 10 3",
+            "append-to 12",
+            "ack 2 12 12",
+            "subscribe 3 10 3",
+            "unfence 3",
+            "append-to 13",
+            "ack 2 13 13",
+        ],
+        expect![[r#"
+            fence 3 -> nothing
+            subscribe 3 10 3 -> nothing
+            subscribe 2 10 3 -> nothing
+            append-to 12 -> nothing
+            ack 2 12 12 -> high watermark 12
+            subscribe 3 10 3 -> nothing
+            unfence 3 -> nothing
+            append-to 13 -> nothing
+            ack 2 13 13 -> high watermark 13
+        "#]],
+    );
+}
+
+#[test]
 fn unsubscribed_follower_does_not_join() {
     check(
         page_cache(10, &[1, 2]),

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::{LeaderFrame, MAX_LEADER_FRAME_BYTES, messages};
+use super::{LeaderFrame, LeaderMessage, MAX_LEADER_FRAME_BYTES, messages};
 
 /// Shorter runs of records are copied, which is cheaper than the additional write for a chunk of their own.
 const MIN_SHARED_BYTES: usize = 64 * 1024;
@@ -31,14 +31,15 @@ const MAX_REUSED_BYTES: usize = 64 * 1024;
 /// A gRPC message starts with a compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// The field numbers of `LeaderFrame.updates` and `Update.records`.
+/// The field numbers of `LeaderFrame.updates`, `LeaderFrame.flow` and `Update.records`.
 const UPDATES_FIELD: u32 = 1;
+const FLOW_FIELD: u32 = 2;
 const RECORDS_FIELD: u32 = 4;
 
-/// The body ends with the status OK when the channel closes.
-pub(super) fn encode(mut frames: mpsc::Receiver<LeaderFrame>) -> Body {
+/// The body ends with the status OK when `plain` closes.
+pub(super) fn encode(mut plain: mpsc::Receiver<LeaderFrame>, mut frames: mpsc::Receiver<LeaderMessage>) -> Body {
     let mut encoder = Encoder::default();
-    let data = stream::poll_fn(move |context| encoder.poll_chunk(&mut frames, context)).map_ok(Frame::data);
+    let data = stream::poll_fn(move |context| encoder.poll_chunk(&mut plain, &mut frames, context)).map_ok(Frame::data);
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
     Body::new(StreamBody::new(data.chain(stream::iter([Ok(Frame::trailers(trailers))]))))
 }
@@ -55,11 +56,16 @@ struct Encoder {
 impl Encoder {
     fn poll_chunk(
         &mut self,
-        frames: &mut mpsc::Receiver<LeaderFrame>,
+        plain: &mut mpsc::Receiver<LeaderFrame>,
+        frames: &mut mpsc::Receiver<LeaderMessage>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
         if self.chunks.is_empty() {
-            let Some(frame) = ready!(frames.poll_recv(context)) else { return Poll::Ready(None) };
+            let next = match frames.poll_recv(context) {
+                Poll::Ready(Some(frame)) => Some(frame),
+                Poll::Ready(None) | Poll::Pending => ready!(plain.poll_recv(context)).map(|frame| (frame, None)),
+            };
+            let Some(frame) = next else { return Poll::Ready(None) };
             let mut copied_bytes = self.push_frame(frame)?;
             while self.chunks.is_empty()
                 && copied_bytes < COALESCED_BYTES
@@ -76,10 +82,12 @@ impl Encoder {
     }
 
     /// Returns how many bytes went through the buffer.
-    fn push_frame(&mut self, frame: LeaderFrame) -> Result<usize, Status> {
+    fn push_frame(&mut self, (frame, flow): LeaderMessage) -> Result<usize, Status> {
         let mut updates = take(&mut self.updates);
         updates.extend(frame.updates.into_iter().map(messages::Update::from));
-        let length = message::encoded_len_repeated(UPDATES_FIELD, &updates);
+        let flow = flow.map(messages::LeaderFlow::from);
+        let length = message::encoded_len_repeated(UPDATES_FIELD, &updates)
+            + message::encoded_len_repeated(FLOW_FIELD, flow.as_slice());
         if length > MAX_LEADER_FRAME_BYTES {
             return Err(Status::out_of_range(format!("a frame of {length} bytes is too large")));
         }
@@ -89,6 +97,7 @@ impl Encoder {
         self.buffer.put_u8(0);
         self.buffer.put_u32(u32::try_from(length).expect("the limit is below 4 GiB"));
         updates.drain(..).for_each(|update| self.push_update(update));
+        message::encode_repeated(FLOW_FIELD, flow.as_slice(), &mut self.buffer);
         self.updates = updates;
         Ok(copied_bytes)
     }
@@ -134,7 +143,7 @@ mod tests {
     use vltava_types::{ErrorCode, Offset};
 
     use super::*;
-    use crate::replica::{Update, UpdateKind};
+    use crate::replica::{LeaderFlow, Update, UpdateKind};
 
     fn frame(kinds: &[UpdateKind]) -> LeaderFrame {
         let update = |(id, news): (u32, &UpdateKind)| Update {
@@ -153,14 +162,15 @@ mod tests {
         let (sender, receiver) = mpsc::channel(frames.len());
         let mut expected = Vec::new();
         for frame in frames {
-            sender.try_send(frame.clone()).unwrap();
-            let message = messages::LeaderFrame::from(frame.clone()).encode_to_vec();
+            let flow = (frame.updates.len() < 2).then(|| LeaderFlow::new(9, [300, 0], Vec::new()));
+            sender.try_send((frame.clone(), flow.clone())).unwrap();
+            let message = messages::LeaderFrame { flow: flow.map(Into::into), ..frame.clone().into() }.encode_to_vec();
             expected.put_u8(0);
             expected.put_u32(message.len() as u32);
             expected.extend(message);
         }
         drop(sender);
-        let (mut body, mut chunks) = (encode(receiver), Vec::new());
+        let (mut body, mut chunks) = (encode(mpsc::channel(1).1, receiver), Vec::new());
         let trailers = loop {
             match body.frame().await.unwrap().unwrap().into_data() {
                 Ok(chunk) => chunks.push(chunk),

@@ -281,18 +281,19 @@ impl Partition {
         Ok(())
     }
 
-    /// The throttles that apply to this follower. None apply while it is in the ISR.
-    pub(crate) fn throttled_sides(&self, follower: BrokerId) -> ThrottledSides {
+    /// The throttles that apply to a follower that is catching up: it is outside the ISR, and the record at
+    /// `next_offset` is committed. `None` for any other follower, because writes may be waiting for it.
+    pub(crate) fn catch_up_throttles(&self, follower: BrokerId, next_offset: Offset) -> Option<ThrottledSides> {
         let state = self.state.lock();
-        let Role::Leader(leader) = &state.role else { return ThrottledSides::default() };
-        if leader.isr().contains(&follower) {
-            return ThrottledSides::default();
+        let Role::Leader(leader) = &state.role else { return None };
+        if leader.offsets().high_watermark <= next_offset || leader.isr().contains(&follower) {
+            return None;
         }
         let (topic, partition) = (&state.config.topic, self.id.partition);
-        ThrottledSides {
+        Some(ThrottledSides {
             leader: topic.leader_throttled_replicas.contains(partition, self.context.node_id),
             follower: topic.follower_throttled_replicas.contains(partition, follower),
-        }
+        })
     }
 
     /// Reads from `next_offset` for a follower. Returns `None` if the read would block and `source` does not allow

@@ -6,23 +6,34 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use vltava_config::BrokerConfig;
 use vltava_metadata::configs::Configs;
 use vltava_metadata::{ClusterImage, Endpoint, PartitionImage};
+use vltava_peer::failures::TransferFailures;
 use vltava_types::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
 use crate::controller::Controller;
+use crate::memory::MemoryBudget;
 use crate::partition_config::PartitionConfig;
 use crate::replica_fetcher::FetcherContext;
+use crate::stream_memory::{MemoryShare, StreamMemory};
 
 /// This broker as a member of the cluster.
 pub(super) struct LocalBroker {
     pub config: Arc<BrokerConfig>,
     pub controller: Arc<dyn Controller>,
+    pub stream_memory: Arc<StreamMemory>,
+    pub transfer_failures: TransferFailures,
     /// [`BrokerEpoch::NONE`] until the first registration.
     epoch: AtomicI64,
 }
 
 impl LocalBroker {
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>) -> Self {
-        Self { config, controller, epoch: AtomicI64::new(BrokerEpoch::NONE.value()) }
+        Self {
+            stream_memory: StreamMemory::new(MemoryBudget::new(&config).replication_bytes()),
+            transfer_failures: TransferFailures::default(),
+            config,
+            controller,
+            epoch: AtomicI64::new(BrokerEpoch::NONE.value()),
+        }
     }
 
     pub fn id(&self) -> BrokerId {
@@ -81,6 +92,14 @@ impl FetcherContext for LocalBroker {
 
     fn peer(&self, broker: BrokerId) -> Option<Endpoint> {
         self.committed_image().broker(broker).map(|registration| registration.peer.clone())
+    }
+
+    fn memory_share(&self) -> MemoryShare {
+        self.stream_memory.share()
+    }
+
+    fn failures(&self) -> &TransferFailures {
+        &self.transfer_failures
     }
 
     fn min_shards(&self) -> usize {

@@ -26,7 +26,7 @@ pub(super) struct PeerRequests {
     partitions: Arc<HostedPartitions>,
     /// Limits what all streams together send to replicas that are not in sync.
     leader_quota: Quota,
-    /// The same for the streams of each follower.
+    /// The same for the streams of each follower that issues no grants.
     follower_quotas: Mutex<BTreeMap<BrokerId, Arc<Quota>>>,
 }
 
@@ -56,7 +56,10 @@ impl PeerRequests {
         let throttle = Throttle { leader: &self.leader_quota, follower: &follower_quota, rates: &rates };
         let has_follower_reads = self.broker.config.replication.replica_selector == ReplicaSelector::RackAware;
         let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
-        replica_stream::serve(&hello, frames, updates, &|id| self.partitions.get(id), throttle, delay).await;
+        let memory = self.broker.stream_memory.share();
+        replica_stream::serve(&hello, frames, memory, &|id| self.partitions.get(id), throttle, delay).await;
+        // This ends the response.
+        drop(updates);
     }
 
     /// Looks up consumer positions in the logs, for a group coordinator's lag metrics.

@@ -241,6 +241,9 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
     let changes = broker.replicas.isr_changes();
     out.counter("vltava_isr_shrinks", "Replicas that this broker removed from an ISR", changes.shrinks)?;
     out.counter("vltava_isr_expansions", "Replicas that this broker added to an ISR", changes.expansions)?;
+    let failures =
+        broker.replicas.transfer_failures().totals().into_iter().map(|(kind, total)| ([("kind", kind)], total));
+    out.counters("vltava_peer_transfer_failures", "Failed streams and calls to other brokers", failures)?;
     let skew_seconds = broker.replicas.clock().read().skew_ms / 1000;
     out.gauge_signed("vltava_clock_skew_seconds", "How far this broker's clock is ahead of the median", skew_seconds)?;
 

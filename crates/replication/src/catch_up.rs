@@ -1,0 +1,261 @@
+//! Flow control for replicas that are catching up (docs/replica-streams.md).
+//!
+//! A leader reports its [`Demand`], and sends committed records to a replica outside the ISR only against a [`Grant`].
+//! It ends each grant with a [`Settlement`], behind the records. The time from grant to settlement is a round trip plus
+//! every queue on the way, and the follower's [`Budget`] keeps the queues' part short, as LEDBAT does (RFC 6817).
+
+use std::collections::BTreeMap;
+
+use vltava_types::BrokerId;
+
+/// The smallest grant. It takes 65 ms at 2 Mbit/s.
+pub const MIN_GRANT_BYTES: u64 = 16 * 1024;
+
+/// The largest grant, unless one batch needs more.
+const MAX_GRANT_BYTES: u64 = 256 * 1024;
+
+const INITIAL_WINDOW_BYTES: u64 = 128 * 1024;
+
+/// The queueing that catch-up may cause, in addition to half of the base delay.
+const TARGET_QUEUE_MS: u64 = 50;
+
+/// A longer delay is never taken for the link's round trip.
+const MAX_BASE_DELAY_MS: u64 = 500;
+
+/// After this time a grant no longer holds up other streams, and an unused window is measured again.
+const STALE_AFTER_MS: u64 = 10_000;
+
+/// Whether `follower.replication.throttled.replicas` lists a replica. A grant is valid for one class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Class {
+    Unthrottled,
+    Throttled,
+}
+
+impl Class {
+    /// In the order of their discriminants.
+    pub const ALL: [Self; 2] = [Self::Unthrottled, Self::Throttled];
+}
+
+/// For each [`Class`], the smallest grant in bytes that a stream's leader can use. Zero if it has nothing to send.
+pub type Demand = [u64; 2];
+
+/// A follower's permission to send about `bytes` of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Grant {
+    pub id: u64,
+    pub class: Class,
+    pub bytes: u64,
+}
+
+/// The end of a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settlement {
+    pub grant_id: u64,
+    pub used_bytes: u64,
+}
+
+impl Grant {
+    #[must_use]
+    pub const fn new(id: u64, class: Class, bytes: u64) -> Self {
+        Self { id, class, bytes }
+    }
+}
+
+impl Settlement {
+    #[must_use]
+    pub const fn new(grant_id: u64, used_bytes: u64) -> Self {
+        Self { grant_id, used_bytes }
+    }
+}
+
+/// A stream's leader and number.
+pub type StreamId = (BrokerId, u64);
+
+/// Decides which of a broker's streams gets the next grant.
+///
+/// One window covers all leaders, for the broker's own link. Each leader has another, so that one behind a slow link
+/// does not fill the window that faster ones have earned.
+#[derive(Debug, Default)]
+pub struct Budget {
+    window: Window,
+    leaders: BTreeMap<BrokerId, Leader>,
+    /// The streams with demand or grants.
+    streams: BTreeMap<StreamId, Stream>,
+    last_grant_id: u64,
+}
+
+#[derive(Debug, Default)]
+struct Leader {
+    window: Window,
+    /// The delay of a grant that waits behind no other.
+    base_delay_ms: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Stream {
+    demand: Demand,
+    credit_bytes: u64,
+    /// The id of each class's last grant. The lowest has the next turn.
+    last_grant_ids: [u64; 2],
+    /// Oldest first.
+    grants: Vec<OpenGrant>,
+}
+
+#[derive(Debug)]
+struct OpenGrant {
+    grant: Grant,
+    at_ms: u64,
+    was_alone: bool,
+    /// An overdue grant counts in no window.
+    is_overdue: bool,
+}
+
+impl Budget {
+    /// Records what a stream's leader has to send, and how many bytes the stream may have in flight.
+    pub fn on_demand(&mut self, id: StreamId, demand: Demand, credit_bytes: u64) {
+        self.leaders.entry(id.0).or_default();
+        let stream = self.streams.entry(id).or_default();
+        (stream.demand, stream.credit_bytes) = (demand, credit_bytes);
+        if demand == Demand::default() && stream.grants.is_empty() {
+            self.streams.remove(&id);
+        }
+    }
+
+    /// Whether any stream waits for a grant of this class.
+    #[must_use]
+    pub fn has_demand(&self, class: Class) -> bool {
+        self.streams.values().any(|stream| stream.demand[class as usize] > 0)
+    }
+
+    /// Issues the next grant, if the windows allow one. Streams take turns.
+    pub fn next_grant(&mut self, allows_throttled: bool, now_ms: u64) -> Option<(StreamId, Grant)> {
+        self.release_overdue(now_ms);
+        if !self.window.is_open() {
+            return None;
+        }
+        let ready = self.streams.iter().filter(|(id, stream)| self.leaders[&id.0].window.is_open() && stream.is_open());
+        let turns = ready.flat_map(|(id, stream)| {
+            let wanted = Class::ALL.into_iter().filter(move |class| stream.demand[*class as usize] > 0);
+            wanted.map(move |class| (stream.last_grant_ids[class as usize], *id, class))
+        });
+        let (_, id, class) = turns.filter(|(_, _, class)| allows_throttled || *class == Class::Unthrottled).min()?;
+
+        // Several grants share a window, so that the link stays busy and every stream soon has its turn.
+        let shares = self.streams.len().max(4) as u64;
+        let stream = self.streams.get_mut(&id).expect("it was chosen above");
+        let leader = self.leaders.get_mut(&id.0).expect("every stream's leader is known");
+        self.window.restart_if_idle(now_ms);
+        leader.window.restart_if_idle(now_ms);
+        let share = (self.window.bytes.min(leader.window.bytes) / shares).min(stream.credit_bytes / 4);
+        let bytes = share.clamp(MIN_GRANT_BYTES, MAX_GRANT_BYTES).max(stream.demand[class as usize]);
+        self.last_grant_id += 1;
+        let grant = Grant { id: self.last_grant_id, class, bytes };
+        stream.last_grant_ids[class as usize] = grant.id;
+        let was_alone = self.window.granted_bytes == 0;
+        stream.grants.push(OpenGrant { grant, at_ms: now_ms, was_alone, is_overdue: false });
+        self.window.on_granted(bytes, now_ms);
+        leader.window.on_granted(bytes, now_ms);
+        Some((id, grant))
+    }
+
+    /// Adapts the windows to the grant's delay. Returns the grant, or `None` if the stream has no such grant.
+    pub fn on_settled(&mut self, id: StreamId, settlement: Settlement, now_ms: u64) -> Option<Grant> {
+        let grants = &mut self.streams.get_mut(&id)?.grants;
+        let open = grants.remove(grants.iter().position(|open| open.grant.id == settlement.grant_id)?);
+        self.release(id.0, &open);
+        if settlement.used_bytes > 0 {
+            let leader = self.leaders.get_mut(&id.0).expect("every stream's leader is known");
+            let delay_ms = now_ms.saturating_sub(open.at_ms).max(1);
+            // A lone grant's delay is not caused by catch-up, so it replaces the minimum. Otherwise a longer route or a
+            // busy disk would keep the window closed for good.
+            let known_ms = leader.base_delay_ms.filter(|_| !open.was_alone).unwrap_or(MAX_BASE_DELAY_MS);
+            let base_delay_ms = *leader.base_delay_ms.insert(known_ms.min(delay_ms));
+            let target_ms = base_delay_ms + base_delay_ms / 2 + TARGET_QUEUE_MS;
+            let bytes = settlement.used_bytes.clamp(MIN_GRANT_BYTES, open.grant.bytes);
+            self.window.adapt(bytes, delay_ms, target_ms);
+            leader.window.adapt(bytes, delay_ms, target_ms);
+        }
+        Some(open.grant)
+    }
+
+    /// Takes back the grants of a stream that has ended.
+    pub fn on_closed(&mut self, id: StreamId) {
+        for open in self.streams.remove(&id).unwrap_or_default().grants {
+            self.release(id.0, &open);
+        }
+    }
+
+    fn release(&mut self, leader: BrokerId, open: &OpenGrant) {
+        if !open.is_overdue {
+            self.window.granted_bytes -= open.grant.bytes;
+            self.leaders.entry(leader).or_default().window.granted_bytes -= open.grant.bytes;
+        }
+    }
+
+    fn release_overdue(&mut self, now_ms: u64) {
+        for ((leader, _), stream) in &mut self.streams {
+            let old = stream.grants.iter_mut().take_while(|open| open.at_ms + STALE_AFTER_MS <= now_ms);
+            for open in old.filter(|open| !open.is_overdue) {
+                open.is_overdue = true;
+                self.window.granted_bytes -= open.grant.bytes;
+                self.leaders.entry(*leader).or_default().window.granted_bytes -= open.grant.bytes;
+            }
+        }
+    }
+}
+
+impl Stream {
+    /// A quarter of the credit is left to in-sync replicas.
+    fn is_open(&self) -> bool {
+        let granted_bytes = || self.grants.iter().map(|open| open.grant.bytes).sum::<u64>();
+        self.grants.first().is_none_or(|oldest| !oldest.is_overdue && granted_bytes() < self.credit_bytes / 4 * 3)
+    }
+}
+
+/// A limit on the bytes that are granted and not settled. The last grant may exceed it.
+#[derive(Debug)]
+struct Window {
+    bytes: u64,
+    granted_bytes: u64,
+    /// `granted_bytes` just after the last grant.
+    peak_bytes: u64,
+    last_grant_ms: u64,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { bytes: INITIAL_WINDOW_BYTES, granted_bytes: 0, peak_bytes: 0, last_grant_ms: 0 }
+    }
+}
+
+impl Window {
+    const fn is_open(&self) -> bool {
+        self.granted_bytes < self.bytes
+    }
+
+    fn restart_if_idle(&mut self, now_ms: u64) {
+        if self.last_grant_ms + STALE_AFTER_MS <= now_ms {
+            self.bytes = self.bytes.min(INITIAL_WINDOW_BYTES);
+        }
+    }
+
+    const fn on_granted(&mut self, bytes: u64, now_ms: u64) {
+        self.granted_bytes += bytes;
+        self.peak_bytes = self.granted_bytes;
+        self.last_grant_ms = now_ms;
+    }
+
+    /// Scales a settled grant's part of the window by `target_ms / delay_ms`. The window at most doubles in a round
+    /// trip, and grows only while half of it is used.
+    fn adapt(&mut self, settled_bytes: u64, delay_ms: u64, target_ms: u64) {
+        let scaled = (settled_bytes * target_ms / delay_ms).min(2 * settled_bytes);
+        let ceiling = self.bytes.max(2 * self.peak_bytes);
+        self.bytes = (self.bytes + scaled).saturating_sub(settled_bytes).clamp(MIN_GRANT_BYTES, ceiling);
+    }
+}
+
+#[cfg(test)]
+mod tests;
