@@ -11,7 +11,7 @@ use anyhow::ensure;
 
 use crate::lints::LINT_WHILE_BUILDING;
 use crate::suites::Suite;
-use crate::{headline, run, target};
+use crate::{failures, headline, run, target};
 
 /// How many suites with real brokers run at once.
 const BROKER_LANES: u16 = 2;
@@ -27,6 +27,8 @@ struct Stage {
     title: String,
     passed: bool,
     elapsed: Duration,
+    /// What failed, if the output was captured.
+    failures: Vec<String>,
 }
 
 /// Runs these suites one after another, with their output on the terminal.
@@ -85,7 +87,7 @@ fn on_terminal(title: String, work: impl FnOnce() -> anyhow::Result<()>) -> Stag
 
 fn captured(suite: Suite, lane: u16, xtask: &Path, binary: &Path) -> Stage {
     let log = target().join(format!("{}.log", suite.name()));
-    let stage = timed(suite.title(), || {
+    let mut stage = timed(suite.title(), || {
         let output = File::create(&log)?;
         let first_port = FIRST_PORT + lane * PORTS_PER_LANE;
         run(Command::new("nice")
@@ -95,27 +97,36 @@ fn captured(suite: Suite, lane: u16, xtask: &Path, binary: &Path) -> Stage {
             .envs(LINT_WHILE_BUILDING.into_iter().filter(|_| suite.compiles_tests()))
             .env("VLTAVA_BINARY", binary)
             .env("TEST_PORTS", format!("{first_port}..{}", first_port + PORTS_PER_LANE))
+            // Without this, pytest drops a failure's cause from its summary to fit 80 columns.
+            .env("CI", "true")
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output))
     });
-    print!("{}", String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()));
+    let output = String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned();
+    print!("{output}");
+    if !stage.passed {
+        stage.failures = failures::find(&output).iter().map(|failure| format!("{}: {failure}", suite.name())).collect();
+    }
     stage
 }
 
 fn timed(title: String, work: impl FnOnce() -> anyhow::Result<()>) -> Stage {
     let started = Instant::now();
     let passed = work().inspect_err(|error| eprintln!("{title}: {error:#}")).is_ok();
-    Stage { title, passed, elapsed: started.elapsed() }
+    Stage { title, passed, elapsed: started.elapsed(), failures: Vec::new() }
 }
 
 fn summarize(stages: &[Stage], started: Instant) -> anyhow::Result<()> {
     headline("Summary");
-    for Stage { title, passed, elapsed } in stages {
+    for Stage { title, passed, elapsed, .. } in stages {
         println!("{}  {:>4} s  {title}", if *passed { "passed" } else { "FAILED" }, elapsed.as_secs());
     }
     let failed = stages.iter().filter(|stage| !stage.passed).count();
     println!("{} stages passed, {failed} failed, in {} s", stages.len() - failed, started.elapsed().as_secs());
+    for line in failures::digest(&stages.iter().map(|stage| stage.failures.as_slice()).collect::<Vec<_>>()) {
+        println!("{line}");
+    }
     ensure!(failed == 0, "{failed} of {} stages failed", stages.len());
     Ok(())
 }

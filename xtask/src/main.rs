@@ -5,6 +5,7 @@ mod chaos;
 mod cluster;
 mod compatibility;
 mod dist;
+mod failures;
 mod fuzz;
 mod image;
 mod install;
