@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
+import images
 from commands import TIMEOUT, apply, get, kubectl, wait_for
 
 
@@ -45,6 +46,15 @@ class Brokers:
     def pods(self) -> dict[str, Any]:
         pods = get("pods", "--namespace", self.namespace)["items"]
         return {pod["metadata"]["name"]: pod for pod in pods}
+
+    def fail(self, pod: str) -> None:
+        """The pod stays unready until it is replaced."""
+        self.kubectl("set", "image", f"pod/{pod}", f"broker={images.CLIENT}")
+        wait_for(f"{pod} to be unready", lambda: not is_ready(self.pods()[pod]))
+
+    def is_running(self, pod: str) -> bool:
+        containers = self.pods()[pod]["status"].get("containerStatuses", [])
+        return any("running" in container["state"] for container in containers)
 
     def pod_ids(self) -> set[str]:
         return {pod["metadata"]["uid"] for pod in self.pods().values()}

@@ -33,8 +33,8 @@ def get(*arguments: str) -> Any:
     return json.loads(kubectl("get", *arguments, "--output", "json"))
 
 
-def apply(*resources: dict[str, Any]) -> None:
-    kubectl("apply", "--filename", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": resources}))
+def apply(*resources: dict[str, Any]) -> str:
+    return kubectl("apply", "--filename=-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": resources}))
 
 
 def http(url: str, body: object = None, **headers: str) -> tuple[int, str]:

@@ -12,14 +12,13 @@ from typing import Any
 
 import images
 import network
-from commands import apply, get, kubectl, run, wait_for
+import volumes
+from commands import get, kubectl, run, wait_for
 
 from harness import certificates
 
 STATE = Path("/var/lib/node")
 KUBECONFIG = STATE / "kubeconfig"
-#: The number of volumes in each storage class. A released volume is never reused.
-VOLUMES = {"standard": 16, "fast": 8}
 NODE_NAME = "node"
 
 CONTAINERD = f"""
@@ -91,8 +90,7 @@ def start(binary: Path) -> None:
           f"--node-ip={network.NODE}")
     spawn("kube-proxy", f"--config={write('kube-proxy.json', KUBE_PROXY)}")
     spawn("coredns", "-conf", str(write("Corefile", COREFILE)))
-    for storage_class, count in VOLUMES.items():
-        create_volumes(storage_class, count)
+    volumes.start_provisioner(NODE_NAME)
     wait_for("the node", lambda: not get("node", NODE_NAME)["spec"].get("taints"))
 
 
@@ -118,25 +116,6 @@ def start_api_server(authority: certificates.Authority) -> None:
           "--kubelet-preferred-address-types=InternalIP", "--kubelet-timeout=60s",
           "--service-account-issuer=https://kubernetes.default.svc",
           f"--service-account-key-file={server.certificate}", f"--service-account-signing-key-file={server.key}")
-
-
-def create_volumes(storage_class: str, count: int) -> None:
-    default = {"storageclass.kubernetes.io/is-default-class": str(storage_class == "standard").lower()}
-    resources: list[dict[str, Any]] = [{
-        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
-        "metadata": {"name": storage_class, "annotations": default}, "volumeBindingMode": "WaitForFirstConsumer",
-    }]
-    on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [NODE_NAME]}
-    for index in range(count):
-        path = STATE / "volumes" / f"{storage_class}-{index}"
-        # Like a new ext4 file system: it belongs to root, and is not empty.
-        (path / "lost+found").mkdir(0o700, parents=True)
-        resources.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": path.name}, "spec": {
-            "storageClassName": storage_class, "capacity": {"storage": "20Gi"}, "accessModes": ["ReadWriteOnce"],
-            "local": {"path": str(path)},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
-        }})
-    apply(*resources)
 
 
 def write(name: str, content: str | dict[str, Any]) -> Path:

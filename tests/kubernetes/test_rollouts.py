@@ -25,12 +25,6 @@ def manifests(cluster):
     kubectl("delete", "--kustomize", images.DEPLOY / "k8s")
 
 
-def fail(brokers, pod):
-    """The pod stays unready until it is replaced."""
-    brokers.kubectl("set", "image", f"pod/{pod}", f"broker={images.CLIENT}")
-    wait_for(f"{pod} to be unready", lambda: not is_ready(brokers.pods()[pod]))
-
-
 def ready_pod_ids(brokers):
     return {pod["metadata"]["uid"] for pod in brokers.pods().values() if is_ready(pod)}
 
@@ -40,11 +34,6 @@ def is_updated(brokers, pod):
     status, labels = stateful_set["status"], brokers.pods().get(pod, {}).get("metadata", {}).get("labels", {})
     return (status["observedGeneration"] == stateful_set["metadata"]["generation"]
             and labels.get("controller-revision-hash") == status["updateRevision"])
-
-
-def is_running(brokers, pod):
-    containers = brokers.pods()[pod]["status"].get("containerStatuses", [])
-    return any("running" in container["state"] for container in containers)
 
 
 def refusals(brokers):
@@ -69,7 +58,7 @@ def assert_update_pauses(brokers, update):
     assert_no_pod_is_deleted(brokers, update)
     produce = ("exec", "vltava-1", "--", "vltava", "produce", "orders", "paused", "--timeout=60")
     wait_for("a write", lambda: brokers.kubectl(*produce) is not None)
-    assert brokers.pod_ids() == pods and is_running(brokers, "vltava-2"), "a second voter was stopped"
+    assert brokers.pod_ids() == pods and brokers.is_running("vltava-2"), "a second voter was stopped"
 
 
 def override(brokers, values, unready):
@@ -92,11 +81,11 @@ def assert_update_resumes(brokers):
 
 def test_the_manifests_pause_a_restart_but_not_scaling(manifests):
     manifests.create_topic("orders", 1)
-    fail(manifests, "vltava-0")
+    manifests.fail("vltava-0")
     assert_update_pauses(manifests, lambda: manifests.kubectl("rollout", "restart", "statefulset/vltava"))
     assert_update_resumes(manifests)
 
-    fail(manifests, "vltava-0")
+    manifests.fail("vltava-0")
     manifests.kubectl("scale", "statefulset/vltava", "--replicas=0")
     wait_for("all pods to be gone", lambda: not manifests.pods())
 
@@ -107,7 +96,7 @@ def test_the_chart_refuses_an_upgrade_and_the_policy_pauses_a_forced_one(cluster
         chart.install("vltava", "forced", {})
         brokers.wait_ready()
         brokers.create_topic("orders", 1)
-        fail(brokers, "vltava-0")
+        brokers.fail("vltava-0")
 
         values = override(brokers, {"config": {"num.partitions": 2}}, unready="vltava-0")
         assert_update_pauses(brokers, lambda: chart.install("vltava", "forced", values))
@@ -130,13 +119,13 @@ def test_an_unready_voter_is_kept_while_another_is_down(cluster):
         wait_for("the move", lambda: sorted(brokers.partitions("pinned")[0]["isr"]) == [0, 2])
 
         # vltava-2 returns to a partition whose last in-sync replica is on vltava-0.
-        fail(brokers, "vltava-2")
+        brokers.fail("vltava-2")
         wait_for("the ISR to shrink", lambda: brokers.partitions("pinned")[0]["isr"] == [0])
-        fail(brokers, "vltava-0")
-        wait_for("both to stop", lambda: not is_running(brokers, "vltava-0") and not is_running(brokers, "vltava-2"))
+        brokers.fail("vltava-0")
+        wait_for("both to stop", lambda: not brokers.is_running("vltava-0") and not brokers.is_running("vltava-2"))
         brokers.kubectl("set", "image", "pod/vltava-2", "broker=vltava:latest")
         readyz = f"http://{brokers.pods()['vltava-2']['status']['podIP']}:9644/readyz"
-        wait_for("vltava-2 to start", lambda: is_running(brokers, "vltava-2")
+        wait_for("vltava-2 to start", lambda: brokers.is_running("vltava-2")
                  and brokers.kubectl("exec", "vltava-2", "--", "vltava", "health", "--live") is not None)
         wait_for("vltava-2 to wait for the partition", lambda: "pinned-0" in http(readyz)[1])
 
@@ -181,7 +170,7 @@ def test_an_upgrade_repairs_a_setting_that_leaves_brokers_running_but_unready(cl
     no_space = {"config": {"vltava.disk.reserve.bytes": 10**15}}
 
     def wait_running(pod):
-        wait_for(f"{pod} to run", lambda: is_updated(brokers, pod) and is_running(brokers, pod))
+        wait_for(f"{pod} to run", lambda: is_updated(brokers, pod) and brokers.is_running(pod))
 
     with namespace("full"):
         chart.install("vltava", "full", no_space)
