@@ -40,6 +40,10 @@ rolling-upgrade *old_binary:
 bench-cluster *arguments:
     cargo xtask bench-cluster {{arguments}}
 
+# Measure the longest write pause under each fault, beside Apache Kafka's. Needs root.
+bench-faults *arguments:
+    cargo xtask bench-faults {{arguments}}
+
 # Measure the latency in one log directory while the disk of another is stalled. Needs root.
 bench-stalled-directory *arguments:
     cargo xtask bench-stalled-directory {{arguments}}

@@ -38,7 +38,7 @@ class KafkaNode(Broker):
 
     def __init__(self, like: Broker, jvm_options: Sequence[str], jars: str | None = None) -> None:
         settings = {name: value for name, value in like.settings.items() if not name.startswith("vltava.")}
-        super().__init__(like.node_id, like.directory, settings, like.port)
+        super().__init__(like.node_id, like.directory, settings, like.port, like.home)
         self.jvm_options = jvm_options
         self.jars = jars
 
@@ -54,9 +54,10 @@ class KafkaNode(Broker):
                                    jars=self.jars)
             formatted = subprocess.run(command, capture_output=True, text=True, check=False)
             assert formatted.returncode == 0, formatted.stdout + formatted.stderr
+        command = java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars)
         with self.log_file.open("ab") as log:
             self.process = subprocess.Popen(
-                java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars),
+                [*self.home.enter, *command],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
             )
 

@@ -89,6 +89,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure the longest write pause under each fault, beside Apache Kafka's. Needs root.
+    BenchFaults {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure the latency in one log directory while the disk of another is stalled. Needs root.
     BenchStalledDirectory {
         /// Passed on to the script.
@@ -268,6 +274,9 @@ fn main() -> ExitCode {
         Task::Compatibility => compatibility::check(),
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::BenchCluster { arguments } => bench_cluster(&arguments),
+        Task::BenchFaults { arguments } => {
+            install::kafka_broker().and_then(|kafka| bench_beside(&kafka, "performance.faults", &arguments))
+        }
         Task::BenchStalledDirectory { arguments } => bench("performance.stalled_directory", &arguments),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchAcls { arguments } => bench_acls(&arguments),
@@ -375,12 +384,16 @@ fn beside_kafka(arguments: &[String]) -> anyhow::Result<()> {
 
 /// Runs a Python module of `tests/` with a release build and Kafka's jars.
 fn bench(module: &str, arguments: &[String]) -> anyhow::Result<()> {
+    bench_beside(&install::kafka_tools()?, module, arguments)
+}
+
+fn bench_beside(class_path: &Path, module: &str, arguments: &[String]) -> anyhow::Result<()> {
     run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
         .args(["-B", "-m", module])
         .current_dir(root().join("tests"))
         .args(arguments)
         .env("VLTAVA_BINARY", cluster::build_release()?)
-        .env("TOOLS_CLASS_PATH", install::kafka_tools()?))
+        .env("TOOLS_CLASS_PATH", class_path))
 }
 
 fn bench_streams(arguments: &[String]) -> anyhow::Result<()> {

@@ -1,0 +1,1 @@
+"""The longest write pause under each fault, beside Apache Kafka's."""
