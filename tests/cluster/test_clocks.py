@@ -87,3 +87,9 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     for group in groups:
         assert ask_coordinator(group.committed, [TopicPartition("live", 0)], 30)[0].offset == 1
         group.close()
+
+    # After this start, only one other clock answers.
+    wrong.stop()
+    wrong.start()
+    create_topic(cluster, "disputed", 3, replicas=1, message_timestamp_type="LogAppendTime")
+    assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "disputed"))

@@ -12,7 +12,7 @@ use vltava_types::{TimestampMs, mutation};
 /// A clock this close to the median counts as right. It far exceeds the error of a reading.
 pub const TOLERANCE_MS: i64 = 5_000;
 
-/// Older readings are ignored. That also covers a jump of the monotonic clock.
+/// Older readings permit no deletion. That also covers a jump of the monotonic clock.
 pub(crate) const MAX_READING_AGE_MS: i64 = 60_000;
 
 /// The deletion time while the local clock is unconfirmed. Nothing has expired by then.
@@ -29,8 +29,12 @@ pub struct ClusterClock {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterTime {
-    /// For timestamps: the local clock, or the median if the local clock is outvoted.
+    /// The local clock, or the median if the local clock is outvoted.
     pub now: TimestampMs,
+    /// For timestamps: `now`, or a later clock that no majority contradicts. A late timestamp only delays a deletion.
+    pub latest: TimestampMs,
+    /// No other clock has been read yet, although this broker cannot serve without another node.
+    pub awaits_reading: bool,
     /// For deletions by age. Never later than the local clock, which sets the modification times of files.
     pub deletion_time: TimestampMs,
     /// How far the local clock is ahead of the median. Of two middle clocks, the more distant one counts.
@@ -44,9 +48,11 @@ pub struct ClusterTime {
 pub(crate) struct OtherClocks {
     /// Each wall clock minus [`ClusterClock::monotonic_ms`], ascending.
     pub offsets_ms: Vec<i64>,
+    /// After this, the offsets only keep timestamps from falling behind.
     pub valid_until_ms: i64,
     /// Without a reading, nothing may be deleted by age.
     pub are_required: bool,
+    pub has_other_voter: bool,
 }
 
 impl ClusterClock {
@@ -60,10 +66,10 @@ impl ClusterClock {
         self.others.read().check(clock::now(), self.monotonic_ms())
     }
 
-    /// See [`ClusterTime::now`].
+    /// See [`ClusterTime::latest`].
     #[must_use]
     pub fn now(&self) -> TimestampMs {
-        self.read().now
+        self.read().latest
     }
 
     /// See [`ClusterTime::deletion_time`].
@@ -85,10 +91,6 @@ impl ClusterClock {
 
 impl OtherClocks {
     fn check(&self, local: TimestampMs, monotonic_ms: i64) -> ClusterTime {
-        if self.offsets_ms.is_empty() || self.valid_until_ms < monotonic_ms {
-            let deletion_time = if self.are_required { NOTHING_EXPIRED } else { local };
-            return ClusterTime { now: local, deletion_time, skew_ms: 0, is_confirmed: !self.are_required };
-        }
         let local = local.value();
         let other = |index: usize| self.offsets_ms.get(index).map(|offset| offset.saturating_add(monotonic_ms));
         // The clock at this index, if the local one is sorted in among the others.
@@ -99,8 +101,22 @@ impl OtherClocks {
         let (lower, upper) = (nth(self.offsets_ms.len() / 2), nth(self.offsets_ms.len().div_ceil(2)));
         let local_or = |time: i64| if time.abs_diff(local) <= TOLERANCE_MS.unsigned_abs() { local } else { time };
         let now = local_or(local.clamp(lower, upper));
+        let latest = TimestampMs(local_or(upper));
+        if self.offsets_ms.is_empty() || self.valid_until_ms < monotonic_ms {
+            let now = TimestampMs(local);
+            return ClusterTime {
+                now,
+                latest: latest.max(now),
+                awaits_reading: self.offsets_ms.is_empty() && self.are_required && self.has_other_voter,
+                deletion_time: if self.are_required { NOTHING_EXPIRED } else { now },
+                skew_ms: 0,
+                is_confirmed: !self.are_required,
+            };
+        }
         ClusterTime {
             now: TimestampMs(now),
+            latest,
+            awaits_reading: false,
             deletion_time: TimestampMs(local_or(lower).min(local)),
             skew_ms: local.saturating_sub(if lower < local { lower } else { upper }),
             is_confirmed: now <= lower.saturating_add(TOLERANCE_MS),
@@ -115,9 +131,10 @@ mod tests {
     /// Takes clocks in seconds, and returns the time for timestamps, the time for deletions and the skew.
     fn check(local: i64, others: &[i64], elapsed: i64) -> [i64; 3] {
         let offsets_ms = others.iter().map(|seconds| seconds * 1000).collect();
-        let others = OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true };
+        let others =
+            OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true, has_other_voter: true };
         let time = others.check(TimestampMs(local * 1000), elapsed * 1000);
-        [time.now.value(), time.deletion_time.value(), time.skew_ms].map(|ms| ms / 1000)
+        [time.latest.value(), time.deletion_time.value(), time.skew_ms].map(|ms| ms / 1000)
     }
 
     #[test]
@@ -130,9 +147,18 @@ mod tests {
     }
 
     #[test]
-    fn the_earlier_of_two_clocks_decides_deletions() {
+    fn the_earlier_of_two_clocks_decides_deletions_and_the_later_timestamps() {
         assert_eq!(check(900, &[500], 0), [900, 500, 400]);
-        assert_eq!(check(500, &[900], 0), [500, 500, -400]);
+        assert_eq!(check(500, &[900], 0), [900, 500, -400]);
+    }
+
+    #[test]
+    fn a_clock_that_falls_behind_without_a_recent_reading_sets_no_timestamp() {
+        assert_eq!(check(100, &[500, 500], 61), [561, 0, 0]);
+        for has_other_voter in [false, true] {
+            let unread = OtherClocks { are_required: true, has_other_voter, ..OtherClocks::default() };
+            assert_eq!(unread.check(TimestampMs(7), 1).awaits_reading, has_other_voter);
+        }
     }
 
     #[test]

@@ -111,7 +111,7 @@ async fn initial_offset(broker: &Broker, hosted: &HostedPartition) -> Result<Off
         None | Some(ShareOffsetReset::Latest) => Ok(latest),
         Some(ShareOffsetReset::Earliest) => Ok(log.earliest_offset(epoch)?.0),
         Some(ShareOffsetReset::ByDuration(ms)) => {
-            let since = TimestampMs(hosted.log.clock().now().value().saturating_sub(ms).max(0));
+            let since = TimestampMs(hosted.log.clock().read().now.value().saturating_sub(ms).max(0));
             let found = Box::pin(broker.remote.offset_for_timestamp(&log, since, isolation, epoch)).await?;
             Ok(found.map_or(latest, |found| found.offset))
         }

@@ -148,7 +148,15 @@ impl Partition {
     fn validation_rules(&self, options: &AppendOptions, size: usize) -> Result<ValidationRules, AppendError> {
         let state = self.state.lock();
         self.admit(&state, options, size)?;
-        Ok(state.config.validation_rules(options.origin, self.context.clock.now()))
+        let time = self.context.clock.read();
+        let mut rules = state.config.validation_rules(options.origin, time.latest);
+        if time.awaits_reading && rules.timestamp_type == TimestampType::LogAppendTime {
+            return Err(AppendError::NotLeader);
+        }
+        // A producer may agree with either of two disputed clocks.
+        let disputed_ms = time.latest.value().saturating_sub(time.now.value());
+        rules.timestamp_before_max_ms = rules.timestamp_before_max_ms.saturating_add(disputed_ms);
+        Ok(rules)
     }
 
     fn append_validated<E: From<AppendError>>(
@@ -226,8 +234,8 @@ impl Partition {
             );
             return Err(ErrorCode::PositionOutOfRange);
         }
-        let (position, actions) =
-            leader.on_subscribe(subscription, log.epochs(), now_ms).map_err(FollowerError::code)?;
+        let epochs = log.epochs().with_start_epoch(log.start_epoch(), subscription.last_fetched_epoch);
+        let (position, actions) = leader.on_subscribe(subscription, &epochs, now_ms).map_err(FollowerError::code)?;
         if position == FetchPosition::Matches {
             state.streams.insert(follower, StreamWaker { dirty: Arc::clone(dirty), subscription: id });
         }

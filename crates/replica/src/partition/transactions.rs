@@ -55,7 +55,8 @@ impl Partition {
             return Err(ErrorCode::InvalidRequest);
         }
         let options = AppendOptions { origin: Origin::Coordinator, acks: Acks::All, leader_epoch: Some(epoch) };
-        let now = self.context.clock.now();
+        // Not the latest clock: a marker from the future would hold back the retention of its segment.
+        let now = self.context.clock.read().now;
         let bytes = marker_batch(marker, now);
         let mut state = self.state.lock();
         self.admit(&state, &options, bytes.len()).map_err(|error| error.code())?;

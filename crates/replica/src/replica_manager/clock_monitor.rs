@@ -31,6 +31,8 @@ pub(super) struct ClockMonitor {
     clock: Arc<ClusterClock>,
     readings: BTreeMap<BrokerId, Reading>,
     last_answer_ms: i64,
+    /// The last offsets that were published. They outlast their readings.
+    offsets_ms: Vec<i64>,
     /// The state that was logged last.
     state: State,
     /// Dropped when the first comparison ends.
@@ -53,11 +55,12 @@ enum State {
 impl ClockMonitor {
     /// From here on, a broker with peers deletes nothing by age until one of them has answered.
     pub fn new(broker: &Arc<LocalBroker>, clock: &Arc<ClusterClock>) -> Self {
-        let monitor = Self {
+        let mut monitor = Self {
             broker: Arc::clone(broker),
             clock: Arc::clone(clock),
             readings: BTreeMap::new(),
             last_answer_ms: clock.monotonic_ms(),
+            offsets_ms: vec![],
             state: State::Right,
             first_comparison: None,
         };
@@ -117,16 +120,21 @@ impl ClockMonitor {
         }
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         let mut offsets_ms: Vec<i64> = self.readings.values().filter_map(|reading| reading.offset_ms).collect();
         offsets_ms.sort_unstable();
         let are_all_older_releases = offsets_ms.is_empty() && !self.readings.is_empty();
         let is_sole_voter = self.broker.controller.voters().endpoints.keys().all(|id| *id == self.broker.id());
         let has_waited = self.clock.monotonic_ms() - self.last_answer_ms > SOLE_VOTER_WAIT_MS;
         let is_alone = self.nodes().is_empty() || (is_sole_voter && has_waited);
+        let valid_until_ms = if offsets_ms.is_empty() { i64::MIN } else { self.last_answer_ms + MAX_READING_AGE_MS };
+        if !self.readings.is_empty() || self.nodes().is_empty() {
+            self.offsets_ms = offsets_ms;
+        }
         self.clock.set(OtherClocks {
-            offsets_ms,
-            valid_until_ms: self.last_answer_ms + MAX_READING_AGE_MS,
+            offsets_ms: self.offsets_ms.clone(),
+            valid_until_ms,
+            has_other_voter: !is_sole_voter,
             are_required: !is_alone && !are_all_older_releases,
         });
     }
