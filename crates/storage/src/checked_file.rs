@@ -16,6 +16,14 @@ pub(crate) fn read(path: &Path) -> Option<String> {
 
 /// Atomic, and durable on return.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), StorageError> {
-    let contents = format!("{}\n{text}", crc32c::crc32c(text.as_bytes()));
-    fs::write_atomically(path, contents.as_bytes()).at_or_full(path)
+    fs::write_atomically(path, with_checksum(text).as_bytes()).at_or_full(path)
+}
+
+/// A crash may leave the file outdated or corrupt.
+pub(crate) fn write_unsynced(path: &Path, text: &str) -> Result<(), StorageError> {
+    fs::write(path, with_checksum(text)).at_or_full(path)
+}
+
+fn with_checksum(text: &str) -> String {
+    format!("{}\n{text}", crc32c::crc32c(text.as_bytes()))
 }

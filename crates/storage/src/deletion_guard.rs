@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use vltava_types::Offset;
 
+use crate::log_dir::StartEpoch;
+
 /// Tracks whether a log still owns its directory's name. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeletionGuard {
@@ -38,6 +40,7 @@ impl DeletionGuard {
 #[derive(Clone, Debug)]
 pub struct LogCheckpoint {
     pub offset: Offset,
+    pub(crate) start_epoch: Option<StartEpoch>,
     deletion_guard: DeletionGuard,
     /// The log's truncation count, and its value when the offset was taken.
     truncations: Arc<AtomicU64>,
@@ -45,9 +48,15 @@ pub struct LogCheckpoint {
 }
 
 impl LogCheckpoint {
-    pub(crate) fn new(offset: Offset, deletion_guard: &DeletionGuard, truncations: &Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(
+        offset: Offset,
+        start_epoch: Option<StartEpoch>,
+        deletion_guard: &DeletionGuard,
+        truncations: &Arc<AtomicU64>,
+    ) -> Self {
         Self {
             offset,
+            start_epoch,
             deletion_guard: deletion_guard.clone(),
             truncations: Arc::clone(truncations),
             truncations_seen: truncations.load(Ordering::Acquire),

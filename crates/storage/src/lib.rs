@@ -48,6 +48,7 @@ mod retention;
 mod scan;
 mod scrub;
 mod segment;
+mod segment_list;
 mod set_aside;
 mod tail;
 mod transaction_index;

@@ -21,6 +21,7 @@ use crate::deletion_guard::DeletionGuard;
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
+use crate::log_dir::StartEpoch;
 use crate::segment::{SNAPSHOT_SUFFIX, Segment, SegmentEnd, file_path};
 use crate::transaction_index::TransactionIndexFiles;
 use crate::{
@@ -94,6 +95,8 @@ pub struct Log {
     /// wrote that batch, or the header is corrupt. Until [`Log::repair_last_epoch`] decides, flushes leave the epoch
     /// checkpoint unchanged, so that the next recovery sees the same difference.
     pub(crate) checkpointed_last_epoch: Option<LeaderEpoch>,
+    /// See [`Log::start_epoch`].
+    pub(crate) start_epoch: Option<StartEpoch>,
     /// See [`Log::missing_from`].
     pub(crate) missing_from: Option<Offset>,
     /// The latest epoch has no records. Recovery drops such an epoch, so it need not be checkpointed.
@@ -189,7 +192,7 @@ impl Log {
         // Most new logs stay idle.
         segment.close();
         let active = ActiveSegment::new(&config);
-        Ok(Self {
+        let log = Self {
             directory: directory.to_owned(),
             topic_id,
             config,
@@ -203,6 +206,7 @@ impl Log {
             epochs_version: 1,
             epochs_written: 1,
             checkpointed_last_epoch: None,
+            start_epoch: None,
             missing_from: None,
             has_empty_epoch: false,
             is_closed_cleanly: true,
@@ -218,7 +222,8 @@ impl Log {
             deleted: Vec::new(),
             recovery_points: options.recovery_points,
             journal_tail: JournalTail::default(),
-        })
+        };
+        log.write_segment_list().map(|()| log)
     }
 
     fn create_files(
@@ -347,6 +352,10 @@ impl Log {
         }
         self.log_start_offset = offset;
         self.missing_from = None;
+        self.start_epoch = None;
+        if let Some(epoch) = self.epochs.epoch_of(offset) {
+            self.set_start_epoch_if_unknown(epoch);
+        }
         // Deleted records need no flush.
         self.recovery_point = self.recovery_point.max(offset);
         if Arc::make_mut(&mut self.epochs).truncate_from_start(offset) {
@@ -398,7 +407,7 @@ impl Log {
         self.segments = Arc::new(segments);
         self.journal_tail.clear();
         self.active = ActiveSegment::new(&self.config);
-        Ok(())
+        self.write_segment_list()
     }
 
     /// Writes a producer snapshot at the log end offset. The next flush makes it durable.

@@ -11,6 +11,7 @@ mod loading;
 mod lock;
 mod removal;
 mod siblings;
+mod start_epochs;
 pub(crate) mod stopped;
 mod survey;
 
@@ -43,6 +44,7 @@ pub use hosted_topics::HostedTopics;
 pub use loading::{LoadFailure, LoadedLog};
 pub(crate) use lock::Lock;
 pub use removal::Removal;
+pub(crate) use start_epochs::{StartEpoch, StartEpochs};
 pub use survey::Survey;
 
 pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
@@ -70,6 +72,7 @@ pub struct LogDir {
     recovery_points: Arc<OffsetCheckpoint>,
     high_watermarks: Arc<OffsetCheckpoint>,
     log_start_offsets: Arc<OffsetCheckpoint>,
+    pub(crate) start_epochs: StartEpochs,
     cleaned: Arc<OffsetCheckpoint>,
     incomplete_marks: OffsetCheckpoint,
     /// Every log counts as possibly incomplete, because the marks are lost or cannot be written, or the logs may have
@@ -130,6 +133,7 @@ impl LogDir {
             recovery_points: checkpoint(RECOVERY_POINT_CHECKPOINT)?,
             high_watermarks: checkpoint(HIGH_WATERMARK_CHECKPOINT)?,
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
+            start_epochs: StartEpochs::open(path),
             cleaned: checkpoint(CLEANER_CHECKPOINT)?,
             has_lost_checkpoint,
             distrusts_cache: fs::metadata(path.join(FAILED_FILE)).is_ok(),

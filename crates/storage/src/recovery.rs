@@ -21,8 +21,8 @@
 //! The log directory has already replayed its journal into the segments.
 //!
 //! 1. Complete or discard interrupted compaction swaps, and remove temporary and deleted files. Set aside the segments
-//!    of an earlier log (see [`foreign_segments`]) and those that a compacted one replaces (see [`leftovers`]), and
-//!    check the epoch checkpoint (see [`epoch_check`]).
+//!    of an earlier log (see [`segment_list`] and [`foreign_segments`]) and those that a compacted one replaces (see
+//!    [`leftovers`]), and check the epoch checkpoint (see [`epoch_check`]).
 //! 2. Verify the segments, oldest first. A scan starts at the last index entry below the recovery point if that leads
 //!    to a valid batch, and otherwise at the start of the segment, so it reads little more than the unflushed data. It
 //!    rebuilds the indexes of what it reads (see [`rebuild`]).
@@ -65,7 +65,7 @@ use crate::segment::{
 };
 use crate::transaction_index::TRANSACTION_INDEX_SUFFIX;
 use crate::truncation::{has_corruption_marker, write_corruption_marker};
-use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError, partition_metadata};
+use crate::{LoadProgress, Log, LogConfig, LogOptions, StorageError, partition_metadata, segment_list};
 
 use epochs::{EPOCHS_CHECKPOINTED, EPOCHS_FOUND, truncate_checkpointed_epochs};
 pub(crate) use producers::load_producers;
@@ -103,6 +103,7 @@ impl Log {
             drop_caches(directory)?;
         }
         let topic_id = partition_metadata::read(directory)?.unwrap_or_default();
+        segment_list::remove_other_topics(directory, topic_id, &options)?;
         finish_interrupted_swaps(directory)?;
         let contents = Contents::read(directory)?;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
@@ -195,6 +196,7 @@ impl Log {
             epochs_version: EPOCHS_FOUND,
             epochs_written,
             checkpointed_last_epoch,
+            start_epoch: None,
             missing_from: (options.log_start_offset < log_start_offset).then_some(options.log_start_offset),
             has_empty_epoch: false,
             is_closed_cleanly,
@@ -228,6 +230,7 @@ impl Log {
                 log.flush()?;
             }
         }
+        log.write_segment_list()?;
         // Start-up opens every log, and most of them stay idle.
         log.close_files();
         Ok((log, report))

@@ -153,6 +153,7 @@ impl LogDir {
             log.attach_journal(self.journal(), partition);
             // Epochs without a record are not in the copy.
             log.replace_epochs(source.epochs().clone())?;
+            log.start_epoch = source.start_epoch;
             source.remove_stays_file()?;
             // Invalidate the work in progress on the source. A flush is compared with the new log's truncation count.
             // Reads and cleaning passes hold the source's count.
@@ -189,6 +190,7 @@ impl LogDir {
         *log.producers_mut() = source.producers().clone();
         log.is_closed_cleanly = false;
         log.close()?;
+        self.start_epochs.update([(partition, source.start_epoch)])?;
         self.write_checkpoints(partition, options)?;
         if has_corruption_marker(&source.directory, options.log_start_offset)? {
             write_corruption_marker(&log.directory, log.log_end_offset)?;

@@ -84,6 +84,7 @@ impl Log {
         self.rename_deleted(&segment, now)?;
         self.rename_deleted_snapshot(segment.base_offset, now)?;
         self.segments = Arc::new(self.segments[1..].to_vec());
+        self.write_segment_list()?;
         if !segment.aborted.read().is_empty() {
             // The segment must not come back after a crash without its index.
             let synced = fs::sync_dir(&self.directory).at(&self.directory);

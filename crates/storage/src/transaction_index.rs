@@ -26,7 +26,7 @@ use crate::segment::{Segment, file_path, remove_if_present};
 use crate::{Log, StorageError};
 
 pub(crate) const TRANSACTION_INDEX_SUFFIX: &str = "txnindex";
-const CHECKSUMS_FILE: &str = "vltava-txnindex-checksums";
+pub(crate) const CHECKSUMS_FILE: &str = "vltava-txnindex-checksums";
 
 const VERSION: i16 = 0;
 const ENTRY_SIZE: usize = 34;

@@ -63,6 +63,9 @@ impl Log {
             let mut epochs = self.epochs().clone();
             if epochs.truncate_from_end(self.log_end_offset) {
                 self.replace_epochs(epochs)?;
+            } else if epochs.latest().is_none() {
+                // The start epoch may be such an epoch too.
+                self.start_epoch = None;
             }
             return Ok(self.log_end_offset);
         }
@@ -105,8 +108,10 @@ impl Log {
         self.active = ActiveSegment::new(&self.config);
         self.log_end_offset = new_end;
         self.log_start_offset = self.log_start_offset.min(new_end);
+        self.start_epoch.take_if(|start| new_end < start.offset);
         self.recovery_point = self.recovery_point.min(new_end);
         directory.sync().at(&self.directory)?;
+        self.write_segment_list()?;
 
         // The truncation is now complete, in memory and on disk, so it is safe to report corruption.
         if let Some(offset) = corrupt_from {
@@ -158,13 +163,18 @@ impl Log {
     /// next start report that log as corrupt ([`crate::RecoveryReport::hole_from`]). If the disk is too full for the
     /// marker or the checkpoints, no record is removed.
     pub fn reset(&mut self) -> Result<(), StorageError> {
-        write_corruption_marker(&self.directory, self.log_end_offset)?;
+        self.mark_corrupt()?;
         self.truncate_fully_and_start_at(Offset(0))?;
         let marker = self.directory.join(CORRUPTION_MARKER_FILE);
         fs::remove_file(&marker).at(&marker)?;
         // The next flush makes the marker's removal durable, before any new record counts as durable.
         self.directory_version += 1;
         Ok(())
+    }
+
+    /// Makes every start report the log as corrupt, until it is reset or its records are deleted. Durable on return.
+    pub fn mark_corrupt(&self) -> Result<(), StorageError> {
+        write_corruption_marker(&self.directory, self.log_end_offset)
     }
 
     fn restart_at(
@@ -189,11 +199,12 @@ impl Log {
         directory.sync().at(&self.directory)?;
         self.active = ActiveSegment::new(&self.config);
         self.log_start_offset = offset;
+        self.start_epoch = None;
         self.missing_from = None;
         self.recovery_point = offset;
         self.log_end_offset = offset;
         self.producers = producers;
-        Ok(())
+        self.write_segment_list()
     }
 
     /// Steps 1 and 2. Afterwards the next recovery scans from `recovery_point` or earlier, and starts the log at

@@ -96,6 +96,8 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "limits.rs write: ", "it matters only if the power fails during the next directory sync"),
     ("directory", "checkpoints.log_start_offsets.lower(", ANOTHER_FOLLOWS),
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
+    ("vltava-log-start-epochs.tmp", "checked_file.rs write: ", "only elections use the file"),
+    ("directory", "checked_file.rs write: ", "only elections use the file"),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),
     ("vltava-set-aside-reason.tmp", "write_reason: ", "an item without a reason counts as a possible last copy"),

@@ -140,7 +140,7 @@ impl Log {
         let mut segments = Vec::clone(&self.segments);
         segments.splice(first..first + cleaned.sources.len(), [Arc::new(segment)]);
         self.segments = Arc::new(segments);
-        Ok(())
+        self.write_segment_list()
     }
 
     /// The index of the first source in the log. `None` if the swap is no longer valid, or a source is the active

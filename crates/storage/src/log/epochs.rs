@@ -9,6 +9,7 @@ use vltava_types::{LeaderEpoch, Offset};
 use super::{Log, UnflushedFile};
 use crate::StorageError;
 use crate::epoch_checkpoint::EpochsVersion;
+use crate::log_dir::StartEpoch;
 
 impl Log {
     /// A new leader's epoch begins at the log end (KIP-101). Does nothing if the epoch is known.
@@ -16,6 +17,26 @@ impl Log {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
             self.has_empty_epoch |= Arc::make_mut(&mut self.epochs).assign(epoch, self.log_end_offset);
         }
+    }
+
+    /// For a log that deletions have emptied, an epoch that none of its deleted records exceeded. Like the last included
+    /// term of a Raft snapshot, it shows which history the log start offset belongs to. It is checkpointed with that
+    /// offset, and lasts until the offset changes.
+    #[must_use]
+    pub fn start_epoch(&self) -> Option<LeaderEpoch> {
+        self.start_epoch.map(|start| start.epoch)
+    }
+
+    /// Records that this log matches the leader of `epoch`, if it is emptied and has no [`Log::start_epoch`], as after a
+    /// reset. Returns whether it did.
+    pub fn set_start_epoch_if_unknown(&mut self, epoch: LeaderEpoch) -> bool {
+        let offset = self.log_start_offset;
+        let is_emptied = Offset(0) < offset && offset == self.log_end_offset && self.missing_from.is_none();
+        let is_set = is_emptied && self.start_epoch.is_none();
+        if is_set {
+            self.start_epoch = Some(StartEpoch { topic_id: self.topic_id, offset, epoch });
+        }
+        is_set
     }
 
     /// Checks the last epoch of the log against the partition's `current` leader epoch, which no batch can exceed.

@@ -37,7 +37,7 @@ impl Log {
     /// An offset of this log (its start, a high watermark), to be checkpointed without the log's lock.
     #[must_use]
     pub fn checkpoint_at(&self, offset: Offset) -> LogCheckpoint {
-        LogCheckpoint::new(offset, &self.deletion_guard, &self.truncations)
+        LogCheckpoint::new(offset, self.start_epoch, &self.deletion_guard, &self.truncations)
     }
 
     /// Closes the files that were not used since the last call, if everything is synced. They are reopened on demand.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use vltava_types::Offset;
 
 use super::LogDir;
-use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints};
+use crate::log::{LogOptions, RecoveryCheckpoint, RecoveryPoints, ignore_if_full};
 use crate::{CleanedUpTo, LogCheckpoint, PartitionName, StorageError};
 
 impl LogDir {
@@ -36,12 +36,21 @@ impl LogDir {
         self.high_watermarks.update(skip_stale(offsets))
     }
 
-    /// Writes `log-start-offset-checkpoint`, in the same way as [`LogDir::checkpoint_high_watermarks`].
+    /// Writes the start epochs and `log-start-offset-checkpoint`, like [`LogDir::checkpoint_high_watermarks`].
     pub fn checkpoint_log_start_offsets<P: Borrow<PartitionName>>(
         &self,
         offsets: impl IntoIterator<Item = (P, LogCheckpoint)>,
     ) -> Result<(), StorageError> {
+        let offsets = Vec::from_iter(offsets);
+        let current = offsets.iter().filter(|(_, checkpoint)| !checkpoint.is_stale());
+        self.start_epochs.update(current.map(|(name, checkpoint)| (P::borrow(name), checkpoint.start_epoch)))?;
         self.log_start_offsets.update(skip_stale(offsets))
+    }
+
+    /// Whether the log's [start epoch](crate::Log::start_epoch) as of `checkpoint` is on disk.
+    #[must_use]
+    pub fn has_start_epoch_of(&self, partition: &PartitionName, checkpoint: &LogCheckpoint) -> bool {
+        self.start_epochs.get(partition) == checkpoint.start_epoch
     }
 
     /// The offset up to which the partition's log is compacted, from `cleaner-offset-checkpoint`.
@@ -66,6 +75,7 @@ impl LogDir {
         self.recovery_points.remove_all(partitions)?;
         self.high_watermarks.remove_all(partitions)?;
         self.cleaned.remove_all(partitions)?;
+        ignore_if_full(self.start_epochs.update(partitions.iter().map(|partition| (partition, None))))?;
         self.incomplete_marks.remove_all(partitions)?;
         self.log_start_offsets.remove_all(partitions)
     }

@@ -94,6 +94,7 @@ pub fn is_log_file(name: &str) -> bool {
     let name = TEMPORARY.iter().fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name));
     let is_offset = |stem: &str| stem.len() == 20 && stem.bytes().all(|byte| byte.is_ascii_digit());
     PER_LOG.contains(&name)
+        || crate::segment_list::owner(name).is_some()
         || name.split_once('.').is_some_and(|(stem, kind)| is_offset(stem) && PER_SEGMENT.contains(&kind))
 }
 

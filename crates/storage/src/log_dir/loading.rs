@@ -287,6 +287,8 @@ impl LogDir {
             },
         )?;
         log.attach_journal(&self.journal, partition);
+        let start_epoch = self.start_epochs.get(partition);
+        log.start_epoch = start_epoch.filter(|it| (it.topic_id, it.offset) == (log.topic_id, log.log_start_offset));
         if recovery != RecoveryReport::default() {
             tracing::info!(
                 %partition,

@@ -1,4 +1,5 @@
-//! Finds the segments that a copy without deletions has kept from an earlier log of the same name.
+//! Finds the segments that a copy without deletions has kept from an earlier log of the same name, where no
+//! [segment list](crate::segment_list) tells them apart: the log was reset, or an older release wrote it.
 //!
 //! A log that was closed cleanly is a chain of adjacent segments from its start offset to its recovery point. If that
 //! chain exists, a segment that reaches across either end is foreign. A recovery point that is too low either ends no

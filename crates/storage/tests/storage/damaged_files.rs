@@ -6,7 +6,7 @@ use std::sync::Arc;
 use vltava_host::fs;
 use vltava_protocol::batch::{BatchBuilder, batches};
 use vltava_storage::{LoadedLog, Log, LogConfig, LogDir, LogOptions, PartitionName};
-use vltava_types::{BrokerEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::batch::{append, batch, config, create, edit, list, read_all, read_set_aside, show_epochs};
 
@@ -144,4 +144,22 @@ fn intact_batches_after_a_cut_are_set_aside_but_a_torn_tail_is_not() {
         assert_eq!(log.log_end_offset(), Offset(1));
         assert_eq!(read_set_aside(root.path(), ".log"), after);
     }
+}
+
+#[tokio::test]
+async fn an_emptied_log_keeps_its_last_epoch_until_it_is_reset() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    write(root.path(), EPOCHS, false).await;
+    let after = async |change: fn(&mut Log)| {
+        let LoadedLog { mut log, log_dir, partition, .. } = load(root.path()).await;
+        change(&mut log);
+        log_dir.checkpoint_log_start_offsets([(partition, log.checkpoint_at(Offset(60)))]).expect("written");
+        log.delete_old_segments(TimestampMs(0), Offset(60)).expect("deleted");
+        drop((log, log_dir));
+        load(root.path()).await.log.start_epoch().map(LeaderEpoch::value)
+    };
+    assert_eq!(after(|log| assert!(log.advance_log_start_offset(Offset(60)).expect("in range"))).await, Some(5));
+    assert_eq!(after(|log| assert!(!log.set_start_epoch_if_unknown(LeaderEpoch(7)))).await, Some(5));
+    assert_eq!(after(|log| log.truncate_fully_and_start_at(Offset(60)).expect("reset")).await, None);
+    assert_eq!(after(|log| assert!(log.set_start_epoch_if_unknown(LeaderEpoch(7)))).await, Some(7));
 }

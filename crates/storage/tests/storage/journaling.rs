@@ -252,7 +252,8 @@ async fn a_log_of_a_batch_gets_its_files_when_it_needs_them_and_never_after_its_
     (0..300).for_each(|_| append_bytes(&mut second, 5000));
     let mut third = replace(&second);
     (0..2).for_each(|_| log_dir.journal().write_segments().expect("written"));
-    assert_eq!(list(third.directory()), ["00000000000000000000.log", "partition.metadata"]);
+    let segment_list = format!("vltava-segments-{}", third.topic_id());
+    assert_eq!(list(third.directory()), ["00000000000000000000.log", "partition.metadata", &segment_list]);
     assert_eq!(fs::read(segment(root.path())).expect("it exists"), b"");
 
     (0..3).for_each(|_| append_bytes(&mut third, 5000));

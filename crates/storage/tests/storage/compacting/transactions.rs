@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::test_runner::RngSeed;
 use vltava_storage::{PartitionName, ReadLimits};
-use vltava_types::{DirectoryId, PartitionIndex, Uuid};
+use vltava_types::{DirectoryId, PartitionIndex, TopicId, Uuid};
 
 use super::*;
 
@@ -85,6 +85,75 @@ fn lost_or_corrupt_transaction_index_is_rebuilt_in_kafkas_format() {
             contents.map_or_else(|| fs::remove_file(&path), |contents| fs::write(&path, contents)).expect("corrupted");
             assert_eq!(read_committed(&reopen(&log)), [1, 3, 5]);
             assert_eq!(fs::read(&index).expect("rebuilt"), entry);
+        }
+    }
+}
+
+/// An older release rolls segments without updating the list.
+#[test]
+fn an_outdated_segment_list_removes_none_of_the_topics_own_records() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let log_dir = LogDir::open(root.path()).expect("opened");
+    let name = PartitionName::new("orders", PartitionIndex(0));
+    let [own, other] = [1, 2].map(|id| TopicId::from_random([id; 16]));
+    let mut log = log_dir.create(&name, own, Arc::new(config())).expect("created");
+    let [own, other] = [own, other].map(|id| log.directory().join(format!("vltava-segments-{id}")));
+    let outdated = vltava_host::fs::read(&own).expect("read");
+    for _ in 0..5 {
+        append_transactional(&mut log, 1, "key=value");
+        append_marker(&mut log, 1, ControlKind::Commit);
+    }
+    log.close().expect("closed");
+    // The deleted topic had segments at the same offsets.
+    vltava_host::fs::rename(&own, &other).expect("renamed");
+    vltava_host::fs::write(&own, &outdated).expect("written");
+    let options = LogOptions { clean_shutdown: true, recovery_point: log.log_end_offset(), ..LogOptions::default() };
+    let (opened, _) = Log::open(log.directory(), Arc::new(config()), options).expect("opened");
+    assert_eq!(read_committed(&opened), read_committed(&log));
+}
+
+/// The same producer aborted its transactions in the deleted topic, and commits them in the new one.
+#[test]
+fn a_copy_without_deletions_keeps_nothing_of_a_deleted_topic() {
+    for (count, is_clean, is_trimmed) in
+        (0..8).flat_map(|it| [(it, true, false), (it, false, false), (it, false, true)])
+    {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let write = |id: u8, count, kind| {
+            let log_dir = LogDir::open(&root.path().join(id.to_string())).expect("opened");
+            let name = PartitionName::new("orders", PartitionIndex(0));
+            let mut log = log_dir.create(&name, TopicId::from_random([id; 16]), Arc::new(config())).expect("created");
+            for _ in 0..count {
+                append_transactional(&mut log, 1, &format!("topic={id}"));
+                append_marker(&mut log, 1, kind);
+            }
+            (log_dir, log)
+        };
+        let ((_old_dir, mut old), (_new_dir, mut new)) =
+            (write(1, 5, ControlKind::Abort), write(2, count, ControlKind::Commit));
+        append_transactional(&mut old, 2, "left=open");
+        old.flush().expect("flushed");
+        // An earlier pass of the copy keeps the segments that the deleted topic removes afterwards.
+        let copy = root.path().join("orders-0");
+        copy_directory(old.directory(), &copy);
+        if count % 3 == 2 {
+            old.advance_log_start_offset(old.active_base_offset()).expect("in range");
+            old.delete_old_segments(NOW, old.log_end_offset()).expect("deleted");
+        }
+        old.close().expect("closed");
+        copy_directory(old.directory(), &copy);
+        if is_trimmed {
+            new.advance_log_start_offset(new.active_base_offset()).expect("in range");
+            new.delete_old_segments(NOW, new.log_end_offset()).expect("deleted");
+        }
+        if is_clean { new.close() } else { new.flush() }.expect("flushed");
+        copy_directory(new.directory(), &copy);
+
+        let contents = |log: &Log| (show(log), read_committed(log), last_stable_offset(log));
+        for _ in 0..2 {
+            let options = LogOptions { clean_shutdown: is_clean, ..LogOptions::default() };
+            let (copy, report) = Log::open(&copy, Arc::new(config()), options).expect("opened");
+            assert_eq!((contents(&copy), report.hole_from), (contents(&new), None), "{count} {is_clean} {is_trimmed}");
         }
     }
 }

@@ -1,0 +1,112 @@
+//! `vltava-segments-<topic id>`: the base offsets of a partition's segments, one on each line after a checksum.
+//!
+//! A copy that is updated without deletions keeps the files of a deleted topic among those of its successor. Kafka's
+//! formats do not name their topic, but such a directory has two of these lists. Only then does recovery use one, so a
+//! list is never synced, and a missing or outdated one is simply written again.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs;
+use vltava_types::{Offset, TopicId};
+
+use crate::error::{AtPath, none_if_corrupt};
+use crate::log::ignore_if_full;
+use crate::log_dir::{name_of, split_log_file};
+use crate::segment::{LOG_SUFFIX, SNAPSHOT_SUFFIX, SWAP_SUFFIX, Segment, file_path, remove_if_present};
+use crate::set_aside::set_aside_segments;
+use crate::transaction_index::CHECKSUMS_FILE;
+use crate::{Log, LogOptions, SetAsideReason, StorageError, checked_file};
+
+const PREFIX: &str = "vltava-segments-";
+
+impl Log {
+    /// Call this after the segments have changed. The metadata log and future logs have no list.
+    pub(crate) fn write_segment_list(&self) -> Result<(), StorageError> {
+        if self.recovery_points.is_none() || self.topic_id.is_zero() {
+            return Ok(());
+        }
+        let path = path_of(&self.directory, self.topic_id);
+        let text: String = self.segments.iter().map(|segment| format!("{}\n", segment.base_offset)).collect();
+        if checked_file::read(&path).as_ref() == Some(&text) {
+            return Ok(());
+        }
+        ignore_if_full(checked_file::write_unsynced(&path, &text))
+    }
+}
+
+/// The topic whose list has this file name.
+pub(crate) fn owner(name: &str) -> Option<TopicId> {
+    name.strip_prefix(PREFIX)?.parse().ok().map(TopicId)
+}
+
+/// If another topic has left files in the directory, sets its segments aside and removes the rest.
+pub(crate) fn remove_other_topics(
+    directory: &Path,
+    topic_id: TopicId,
+    options: &LogOptions,
+) -> Result<(), StorageError> {
+    let files = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let files: Vec<PathBuf> = files.at(directory)?;
+    let others: Vec<_> = files.iter().filter(|path| owner(name_of(path)).is_some_and(|id| id != topic_id)).collect();
+    if others.is_empty() || topic_id.is_zero() {
+        return Ok(());
+    }
+    let exists = |offset: &Offset| files.contains(&file_path(directory, *offset, LOG_SUFFIX));
+    // Without a list of its own, the topic id may be what is wrong.
+    if let Some(mut own) = read(&path_of(directory, topic_id)).filter(|own| own.last().is_some_and(exists)) {
+        // An older release or a power loss may have left the list behind the log.
+        let last_foreign = others.iter().filter_map(|path| read(path)).flatten().max();
+        while let Some(&last) = own.last().filter(|last| exists(last))
+            && let Some(end) = none_if_corrupt(Segment::open(directory, last)?.end_below(Offset(i64::MAX)).map(Some))?
+            && last < end
+            && end < options.recovery_point
+        {
+            own.insert(end);
+        }
+        let segments = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
+        let offsets = segments.filter_map(|(stem, _)| stem.parse().ok().map(Offset));
+        // The other topic's list omits what it had deleted, but it had no segment after its last one.
+        own.extend(offsets.filter(|offset| last_foreign.is_some_and(|last| last < *offset)));
+        remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
+    }
+    others.into_iter().try_for_each(|path| remove_if_present(path))
+}
+
+/// Also removes the derived files whose topic is unknown, which recovery then rebuilds. Durable on return.
+fn remove_unlisted(
+    directory: &Path,
+    files: &[PathBuf],
+    own: &BTreeSet<Offset>,
+    is_clean: bool,
+) -> Result<(), StorageError> {
+    // Compaction can repeat a swap as long as it has removed no source.
+    let has_sources = is_clean || own.iter().all(|offset| files.contains(&file_path(directory, *offset, LOG_SUFFIX)));
+    let mut segments = vec![];
+    for path in files {
+        let Some((stem, suffix)) = split_log_file(path) else { continue };
+        let Ok(offset) = stem.parse().map(Offset) else { continue };
+        match suffix {
+            LOG_SUFFIX if !own.contains(&offset) => segments.push(Segment::open(directory, offset)?),
+            // The first segment's snapshot cannot be rebuilt. The roll that wrote it has replaced any older one.
+            SNAPSHOT_SUFFIX if own.first() != Some(&offset) => remove_if_present(path)?,
+            _ if suffix.ends_with(SWAP_SUFFIX) && has_sources => remove_if_present(path)?,
+            _ => {}
+        }
+    }
+    let filled: Vec<_> = segments.iter().filter(|segment| segment.size() > 0).collect();
+    if !filled.is_empty() {
+        set_aside_segments(directory, None, &filled, SetAsideReason::Diverged)?;
+    }
+    segments.iter().flat_map(Segment::paths).try_for_each(remove_if_present)?;
+    remove_if_present(&directory.join(CHECKSUMS_FILE))?;
+    fs::sync_dir(directory).at(directory)
+}
+
+fn read(path: &Path) -> Option<BTreeSet<Offset>> {
+    Some(checked_file::read(path)?.lines().filter_map(|line| line.parse().ok().map(Offset)).collect())
+}
+
+fn path_of(directory: &Path, topic_id: TopicId) -> PathBuf {
+    directory.join(format!("{PREFIX}{topic_id}"))
+}
