@@ -91,5 +91,6 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     # After this start, only one other clock answers.
     wrong.stop()
     wrong.start()
+    wait_for("the broker", lambda: wrong.node_id in cluster.topic("live").get(0, {}).get("isr", []))
     create_topic(cluster, "disputed", 3, replicas=1, message_timestamp_type="LogAppendTime")
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "disputed"))

@@ -138,3 +138,28 @@ def test_a_marker_lost_in_an_unclean_election_leaves_no_open_transaction(start, 
     del topic.written[0, 1]
     topic.write(1)
     topic.assert_readable(isolation_level="read_committed")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [1, 400])
+def test_a_new_leader_sets_aside_the_records_that_contradict_uploaded_ones(start, files, count):
+    cluster = start(files, 2, separate_controller=True, default_replication_factor="2")
+    topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1, remote_storage_enable="false")
+    first, second = cluster.brokers
+
+    def replace(old, new):
+        old.kill()
+        new.start()
+        wait_for("the unclean election", lambda: cluster.topic(topic.name).get(0, {}).get("leader") == new.node_id, 90)
+
+    topic.write(1)
+    second.stop()
+    diverged = [topic.written.pop(at) for at in topic.write(count, size=20)]
+    replace(first, second)
+    topic.alter(remote_storage_enable="true")
+    topic.write(300)
+    topic.wait_uploaded()
+    replace(second, first)
+    topic.assert_readable()
+    kept = b"".join(path.read_bytes() for path in first.data.glob("*-stray/*.log"))
+    assert all(value in kept for value in diverged)

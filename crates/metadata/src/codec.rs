@@ -238,8 +238,8 @@ wire_struct! {
     since 3 { sequence = 0 }
     since 4 { evidence = LogEvidence::default() }
 }
-wire_struct! { LogEvidence { histories, refusals, lost, sole_copies } }
-wire_struct! { LogHistory { epochs, committed, deleted_below, missing_below, is_original, has_refused } }
+wire_struct! { LogEvidence { histories, refusals, lost, sole_copies, matches } }
+wire_struct! { LogHistory { epochs, start_epoch, committed, deleted_below, missing_below, is_original, has_refused } }
 wire_struct! { LogEnd { partition, leader_epoch, last_epoch, log_end_offset, is_whole } }
 wire_struct! {
     HeartbeatReply { is_caught_up, is_fenced, should_shut_down }

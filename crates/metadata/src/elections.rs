@@ -14,7 +14,7 @@ pub struct ElectionState {
     pub unverified_epoch: LeaderEpoch,
     /// The leader of that epoch had lost the records below this offset. Nobody had deleted them.
     pub missing_below: Offset,
-    /// Out-of-sync replicas that lost an election, and may discard the records that the leader lacks.
+    /// Out-of-sync replicas that lost an election. They discard what the leader lacks, until their logs match.
     pub overruled: Vec<BrokerId>,
     /// Out-of-sync replicas whose broker returned with an outdated disk, without flushed records, or without the log.
     pub damaged: Vec<BrokerId>,

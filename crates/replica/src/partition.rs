@@ -145,6 +145,8 @@ struct State {
     discard_policy: DiscardPolicy,
     /// The last leader epoch in which this replica refused to truncate.
     refused_in: Option<LeaderEpoch>,
+    /// The last epoch in which this replica reported that its overruled log matches the leader's.
+    matched_in: Option<LeaderEpoch>,
     /// The last partition epoch in which this replica committed records alone.
     sole_copy_in: Option<PartitionEpoch>,
     /// Since when the log has had unflushed records, for `flush.ms`.
@@ -224,6 +226,7 @@ impl Partition {
             upstream: None,
             discard_policy: DiscardPolicy::default(),
             refused_in: None,
+            matched_in: None,
             sole_copy_in: None,
             unflushed_since_ms: None,
         };
@@ -418,6 +421,10 @@ impl Partition {
             }
             self.wake_all(state);
             self.checkpoint_log_start_if_moved(state);
+        }
+        let leader_epoch = role::current_epoch(state);
+        if state.log.as_mut().is_some_and(|log| log.set_start_epoch_if_unknown(leader_epoch)) {
+            self.context.log_starts_moved.notify_one();
         }
     }
 

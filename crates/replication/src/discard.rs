@@ -18,8 +18,10 @@ pub struct DiscardPolicy {
     pub unverified_epoch: LeaderEpoch,
     /// A leader has lost the records below this offset. Nobody has deleted them.
     pub missing_below: Offset,
-    /// Whether the controller would compare this log with the leader's. False once the log has lost an election.
+    /// Whether the controller would compare this log with the leader's.
     pub may_refuse: bool,
+    /// The log has lost an election, and has not matched a leader's since.
+    pub is_overruled: bool,
 }
 
 /// What must happen before a [`FollowerAction`] removes records.
@@ -44,8 +46,14 @@ impl DiscardPolicy {
         epochs: &EpochCache,
     ) -> Discard {
         let LogOffsets { log_start_offset, high_watermark, log_end_offset, .. } = offsets;
-        if log_start_offset == log_end_offset || mutation::is_off("keep-committed") {
+        if mutation::is_off("keep-committed") {
             return Discard::Allowed;
+        }
+        let may_refuse = |from| self.may_refuse && !self.is_overruled && leader_high_watermark <= from;
+        if log_start_offset == log_end_offset {
+            // There is nothing to set aside, but the leader would use committed offsets again.
+            let refuses = matches!(action, FollowerAction::RestartAt(at) if at < log_end_offset && may_refuse(at));
+            return if refuses { Discard::Refused } else { Discard::Allowed };
         }
         let from = match action {
             FollowerAction::TruncateTo(offset) if offset < log_end_offset => offset.max(log_start_offset),
@@ -59,16 +67,29 @@ impl DiscardPolicy {
         };
         if high_watermark <= from && !self.predates_unverified_election(from, epochs) {
             Discard::Allowed
-        } else if self.may_refuse && leader_high_watermark <= from {
+        } else if may_refuse(from) {
             Discard::Refused
         } else {
             Discard::AfterSettingAside(from..log_end_offset)
         }
     }
 
-    /// Whether the record at `offset` may be committed whatever the high watermarks say.
+    /// Checks the reset of a log that was not compared with the leader's, which may lack records above its high watermark.
     #[must_use]
-    pub fn predates_unverified_election(&self, offset: Offset, epochs: &EpochCache) -> bool {
+    pub fn check_uncompared(
+        &self,
+        leader_high_watermark: Offset,
+        log_end_offset: Offset,
+        epochs: &EpochCache,
+    ) -> Discard {
+        if leader_high_watermark < log_end_offset && self.predates_unverified_election(leader_high_watermark, epochs) {
+            return Discard::AfterSettingAside(leader_high_watermark..log_end_offset);
+        }
+        Discard::Allowed
+    }
+
+    /// Whether the record at `offset` may be committed whatever the high watermarks say.
+    fn predates_unverified_election(&self, offset: Offset, epochs: &EpochCache) -> bool {
         epochs.epoch_of(offset).is_some_and(|epoch| epoch < self.unverified_epoch)
     }
 }
@@ -80,8 +101,12 @@ mod tests {
     use super::*;
     use crate::EpochEntry;
 
-    const VERIFIED: DiscardPolicy =
-        DiscardPolicy { unverified_epoch: LeaderEpoch(3), missing_below: Offset(0), may_refuse: true };
+    const VERIFIED: DiscardPolicy = DiscardPolicy {
+        unverified_epoch: LeaderEpoch(3),
+        missing_below: Offset(0),
+        may_refuse: true,
+        is_overruled: false,
+    };
 
     /// The log has offsets 10 to 29 of epoch 3, and its high watermark is 20.
     fn check(policy: DiscardPolicy, action: FollowerAction, leader_high_watermark: i64) -> Discard {
@@ -106,10 +131,19 @@ mod tests {
     }
 
     #[test]
+    fn an_emptied_log_refuses_to_use_its_offsets_again() {
+        let [log_start_offset, high_watermark, durable_offset, log_end_offset] = [Offset(30); 4];
+        let offsets = LogOffsets { log_start_offset, high_watermark, durable_offset, log_end_offset };
+        let check =
+            |(at, committed)| VERIFIED.check(RestartAt(Offset(at)), Offset(committed), offsets, &EpochCache::default());
+        assert_eq!([(20, 20), (20, 21), (40, 40)].map(check), [Refused, Allowed, Allowed]);
+    }
+
+    #[test]
     fn a_tail_that_has_lost_is_set_aside() {
         let tail = AfterSettingAside(Offset(15)..Offset(30));
         assert_eq!(check(VERIFIED, TruncateTo(Offset(15)), 16), tail);
-        assert_eq!(check(DiscardPolicy { may_refuse: false, ..VERIFIED }, TruncateTo(Offset(15)), 15), tail);
+        assert_eq!(check(DiscardPolicy { is_overruled: true, ..VERIFIED }, TruncateTo(Offset(15)), 15), tail);
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! The leader epoch cache: the start offset of each leader epoch in a log (KIP-101, KIP-279).
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use vltava_types::{LeaderEpoch, Offset};
 
 /// Records from `start_offset` on were written under `epoch`, up to the next entry's start.
@@ -102,6 +105,27 @@ impl EpochCache {
         let next = self.entries.partition_point(|entry| entry.epoch <= requested);
         let epoch = next.checked_sub(1).map_or(requested, |floor| self.entries[floor].epoch);
         Some(EpochEndOffset { epoch, end_offset: self.entries[next].start_offset })
+    }
+
+    /// The epochs to compare a follower's `last_epoch` with. No deleted record exceeded `start_epoch`, so an epoch between
+    /// that and the first one here belongs to another history, whose records must not pass as deleted.
+    #[must_use]
+    pub fn with_start_epoch(&self, start_epoch: Option<LeaderEpoch>, last_epoch: LeaderEpoch) -> Cow<'_, Self> {
+        match start_epoch.zip(self.entries.first()) {
+            Some((epoch, first)) if epoch < last_epoch && last_epoch < first.epoch => {
+                let deleted = EpochEntry { epoch, start_offset: first.start_offset.plus(-1) };
+                Cow::Owned(Self::from_entries([deleted, *first]))
+            }
+            _ => Cow::Borrowed(self),
+        }
+    }
+
+    /// The first of `offsets` to which the two caches assign different epochs.
+    #[must_use]
+    pub fn first_difference(&self, other: &Self, offsets: Range<Offset>) -> Option<Offset> {
+        let starts = self.entries.iter().chain(&other.entries).map(|entry| entry.start_offset.max(offsets.start));
+        let differs = |offset: Offset| other.epoch_of(offset).is_some_and(|epoch| self.contradicts(offset, epoch));
+        starts.filter(|offset| *offset < offsets.end && differs(*offset)).min()
     }
 
     /// Removes the epochs that start at or after `end_offset`. Returns whether anything changed.

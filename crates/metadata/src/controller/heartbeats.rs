@@ -177,6 +177,12 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
             draft.apply(update);
         }
     }
+    for &(id, leader_epoch) in &evidence.matches {
+        if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch) {
+            update.state.overruled.retain(|replica| *replica != broker_id);
+            draft.apply(update);
+        }
+    }
     for &(id, leader_epoch) in &evidence.refusals {
         if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch)
             && draft.may_lead(broker_id, id)

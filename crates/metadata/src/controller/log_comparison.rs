@@ -76,32 +76,33 @@ impl<'a> Comparison<'a> {
         let is_replaceable = is_recorded && state.is_replaceable(partition);
         let mut comparison =
             Self { replicas: replicas.collect(), unverified_epoch: state.unverified_epoch, is_replaceable };
-        if !is_recorded || state.unverified_epoch > LeaderEpoch(0) {
-            comparison.disregard_other_histories(state, is_recorded);
+        let may_be_abandoned = |(_, log): &Candidate<'_>| {
+            !is_recorded || log.latest_epoch().unwrap_or(LeaderEpoch(0)) < state.unverified_epoch
+        };
+        let abandoned = comparison.reported().filter(|log| may_be_abandoned(log) && comparison.is_abandoned(*log));
+        let abandoned: Vec<BrokerId> = abandoned.map(|(replica, _)| replica.id).collect();
+        for replica in comparison.replicas.iter_mut().filter(|replica| abandoned.contains(&replica.id)) {
+            (replica.presence, replica.is_overruled) = (Presence::Reported(&BLANK_LOG), true);
         }
         comparison
     }
 
-    /// A log that deletions have emptied has no epoch, and counts by its end offset. After an unverified election that
-    /// offset may belong to an abandoned history. The log then counts as blank if anything speaks against it.
-    fn disregard_other_histories(&mut self, state: &ElectionState, is_recorded: bool) {
-        let copies = |log| self.reported().filter(|(_, other)| !other.is_empty() && other.contains(log)).count();
-        let is_outvoted = self.reported_members().any(|(_, member)| !member.is_empty() && copies(member) > 1);
-        let suspect = self.unconfirmed_emptied(state).filter(|replica| {
-            is_outvoted || replica.is_damaged || replica.is_overruled || !(replica.is_member || is_recorded)
-        });
-        let suspect = suspect.map(|replica| replica.id);
-        if let Some(replica) = self.replicas.iter_mut().find(|replica| Some(replica.id) == suspect) {
-            replica.presence = Presence::Reported(&BLANK_LOG);
-        }
-    }
-
-    /// The replica with an emptied log that ends beyond all others, unless it is known to have led alone.
-    fn unconfirmed_emptied(&self, state: &ElectionState) -> Option<&Replica<'_>> {
-        let (replica, log) = self.reported().max_by_key(|(_, log)| log.end.log_end_offset)?;
-        let is_confirmed = self.reported().filter(|(_, other)| other.contains(log)).count() > 1;
-        let erases_records = log.is_empty() && self.reported().any(|(_, other)| !other.is_empty());
-        (erases_records && !is_confirmed && state.sole_copy != Some(replica.id)).then_some(replica)
+    /// Whether another log shows that an unverified election has abandoned this one's history. Only pairs with an emptied
+    /// log need this check, because they are otherwise compared by their end offsets.
+    fn is_abandoned(&self, (replica, log): Candidate<'_>) -> bool {
+        let is_only_member = self.reported_members().all(|(member, _)| member.id == replica.id);
+        let mut witnesses =
+            self.reported().filter(|(other, _)| !other.is_overruled && (other.is_member || is_only_member));
+        let (is_suspect, end_offset) = (replica.is_damaged || !replica.is_member, log.end.log_end_offset);
+        witnesses.any(|(other, its)| match (log.is_empty(), log.history.start_epoch) {
+            (true, Some(start_epoch)) => its.has_later_record(start_epoch, end_offset),
+            // An older release has emptied the log, or its epoch is lost.
+            (true, None) => is_suspect && !its.is_empty() && its.end.log_end_offset < end_offset,
+            (false, _) => {
+                let is_newer = its.is_empty() && log.latest_epoch() < its.latest_epoch();
+                is_newer && replica.is_damaged && other.is_member && !other.is_damaged
+            }
+        })
     }
 
     /// The winner, if the election can be decided yet.
@@ -114,7 +115,7 @@ impl<'a> Comparison<'a> {
         {
             return Some(first.id);
         }
-        self.best().filter(|_| self.can_decide())
+        if self.can_decide() { self.best() } else { None }
     }
 
     /// The best available replica, for an unclean election. While reports are missing, a member is the most likely to
@@ -152,14 +153,14 @@ impl<'a> Comparison<'a> {
         // One of two members is intact, so the better of them has every committed record.
         let mut others = self.reported_members().filter(|(other, _)| other.id != leader).peekable();
         let is_verified = winner.is_member && others.peek().is_some() && others.all(|(_, other)| log.contains(other));
-        // Without a second log, nothing proves that the other replicas' records are the ones that were deleted.
-        let is_unconfirmed = self.unconfirmed_emptied(state).is_some_and(|emptied| emptied.id == leader);
-        let missing_below = if is_unconfirmed { log.end.log_end_offset } else { log.history.missing_below };
+        let missing_below = log.history.missing_below;
         if !is_verified || missing_below > Offset(0) {
             state.unverified_epoch = leader_epoch;
             state.missing_below = state.missing_below.max(missing_below);
         }
-        let losers = self.reported().filter(|(_, other)| other.history.has_refused || !log.contains(other));
+        let losers = self
+            .reported()
+            .filter(|(replica, other)| replica.is_overruled || other.history.has_refused || !log.contains(other));
         state.overruled.extend(losers.map(|(loser, _)| loser.id));
     }
 

@@ -17,6 +17,8 @@ pub struct LogEvidence {
     pub lost: Vec<TopicPartition>,
     /// The replicas that have committed records which no other replica has.
     pub sole_copies: Vec<TopicPartition>,
+    /// The overruled replicas whose log now matches that of the leader of this epoch.
+    pub matches: Vec<(TopicPartition, LeaderEpoch)>,
 }
 
 /// What an election needs to know about a log besides its [`LogEnd`].
@@ -25,6 +27,8 @@ pub struct LogEvidence {
 pub struct LogHistory {
     /// The last [`LogHistory::MAX_EPOCHS`] epochs that have records, with their start offsets, oldest first.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// For a log that deletions have emptied, an epoch that none of its records exceeded.
+    pub start_epoch: Option<LeaderEpoch>,
     /// The high watermark, after the epoch of the record below it. The epoch is [`LeaderEpoch::NONE`] if that record
     /// is deleted.
     pub committed: Option<(LeaderEpoch, Offset)>,
@@ -60,6 +64,7 @@ pub(super) static BLANK_LOG: ReportedLog = ReportedLog {
     },
     history: LogHistory {
         epochs: vec![],
+        start_epoch: None,
         committed: None,
         deleted_below: Offset(0),
         missing_below: Offset(0),
@@ -77,6 +82,7 @@ impl ReportedLog {
             end.last_epoch = LeaderEpoch::NONE;
             history = LogHistory { epochs: vec![], committed: None, ..history };
         }
+        history.start_epoch.take_if(|epoch| end.leader_epoch < *epoch);
         Self { end, history }
     }
 
@@ -87,6 +93,16 @@ impl ReportedLog {
 
     pub(super) fn is_empty(&self) -> bool {
         self.end.last_epoch == LeaderEpoch::NONE
+    }
+
+    /// The last epoch that any record of this log can have had, if that is known.
+    pub(super) fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        if self.is_empty() { self.history.start_epoch } else { Some(self.end.last_epoch) }
+    }
+
+    /// Whether this log has a record of a later epoch than `epoch` below `end_offset`.
+    pub(super) fn has_later_record(&self, epoch: LeaderEpoch, end_offset: Offset) -> bool {
+        self.history.epochs.iter().any(|(own, start_offset)| epoch < *own && *start_offset < end_offset)
     }
 
     /// Whether this log has every record of `other`, apart from deleted ones.

@@ -55,7 +55,8 @@ pub(super) struct PartitionUpdate {
     pub(super) state: ElectionState,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
-    shut_down_uncleanly: Vec<BrokerId>,
+    /// The replicas that may lead only after a comparison of the logs.
+    to_compare: Vec<BrokerId>,
     failed: Vec<BrokerId>,
     lost: Vec<BrokerId>,
 }
@@ -68,7 +69,7 @@ impl PartitionUpdate {
             state,
             partition,
             before: Arc::clone(before),
-            shut_down_uncleanly: vec![],
+            to_compare: vec![],
             failed: vec![],
             lost: vec![],
         }
@@ -78,7 +79,7 @@ impl PartitionUpdate {
     /// ELR.
     pub(super) fn on_unclean_shutdown(&mut self, broker_id: BrokerId) {
         self.target.isr.retain(|member| *member != broker_id);
-        self.shut_down_uncleanly.push(broker_id);
+        self.to_compare.push(broker_id);
     }
 
     /// The broker's log is corrupt or its disk has failed. It leaves all three sets, unless no other candidate is left.
@@ -98,7 +99,7 @@ impl PartitionUpdate {
     /// A follower has records that the leader lacks. No replica stays eligible, so that all logs are compared.
     pub(super) fn on_refused_truncation(&mut self) {
         self.target.isr.clear();
-        self.shut_down_uncleanly.clone_from(&self.target.replicas);
+        self.to_compare.clone_from(&self.target.replicas);
     }
 
     /// Returns the change as records. There are none if the partition is unchanged.
@@ -155,9 +156,7 @@ impl PartitionUpdate {
             }
             if self.failed.contains(&candidate) {
                 failed.push(candidate);
-            } else if self.shut_down_uncleanly.contains(&candidate)
-                || before.last_known_eligible_replicas.contains(&candidate)
-            {
+            } else if self.to_compare.contains(&candidate) || before.last_known_eligible_replicas.contains(&candidate) {
                 target.last_known_eligible_replicas.push(candidate);
             } else {
                 target.eligible_leader_replicas.push(candidate);

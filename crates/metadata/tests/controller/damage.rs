@@ -165,14 +165,14 @@ fn an_election_undoes_no_deletion() {
 
 #[test]
 fn an_emptied_log_of_another_history_erases_nothing() {
-    for (min_isr, victim, flag) in [(1, 3, ""), (2, 1, ""), (2, 1, "restored"), (1, 1, "restored")] {
-        let mut world = after_outage(min_isr);
-        leader_after(&mut world, "up 3; elect unclean t-0; up 1 2; isr t-0 1,2,3 recovered; down 3; down 2; down 1");
-        let [.., leader] = [3, 2, 1].map(|id| {
-            let report = if id == victim { format!("{flag} {}", emptied(150)) } else { INTACT.to_owned() };
-            leader_after(&mut world, &format!("register {id} run=3 {report}; heartbeat {id} {report}"))
-        });
-        assert!(leader.is_some_and(|leader| leader != victim), "{min_isr} {victim} {flag}");
+    let live = "end=t-0:4:100:complete epochs=0@0,4@30 committed=0@30";
+    for (min_isr, victim) in [(1, 3), (2, 1), (1, 1)] {
+        let without_epoch = format!("restored {}", emptied(150).replace(" emptied=0@150", ""));
+        for abandoned in [emptied(150), emptied(50), without_epoch] {
+            let reports = [1, 2, 3].map(|id| if id == victim { &abandoned } else { live });
+            let leader = leader_after_second_outage(min_isr, reports);
+            assert!(leader.is_some_and(|leader| leader != victim), "{min_isr} {victim} {abandoned}");
+        }
     }
 
     let mut world = after_outage(1);
@@ -195,6 +195,42 @@ fn an_emptied_log_of_the_only_history_keeps_offsets_from_being_reused() {
     assert_eq!(start(&mut world, 1, &emptied(80).replace(":complete", "")), Some(1));
 }
 
+#[test]
+fn a_snapshot_and_a_lagging_follower_do_not_outvote_an_emptied_log() {
+    let newer = "end=t-0:4:40:complete epochs=0@0,4@30 committed=4@40";
+    let abandoned = "restored end=t-0:0:150:complete epochs=0@0 committed=0@150";
+    let (before, after) = (emptied(70), emptied(70).replace("emptied=0", "emptied=4"));
+    for min_isr in [1, 2] {
+        assert_eq!(leader_after_second_outage(min_isr, [SNAPSHOT, &before, SNAPSHOT]), Some(2));
+        assert_eq!(leader_after_second_outage(min_isr, [newer, &after, newer]), Some(2));
+        assert_eq!(leader_after_second_outage(min_isr, [&after, abandoned, SNAPSHOT]), Some(1));
+    }
+}
+
+#[test]
+fn an_overruled_log_counts_again_once_it_has_matched_the_leaders() {
+    for (report, winner) in [("", 3), ("match=t-0", 2)] {
+        let mut world = after_outage(1);
+        leader_after(&mut world, &format!("up 3; elect unclean t-0; up 2; heartbeat 2 {report}; down 2; down 3"));
+        assert_eq!(restart_all(&mut world, [SNAPSHOT, INTACT, SNAPSHOT]), Some(winner));
+    }
+}
+
+/// Epoch 4 begins with an unclean election. Takes the reports of brokers 1 to 3.
+fn leader_after_second_outage(min_isr: i32, reports: [&str; 3]) -> Option<i32> {
+    let mut world = after_outage(min_isr);
+    leader_after(&mut world, "up 3; elect unclean t-0; up 1 2; isr t-0 1,2,3 recovered; down 3; down 2; down 1");
+    restart_all(&mut world, reports)
+}
+
+fn restart_all(world: &mut World, reports: [&str; 3]) -> Option<i32> {
+    let [.., leader] = [3, 2, 1].map(|id| {
+        let report = reports[id - 1];
+        leader_after(world, &format!("register {id} run=3 {report}; heartbeat {id} {report}"))
+    });
+    leader
+}
+
 fn emptied(offset: i64) -> String {
-    format!("end=t-0:-1:{offset}:complete epochs= committed=-1@{offset} start={offset}")
+    format!("end=t-0:-1:{offset}:complete epochs= committed=-1@{offset} start={offset} emptied=0@{offset}")
 }

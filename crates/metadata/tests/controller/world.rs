@@ -355,9 +355,11 @@ impl World {
         evidence.lost = partitions("lost").collect();
         evidence.sole_copies = partitions("alone").collect();
         evidence.refusals = partitions("refuse").map(|id| (id, self.partition(id).leader_epoch)).collect();
+        evidence.matches = partitions("match").map(|id| (id, self.partition(id).leader_epoch)).collect();
         evidence.histories.extend(option("epochs").map(|epochs| {
             let mut history = LogHistory::default();
             history.epochs = epochs.split_terminator(',').map(position).collect();
+            history.start_epoch = option("emptied").map(|word| position(word).0);
             history.committed = option("committed").map(position);
             history.missing_below = option("missing").map_or(Offset(0), offset);
             history.deleted_below = option("start").map_or(Offset(0), offset);

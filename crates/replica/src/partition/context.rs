@@ -52,6 +52,8 @@ pub struct PartitionContext {
     pub(crate) refusals: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
     /// The replicas that have committed records alone, until the controller has recorded it.
     pub(crate) sole_copies: Mutex<BTreeSet<TopicPartition>>,
+    /// The overruled followers whose log matches that of the leader of this epoch.
+    pub(crate) matches: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
@@ -78,6 +80,7 @@ impl PartitionContext {
             offline_changed: Arc::default(),
             refusals: Mutex::default(),
             sole_copies: Mutex::default(),
+            matches: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),
         })

@@ -5,9 +5,8 @@ use std::ops::Range;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
-use vltava_protocol::batch::batches;
 use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction};
-use vltava_storage::{Log, ReadLimits, SetAsideReason, StorageError};
+use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
 
 use super::role::current_epoch;
@@ -33,28 +32,33 @@ impl Partition {
         let mut history = LogHistory::default();
         history.epochs = written.take(LogHistory::MAX_EPOCHS).map(|entry| (entry.epoch, entry.start_offset)).collect();
         history.epochs.reverse();
+        history.start_epoch = log.start_epoch();
         history.deleted_below = log.missing_from().unwrap_or(log.log_start_offset());
         let committed_epoch = log.epochs().epoch_of(high_watermark.plus(-1));
         history.committed =
             Some(committed_epoch.map_or((LeaderEpoch::NONE, history.deleted_below), |epoch| (epoch, high_watermark)));
-        history.missing_below = state.missing_from().map_or(Offset(0), |_| log.log_start_offset());
+        history.missing_below = state.missing_below();
         history.is_original = !log_dir.is_marked_reset(&self.name);
         history.has_refused = state.refused_in.is_some_and(|epoch| epoch.value() + 1 == leader_epoch.value());
         Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole }, history))
     }
 
-    /// Whether the log passes through this epoch at this offset, or has deleted the offset. The records below
-    /// `missing_below` were lost and not deleted.
-    pub(crate) fn has_passed(&self, epoch: LeaderEpoch, offset: Offset, missing_below: Offset) -> bool {
+    /// Whether the log passes through this epoch at this offset, or starts after it.
+    pub(crate) fn has_passed(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
         if !self.is_online() || self.is_last_copy() {
             return false;
         }
         let state = self.state.lock();
         let Some(log) = &state.log else { return false };
         if offset < log.log_start_offset() {
-            return missing_below <= offset && state.missing_from().is_none_or(|missing| offset < missing);
+            return log.start_epoch().is_none_or(|start_epoch| epoch <= start_epoch);
         }
         offset < log.log_end_offset() && log.epochs().epoch_of(offset) == Some(epoch)
+    }
+
+    /// The log's first offset if it may have lost the records below. Otherwise 0.
+    pub(crate) fn missing_below(&self) -> Offset {
+        self.state.lock().missing_below()
     }
 
     /// Call this before the same image's role is set.
@@ -81,16 +85,17 @@ impl Partition {
         leader_high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         let log = state.log.as_ref().ok_or(ReplicaOffline)?;
-        match state.discard_policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs()) {
+        let discard = state.discard_policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
+        self.prepare_discard(state, discard)
+    }
+
+    /// Does what must precede the removal of records. Fails if they must stay.
+    pub(super) fn prepare_discard(&self, state: &mut State, discard: Discard) -> Result<(), LeaderUpdateError> {
+        match discard {
             Discard::Allowed => Ok(()),
             Discard::AfterSettingAside(offsets) => {
                 self.context.refusals.lock().remove(&self.id);
-                self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
-                tracing::error!(
-                    partition = %self.name, from = %offsets.start, end = %offsets.end, %leader_high_watermark,
-                    "set aside records that the leader lacks and that may have been committed; see `vltava set-aside list`"
-                );
-                Ok(())
+                Ok(self.set_aside_diverged(state.log.as_ref().ok_or(ReplicaOffline)?, offsets)?)
             }
             Discard::Refused => {
                 let leader_epoch = current_epoch(state);
@@ -101,6 +106,15 @@ impl Partition {
                 Err(LeaderUpdateError::LeaderLacksRecords)
             }
         }
+    }
+
+    pub(super) fn set_aside_diverged(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
+        self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
+        tracing::error!(
+            partition = %self.name, from = %offsets.start, end = %offsets.end,
+            "set aside records that the leader lacks and that may have been committed; see `vltava set-aside list`"
+        );
+        Ok(())
     }
 
     pub(super) fn set_aside(
@@ -114,27 +128,13 @@ impl Partition {
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 
-    /// Removes the records of epochs after `current`, which only a forgotten history of the metadata can have assigned. A
-    /// single such batch stays, because its epoch is more likely corrupt.
-    pub(super) fn set_aside_unassigned_epochs(
-        &self,
-        state: &mut State,
-        current: LeaderEpoch,
-    ) -> Result<(), LeaderUpdateError> {
-        let Some(log) = state.log.as_ref().filter(|_| state.discard_policy.unverified_epoch > LeaderEpoch(0)) else {
-            return Ok(());
-        };
-        let unassigned = log.epochs().entries().iter().rev().take_while(|entry| current < entry.epoch).last();
-        let Some(from) = unassigned.map(|entry| entry.start_offset) else { return Ok(()) };
-        let end_offset = log.log_end_offset();
-        let limits = ReadLimits { max_bytes: 1, end_offset, at_least_one_batch: true };
-        let first = block_in_place(|| log.reader().read(from, limits)).unwrap_or_default();
-        if batches(&first).flatten().all(|batch| end_offset <= batch.header.next_offset()) {
-            return Ok(());
+    /// Tells the controller that an overruled log matches the leader's, so that it counts in elections again.
+    pub(super) fn report_match(&self, state: &mut State) {
+        let epoch = current_epoch(state);
+        if state.discard_policy.is_overruled && state.matched_in.replace(epoch) != Some(epoch) {
+            self.context.matches.lock().insert(self.id, epoch);
+            self.context.offline_changed.notify_one();
         }
-        self.mark_possibly_incomplete()?;
-        self.set_aside(log, from..end_offset, SetAsideReason::Diverged)?;
-        self.execute(state, FollowerAction::TruncateTo(from))
     }
 
     /// Tells the controller once this leader has committed a record that no other replica has.
@@ -176,6 +176,10 @@ impl Partition {
 }
 
 impl State {
+    fn missing_below(&self) -> Offset {
+        self.missing_from().and(self.log.as_ref()).map_or(Offset(0), Log::log_start_offset)
+    }
+
     /// The first offset of the records that the log may have lost at its start, unless they are all uploaded.
     pub(super) fn missing_from(&self) -> Option<Offset> {
         let log = self.log.as_ref()?;

@@ -13,7 +13,7 @@ use vltava_protocol::batch::{BatchError, BatchHeader, batches};
 use vltava_replication::{
     Durability, EpochEndOffset, FollowerAction, FollowerState, FollowerSubscription, LeaderMessageError, LogOffsets,
 };
-use vltava_storage::{Log, SetAsideReason, StorageError};
+use vltava_storage::{Log, StorageError};
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, mutation};
 
 use super::leader::must_flush;
@@ -100,6 +100,10 @@ impl Partition {
                 ..subscription
             });
         }
+        if let (None, Some(start_epoch)) = (log.epochs().latest(), log.start_epoch()) {
+            // Otherwise an emptied log would match any history, and lack its records below the log start offset.
+            subscription.last_fetched_epoch = start_epoch;
+        }
         if log.missing_from().is_some() {
             subscription.missing_below = log.log_start_offset();
         }
@@ -136,16 +140,9 @@ impl Partition {
         if !is_followed || state.upstream.is_some() || self.is_unusable() || !is_stale() {
             return false;
         }
-        // The logs were not compared, so the leader may lack committed records above its high watermark.
-        let kept = match &state.log {
-            Some(log)
-                if high_watermark < log.log_end_offset()
-                    && state.discard_policy.predates_unverified_election(high_watermark, log.epochs()) =>
-            {
-                self.set_aside(log, high_watermark..log.log_end_offset(), SetAsideReason::Diverged)
-            }
-            _ => Ok(()),
-        };
+        let Some(log) = &state.log else { return false };
+        let discard = state.discard_policy.check_uncompared(high_watermark, log.log_end_offset(), log.epochs());
+        let kept = self.prepare_discard(&mut state, discard);
         let is_reset = kept.is_ok() && self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
         if is_reset {
             tracing::info!(partition = %self.name, "reset the log to fetch it again: it may have missed tombstones");
@@ -203,6 +200,7 @@ impl Partition {
         }
         // The leader has accepted the subscription, so it knows what this log holds.
         self.accept_log_start(&mut state);
+        self.report_match(&mut state);
         if self.transition(Event::LeaderResponded) {
             self.context.offline_changed.notify_one();
         }

@@ -94,7 +94,8 @@ impl Partition {
     pub(crate) fn log_start_to_checkpoint(&self, disk: &Arc<Disk>) -> Option<LogCheckpoint> {
         let state = self.state.lock();
         let checkpoint = log_start_checkpoint(self.checkpointed_log(disk, &state)?, &state);
-        (checkpoint.offset != state.checkpointed_log_start).then_some(checkpoint)
+        let has_epoch = disk.log_dir.has_start_epoch_of(&self.name, &checkpoint);
+        (checkpoint.offset != state.checkpointed_log_start || !has_epoch).then_some(checkpoint)
     }
 
     /// Records that this log start offset is durably checkpointed. Ignored if the log has been truncated since it was

@@ -246,10 +246,14 @@ impl Partition {
         if state.restored_in().is_none_or(|epoch| epoch < leader_epoch) {
             tracing::warn!(partition = %self.name, %log_end_offset, %offset, "the new leader lacks uploaded records, and continues after them");
         }
+        let uploaded = remote.epochs().iter().map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });
+        let shared = remote.start_offset()..offset.min(log_end_offset);
+        let diverges_at = log.epochs().first_difference(&EpochCache::from_entries(uploaded), shared);
+        let kept = diverges_at.map_or(Ok(()), |from| self.set_aside_diverged(log, from..log_end_offset));
         let follower = FollowerState::new(self.context.node_id, None, leader_epoch, state.role.offsets());
         self.change_role(state, Role::Follower(follower));
         state.leader_since_epoch = leader_epoch;
-        self.restart_log(state, offset, ProducerStates::default()).map_err(|error| {
+        kept.and_then(|()| self.restart_log(state, offset, ProducerStates::default())).map_err(|error| {
             self.on_write_failed(&error.into_disk_failure());
             ReplicaOffline
         })

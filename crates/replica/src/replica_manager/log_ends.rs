@@ -70,10 +70,15 @@ impl LogEndReporter {
     fn pending_evidence(&self) -> LogEvidence {
         let absent = self.partitions.absent();
         let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
+        let mut matches = self.context.matches.lock();
         // Read under the locks, so that it is no older than the image that caused an entry.
         let (image, own_id) = (self.broker.committed_image(), self.broker.id());
         let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
         refusals.retain(|id, epoch| assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch));
+        matches.retain(|id, epoch| {
+            assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)
+                && ElectionState::of(&image, *id).overruled.contains(&own_id)
+        });
         sole_copies.retain(|id| {
             assigned(id).is_some_and(|partition| partition.is_sole_candidate(own_id))
                 && ElectionState::of(&image, *id).sole_copy.is_none()
@@ -85,6 +90,7 @@ impl LogEndReporter {
         let max = if ElectionState::is_recorded(&image) { LogEnd::MAX_IN_HEARTBEAT } else { 0 };
         let mut evidence = LogEvidence::default();
         evidence.refusals = refusals.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
+        evidence.matches = matches.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
         evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
         evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
         evidence

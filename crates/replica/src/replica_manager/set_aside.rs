@@ -12,13 +12,16 @@ use vltava_host::fs;
 use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_protocol::batch::BatchHeader;
 use vltava_storage::{Redundancy, Salvage, SetAsideItem, SetAsideLimits, SetAsideReason, SetAsideStore, StorageError};
-use vltava_types::TopicPartition;
+use vltava_types::{Offset, TopicPartition};
 
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
+
+/// In an item's directory: the partition's log start offset has passed its first records by a loss, not by a deletion.
+const LOST_RECORDS_FILE: &str = "vltava-has-lost-records";
 
 /// The set-aside items of one directory that have the same reason.
 #[derive(Clone, Debug)]
@@ -38,9 +41,16 @@ pub(super) struct SetAsideSweeper {
     partitions: Arc<HostedPartitions>,
     applied: watch::Receiver<Arc<ClusterImage>>,
     stores: Mutex<BTreeMap<PathBuf, SetAsideStore>>,
-    /// The last intact batch of each item that has been read.
-    last_headers: Mutex<BTreeMap<PathBuf, Option<BatchHeader>>>,
+    /// Of each item that has been read.
+    extents: Mutex<BTreeMap<PathBuf, Option<Extent>>>,
     usage: Mutex<Vec<SetAsideUsage>>,
+}
+
+/// The intact batches of an item.
+#[derive(Clone, Copy)]
+struct Extent {
+    first_offset: Offset,
+    last: BatchHeader,
 }
 
 impl SetAsideSweeper {
@@ -57,7 +67,7 @@ impl SetAsideSweeper {
             partitions: Arc::clone(partitions),
             applied,
             stores: Mutex::default(),
-            last_headers: Mutex::default(),
+            extents: Mutex::default(),
             usage: Mutex::default(),
         })
     }
@@ -92,7 +102,7 @@ impl SetAsideSweeper {
                 tracing::warn!(%error, "cannot apply the limits of set-aside data");
             }
         }
-        self.last_headers.lock().retain(|item, _| fs::metadata(item).is_ok());
+        self.extents.lock().retain(|item, _| fs::metadata(item).is_ok());
         let mut usage = BTreeMap::new();
         for (directory, store) in &*stores {
             for item in store.items() {
@@ -160,8 +170,8 @@ impl SetAsideSweeper {
         state: &PartitionImage,
         image: &ClusterImage,
     ) -> bool {
-        let (epoch, offset) = match self.last_header(item) {
-            Ok(Some(last)) => (last.partition_leader_epoch, last.last_offset()),
+        let (first_offset, epoch, offset) = match self.extent(item) {
+            Ok(Some(Extent { first_offset, last })) => (first_offset, last.partition_leader_epoch, last.last_offset()),
             Ok(None) => return true,
             Err(error) => {
                 tracing::debug!(%error, "cannot read set-aside data, so it counts as a last copy");
@@ -169,19 +179,49 @@ impl SetAsideSweeper {
             }
         };
         let election = ElectionState::of(image, id);
+        if self.has_lost_records(item, first_offset, id, election.missing_below) {
+            return false;
+        }
         // The elections of a sole replica are not recorded.
         let are_later_leaders_verified = ElectionState::is_recorded(image)
             && state.replicas.len() > 1
             && (election.unverified_epoch..=state.leader_epoch).contains(&epoch);
-        let is_in_live_log =
-            || self.partitions.get(id).is_some_and(|live| live.has_passed(epoch, offset, election.missing_below));
+        let is_in_live_log = || self.partitions.get(id).is_some_and(|live| live.has_passed(epoch, offset));
         are_later_leaders_verified || (state.isr.contains(&self.broker.id()) && is_in_live_log())
     }
 
-    fn last_header(&self, item: &SetAsideItem) -> Result<Option<BatchHeader>, StorageError> {
-        match self.last_headers.lock().entry(item.path.clone()) {
+    /// Whether the item begins with records that the partition has lost. Nothing else remembers such a loss once the
+    /// replicas have accepted the new log start offset, so the item gets a marker.
+    fn has_lost_records(
+        &self,
+        item: &SetAsideItem,
+        first_offset: Offset,
+        id: TopicPartition,
+        missing_below: Offset,
+    ) -> bool {
+        let live = self.partitions.get(id);
+        let marker = item.path.join(LOST_RECORDS_FILE);
+        let is_marked = fs::metadata(&marker).is_ok();
+        let is_lost = first_offset < live.as_ref().map_or(Offset(0), |live| live.missing_below()).max(missing_below);
+        if is_lost
+            && !is_marked
+            && let Err(error) = fs::write_atomically(&marker, b"")
+        {
+            tracing::warn!(path = %marker.display(), %error, "cannot mark set-aside data as a last copy");
+        }
+        let is_restored =
+            live.is_some_and(|live| (live.log_start_offset()..live.log_end_offset()).contains(&first_offset));
+        (is_lost || is_marked) && !is_restored
+    }
+
+    fn extent(&self, item: &SetAsideItem) -> Result<Option<Extent>, StorageError> {
+        match self.extents.lock().entry(item.path.clone()) {
             Entry::Occupied(known) => Ok(*known.get()),
-            Entry::Vacant(entry) => Ok(*entry.insert(Salvage::last_header(&item.path)?)),
+            Entry::Vacant(entry) => {
+                let Some(last) = Salvage::last_header(&item.path)? else { return Ok(*entry.insert(None)) };
+                let first = Salvage::of(&item.path)?.next().transpose()?.map_or(last, |batch| batch.header);
+                Ok(*entry.insert(Some(Extent { first_offset: first.base_offset, last })))
+            }
         }
     }
 }

@@ -2,12 +2,15 @@
 
 use std::fmt;
 
-use crate::files::{Damage, KINDS, WHOLE_DISK};
+use crate::files::{Damage, KINDS, START_EPOCHS, WHOLE_DISK};
 
 /// An order of the victim `v` and the intact brokers `a` and `b`.
 pub type Order = &'static str;
 
 const ORDERS: [Order; 6] = ["vab", "avb", "abv", "vba", "bva", "bav"];
+
+/// The files that describe an emptied log.
+const EMPTIED_KINDS: [&str; 5] = [WHOLE_DISK, "partitions", "segments", "log-start-offset-checkpoint", START_EPOCHS];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
@@ -18,6 +21,8 @@ pub struct Case {
     pub stop_order: Order,
     pub start_order: Order,
     pub gap: Gap,
+    /// The plain topics have had an unverified election, and each record before the damage is deleted at once.
+    pub is_emptied: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +63,9 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, damage, layout, stop, stop_order, start_order, gap } = self;
-        let name = format!("{kind}/{damage:?}/{layout:?}/{stop:?}-{stop_order}/start-{start_order}/{gap:?}");
+        let Self { kind, damage, layout, stop, stop_order, start_order, gap, is_emptied } = self;
+        let logs = if *is_emptied { "/emptied" } else { "" };
+        let name = format!("{kind}/{damage:?}{logs}/{layout:?}/{stop:?}-{stop_order}/start-{start_order}/{gap:?}");
         formatter.write_str(&name.to_lowercase())
     }
 }
@@ -77,12 +83,15 @@ pub fn all() -> Vec<Case> {
     for (&kind, damage) in KINDS.iter().flat_map(|kind| Damage::ALL.map(|damage| (kind, damage))) {
         for &(stop, stop_order, start_order) in &restarts {
             for layout in [Layout::Voters, Layout::Jbod, Layout::Controller] {
-                let case = |gap| Case { kind, damage, layout, stop, stop_order, start_order, gap };
+                let case = |gap| Case { kind, damage, layout, stop, stop_order, start_order, gap, is_emptied: false };
                 cases.extend([Gap::Short, Gap::Long, Gap::Idle].map(case));
             }
         }
     }
-    cases
+    let emptied = cases.iter().filter(|case| EMPTIED_KINDS.contains(&case.kind));
+    let emptied: Vec<Case> = emptied.map(|case| Case { is_emptied: true, ..*case }).collect();
+    cases.retain(|case| case.kind != START_EPOCHS);
+    [cases, emptied].concat()
 }
 
 /// Each damage to each kind, after a clean stop and after a power loss, with the victim starting first and later.
@@ -90,7 +99,14 @@ pub fn all() -> Vec<Case> {
 pub fn matrix() -> Vec<Case> {
     one_of_each(|case| {
         let orders = (case.kind == WHOLE_DISK).then_some((case.stop as u8, case.stop_order, case.start_order));
-        (case.kind, case.damage as u8, case.stop == Stop::Clean, case.start_order.starts_with('v'), orders)
+        (
+            case.kind,
+            case.damage as u8,
+            case.stop == Stop::Clean,
+            case.start_order.starts_with('v'),
+            orders,
+            case.is_emptied,
+        )
     })
 }
 

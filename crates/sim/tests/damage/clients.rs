@@ -1,7 +1,7 @@
 //! The clients that write throughout a case, and what was acknowledged to them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -56,6 +56,10 @@ pub struct World {
     pub is_over: Cell<bool>,
     /// Pauses the writes that the victim could commit alone before it is damaged.
     pub is_victim_alone: Cell<bool>,
+    /// Makes the plain topics' writers delete each record.
+    pub is_emptying: Cell<bool>,
+    /// The last offset of each partition that was acknowledged and may have been deleted.
+    pub emptied: RefCell<BTreeMap<(&'static str, i32), Offset>>,
     /// Topics for the clients to create.
     pub wanted_topics: RefCell<Vec<&'static str>>,
     pub created_topics: RefCell<Vec<&'static str>>,
@@ -100,6 +104,7 @@ pub async fn write(world: &Rc<World>) {
 /// An idempotent producer that sends each record until it is acknowledged. Every other record has the same key.
 async fn produce(world: Rc<World>, topic: Topic, index: i32) {
     let (mut client, partition) = (client(), (topic.name, index));
+    let mut deleter = if world.is_emptying.get() && !topic.is_compacted { Some(admin().await) } else { None };
     'producer: loop {
         let (id, epoch) = retry(async || client.init_producer_id().await).await;
         for sequence in 0.. {
@@ -122,6 +127,12 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
                     Err(error) => assert!(error.is_retriable(), "a write failed: {partition:?}: {error}"),
                 }
             };
+            if let Some(admin) = deleter.as_mut().filter(|_| world.is_emptying.get()) {
+                world.emptied.borrow_mut().insert(partition, offset);
+                // The audit accepts either outcome.
+                let _ = admin.delete_records(&[((topic.name.to_owned(), index), offset.value() + 1)].into()).await;
+                continue;
+            }
             world.records.borrow_mut().push(Acknowledged { partition, offset, key, value });
             if is_last {
                 return;

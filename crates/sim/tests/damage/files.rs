@@ -10,6 +10,8 @@ pub const METADATA: &str = "__cluster_metadata-0";
 
 pub const WHOLE_DISK: &str = "disk";
 
+pub const START_EPOCHS: &str = "vltava-log-start-epochs";
+
 /// What a case can damage. It damages all files of the kind, in every partition.
 pub const KINDS: &[&str] = &[
     WHOLE_DISK,
@@ -41,6 +43,8 @@ pub const KINDS: &[&str] = &[
     "vltava-last-epoch",
     "vltava-live-journals",
     "offset-limits",
+    START_EPOCHS,
+    "segment-list",
     "vltava-hosted-topics",
     "journal",
     "temporary",
@@ -153,6 +157,7 @@ impl Files {
             _ if name.is_empty() => WHOLE_DISK,
             _ if name == METADATA => "directory",
             _ if name.ends_with("-offset-limits") => "offset-limits",
+            _ if name.starts_with("vltava-segments-") => "segment-list",
             _ if name.starts_with("vltava-journal-") => "journal",
             _ if name.parse::<vltava_storage::PartitionName>().is_ok() && self.0[path].is_none() => "partitions",
             _ => name,

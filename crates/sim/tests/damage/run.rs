@@ -50,6 +50,7 @@ struct Run {
 pub fn run(case: Case) -> Outcome {
     let (cluster, victim) = (cluster(case), BROKERS[case.seed() as usize % 3]);
     let mut run = Run { case, cluster, victim, world: Rc::default(), outcome: Outcome::Healed, continued: [].into() };
+    run.world.is_emptying.set(case.is_emptied);
     let served = Rc::new(Cell::new(None));
     let (world, result) = (Rc::clone(&run.world), Rc::clone(&served));
     run.cluster.client("clients", async move {
@@ -59,6 +60,7 @@ pub fn run(case: Case) -> Outcome {
     });
     let backup = run.fill();
     run.stop();
+    run.world.is_emptying.set(false);
     let intact = Files::read(&run.damaged_directory());
     let damaged = intact.damaged(case.kind, case.damage, &backup);
     if damaged == intact {
@@ -82,6 +84,13 @@ impl Run {
         self.wait_for("no transaction commits", |run| {
             run.world.committed.borrow().first().cloned().ok_or_else(String::new)
         });
+        if self.case.is_emptied {
+            BROKERS.into_iter().for_each(|broker| self.cluster.kill(broker));
+            self.advance(SHORT_GAP);
+            BROKERS.into_iter().for_each(|broker| self.cluster.restart(broker));
+            self.wait_for("the intact brokers do not return", |run| check_ready(&run.cluster));
+            self.advance(SHORT_GAP);
+        }
         let restarts = self.case.damage == Damage::EarlierRun;
         if restarts {
             self.shut_down(self.victim);
@@ -167,6 +176,14 @@ impl Run {
             assert!(is_kept, "a record is lost: {place}");
             assert!(self.continued.contains(&record.partition), "a record is no longer served: {place}");
             self.outcome = Outcome::Diverged;
+        }
+        for record in self.world.records.borrow().iter().filter(|record| !self.continued.contains(&record.partition)) {
+            let is_new = self.world.emptied.borrow().get(&record.partition) < Some(&record.offset);
+            assert!(
+                is_new,
+                "an offset is used again: {:?} at {}, victim {}",
+                record.partition, record.offset, self.victim
+            );
         }
         for partition in self.world.sequence_errors.borrow().iter() {
             assert!(self.case.gap == Gap::Long, "a producer's sequence is lost: {partition:?}");
