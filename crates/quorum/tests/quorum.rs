@@ -185,8 +185,16 @@ async fn try_to_register(
     port: u16,
     incarnation_id: IncarnationId,
 ) -> Result<BrokerEpoch, ErrorCode> {
+    let request = ControllerRequest::RegisterBroker(registration(handle, id, port, incarnation_id));
+    match call(handle, request).await {
+        ControllerResponse::RegisterBroker(answer) => answer.map_err(|error| error.code),
+        other => panic!("not an answer to a registration: {other:?}"),
+    }
+}
+
+fn registration(handle: &Handle, id: i32, port: u16, incarnation_id: IncarnationId) -> RegisterBroker {
     let cluster_id = handle.images().borrow().cluster_id.clone();
-    let request = ControllerRequest::RegisterBroker(RegisterBroker {
+    RegisterBroker {
         broker_id: BrokerId(id),
         cluster_id,
         incarnation_id,
@@ -197,10 +205,6 @@ async fn try_to_register(
         is_broker: true,
         previous_broker_epoch: BrokerEpoch::NONE,
         last_broker_epoch: BrokerEpoch::NONE,
-    });
-    match call(handle, request).await {
-        ControllerResponse::RegisterBroker(answer) => answer.map_err(|error| error.code),
-        other => panic!("not an answer to a registration: {other:?}"),
     }
 }
 
@@ -220,11 +224,11 @@ fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> ControllerRequest {
     })
 }
 
-fn create_topic(name: &str, partition_count: i32) -> ControllerRequest {
+fn create_topic(name: &str) -> ControllerRequest {
     let topic = CreateTopic {
         name: name.to_owned(),
         topic_id: TopicId::from_random([7; 16]),
-        partition_count,
+        partition_count: 1,
         replication_factor: 1,
         assignments: BTreeMap::new(),
         configs: BTreeMap::new(),
@@ -621,7 +625,7 @@ async fn a_retried_create_request_gets_a_new_topic_id() {
     let (handle, port) = (cluster.handle(1), cluster.ports[&1]);
     let epoch = register(handle, 1, port).await;
     call(handle, heartbeat(1, epoch)).await;
-    let create = create_topic("orders", 1);
+    let create = create_topic("orders");
     let mut topic_ids = BTreeSet::new();
     for _ in 0..2 {
         let ControllerResponse::CreateTopics(created) = call(handle, create.clone()).await else { panic!("no answer") };
@@ -638,12 +642,12 @@ async fn large_requests_that_come_together_become_several_entries() {
     let mut cluster = Cluster::new(&[1], &[]).await;
     cluster.start_all().await;
     let (handle, port) = (cluster.handle(1), cluster.ports[&1]);
-    let epoch = register(handle, 1, port).await;
-    call(handle, heartbeat(1, epoch)).await;
-    // About 0.7 MB of records each.
-    let creations = (0..5).map(|number| call(handle, create_topic(&format!("large{number}"), 9_000)));
-    join_all(creations).await;
-    assert_eq!(handle.images().borrow().topics.len(), 5);
+    register(handle, 1, port).await;
+    // One long string costs almost no CPU, unlike the thousands of partitions that fill as many bytes.
+    let large =
+        |id| RegisterBroker { rack: Some("r".repeat(700_000)), ..registration(handle, id, port, IncarnationId::ZERO) };
+    join_all((2..=6).map(|id| call(handle, ControllerRequest::RegisterBroker(large(id))))).await;
+    assert_eq!(handle.images().borrow().brokers.len(), 6);
     let log = fs::read(cluster.directory(1).join("__cluster_metadata-0/00000000000000000000.log")).expect("the log");
     let entries = batch::batches(&log).map_while(Result::ok).map(|entry| entry.bytes.len());
     let largest = entries.max().expect("there are some");
