@@ -50,3 +50,48 @@ impl Appends {
         Ok(response)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::time::timeout;
+    use vltava_host::task;
+
+    use super::*;
+    use crate::testing::start_raft;
+    use crate::types::{Entry, Payload, log_id};
+
+    #[test]
+    fn a_busy_disk_delays_only_the_acknowledgement_of_unflushed_entries() {
+        // The runtime has one blocking thread for disk I/O, which the test occupies below.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
+        runtime.expect("a runtime").block_on(async {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let (_identity, raft, _log_store, _images) =
+                start_raft(directory.path(), openraft::Config::default()).await;
+            let appends = Appends::default();
+            let is_acknowledged = async |previous: Option<u64>, index: Option<u64>, wait_ms: u64| {
+                let entry = index.map(|index| Entry { log_id: log_id(1, index), payload: Payload::Blank });
+                let request = AppendEntriesRequest {
+                    vote: Vote::new_committed(1, 2),
+                    prev_log_id: previous.map(|index| log_id(1, index)),
+                    entries: entry.into_iter().collect(),
+                    leader_commit: None,
+                };
+                let response = timeout(Duration::from_millis(wait_ms), appends.append(&raft, request)).await;
+                matches!(response, Ok(Ok(AppendEntriesResponse::Success)))
+            };
+            assert!(is_acknowledged(None, Some(0), 20_000).await);
+
+            let (free, freed) = std::sync::mpsc::channel::<()>();
+            let mut disk = Box::pin(task::blocking(move || freed.recv()));
+            assert!((&mut disk).now_or_never().is_none(), "the disk is busy");
+            assert!(!is_acknowledged(Some(0), Some(1), 100).await);
+            assert!(!is_acknowledged(Some(1), None, 100).await);
+            assert!(is_acknowledged(Some(0), None, 20_000).await);
+            drop(free);
+            assert!(is_acknowledged(Some(1), None, 20_000).await);
+            raft.shutdown().await.expect("raft shuts down");
+        });
+    }
+}
