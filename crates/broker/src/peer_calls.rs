@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
+use vltava_peer::failures::Transfer;
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use crate::Broker;
@@ -36,9 +37,10 @@ impl<C: Clone> Peers<C> {
 }
 
 /// Abandons a call as soon as one of its partitions has a new leader epoch, so that a failover does not wait for the
-/// timeout.
+/// timeout. The partitions have one leader, against which a failure is recorded.
 pub(crate) async fn unless_replaced<T>(
     broker: &Broker,
+    transfer: Transfer,
     partitions: &[(TopicPartition, LeaderEpoch)],
     call: impl Future<Output = Result<T, CallError>>,
 ) -> Option<T> {
@@ -48,11 +50,18 @@ pub(crate) async fn unless_replaced<T>(
             image.partition(id.topic_id, id.partition).is_none_or(|partition| partition.leader_epoch != *epoch)
         })
     });
-    tokio::select! {
+    let record = |error: &CallError| {
+        let leader = partitions.first().and_then(|(id, _)| broker.image().partition(id.topic_id, id.partition)?.leader);
+        if let Some(leader) = leader.filter(|leader| *leader != broker.node_id) {
+            broker.replicas.transfer_failures().record(transfer, leader, error);
+        }
+    };
+    let outcome = tokio::select! {
         biased;
-        results = call => results.inspect_err(|error| tracing::debug!(%error, "a call to another broker failed")).ok(),
-        _ = replaced => None,
-    }
+        outcome = call => outcome,
+        _ = replaced => return None,
+    };
+    outcome.inspect_err(record).ok()
 }
 
 /// The growing pause between failed attempts.

@@ -28,6 +28,7 @@ pub struct Connection {
     next_correlation_id: i32,
     /// When the next SASL login is due, and its configuration.
     next_login: Option<(Instant, sasl::ClientConfig)>,
+    waits_for_slow_responses: bool,
 }
 
 const LENGTH_BYTES: usize = 4;
@@ -59,7 +60,14 @@ impl Connection {
             .await
             .map_err(|_| ClientError::TimedOut)??;
         let next_login = security.sasl.clone().map(|config| (Instant::now(), config));
-        let mut connection = Self { transport, options, received: BytesMut::new(), next_correlation_id: 0, next_login };
+        let mut connection = Self {
+            transport,
+            options,
+            received: BytesMut::new(),
+            next_correlation_id: 0,
+            next_login,
+            waits_for_slow_responses: false,
+        };
         connection.log_in_if_due().await?;
         Ok(connection)
     }
@@ -67,7 +75,14 @@ impl Connection {
     /// Uses a stream that is already connected to a broker and needs no login, such as a tunnel.
     pub fn from_stream(stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static, options: Options) -> Self {
         let transport = Transport::Given(Box::new(stream));
-        Self { transport, options, received: BytesMut::new(), next_correlation_id: 0, next_login: None }
+        Self {
+            transport,
+            options,
+            received: BytesMut::new(),
+            next_correlation_id: 0,
+            next_login: None,
+            waits_for_slow_responses: false,
+        }
     }
 
     /// Sends a request in `version` and waits for its response. Re-authenticates first if the session is about to
@@ -144,8 +159,19 @@ impl Connection {
 
     /// Reads the next response, still encoded and without its length prefix.
     pub async fn receive_frame(&mut self) -> Result<Bytes, ClientError> {
-        let timeout = self.options.timeout;
-        tokio::time::timeout(timeout, self.next_frame()).await.map_err(|_| ClientError::TimedOut)?
+        loop {
+            let received_before = self.received.len();
+            match tokio::time::timeout(self.options.timeout, self.next_frame()).await {
+                Ok(frame) => return frame,
+                Err(_) if self.waits_for_slow_responses && received_before < self.received.len() => {}
+                Err(_) => return Err(ClientError::TimedOut),
+            }
+        }
+    }
+
+    /// From now on, a response times out only when none of its bytes arrive for a whole timeout.
+    pub const fn wait_for_slow_responses(&mut self) {
+        self.waits_for_slow_responses = true;
     }
 
     /// As [`Connection::receive_frame`], without a timeout. Safe to cancel.

@@ -34,6 +34,9 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a round waits for the replication of the round before it.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The least time between two log lines about failed fetches.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Partitions with the same leader on the source.
 pub type Assignment = Vec<(Arc<LedPartition>, Route)>;
 
@@ -51,6 +54,7 @@ struct Wanted {
 
 pub async fn run(link: Arc<Link>, mut source: Source, assignments: watch::Receiver<Assignment>) {
     let mut replicating = Appends::new();
+    let mut report_at = Instant::now();
     loop {
         let assignment = assignments.borrow().clone();
         let round = async {
@@ -58,6 +62,10 @@ pub async fn run(link: Arc<Link>, mut source: Source, assignments: watch::Receiv
             copy(&link, &mut source, &assignment).await
         };
         let appends = round.await.unwrap_or_else(|failure| {
+            if report_at <= Instant::now() {
+                report_at = Instant::now() + REPORT_INTERVAL;
+                tracing::warn!(error = %failure, "a mirror cannot fetch from its source; retrying");
+            }
             assignments.borrow().iter().for_each(|(partition, _)| partition.fail(&failure));
             link.reroute.notify_one();
             vec![]

@@ -161,6 +161,7 @@ impl Source {
             None => task::blocking(move || load(&settings)).await?,
         };
         let mut connection = Connection::connect_with_security(address, options.clone(), &security).await?;
+        connection.wait_for_slow_responses();
         let apis = connection.call(0, &ApiVersionsRequest::default()).await?.api_keys;
         let versions = apis.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
         let mut peer = Peer { connection, versions };

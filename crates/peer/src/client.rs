@@ -18,6 +18,7 @@ use vltava_metadata::Endpoint;
 
 pub use crate::transport::CONNECT_TIMEOUT;
 use crate::transport::{DATA_PREAMBLE, Transport};
+use crate::watchdog::{PING_TIMEOUT, Watched};
 use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
 
 /// A deadline for a call that may have to connect first. TCP, TLS, SASL and the call take up to eight round trips, each of
@@ -33,12 +34,15 @@ const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
 
+/// How long a data connection may receive nothing: a keep-alive interval, and a retransmission on a long route.
+const DATA_SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A channel to another node. It connects when first used and reconnects when used after a failure; calls made
 /// meanwhile fail at once or wait for the attempt, within their deadline. Cheap to clone, and bound to the runtime that
 /// this is called on.
 #[must_use]
 pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
-    connect_with_keep_alive(endpoint, plane, KEEP_ALIVE_TIMEOUT)
+    connect_with_keep_alive(endpoint, plane, if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT })
 }
 
 /// A channel for requests of about `bytes`. It stays open while the peer answers pings, each of which waits behind the
@@ -111,9 +115,9 @@ struct Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Transport>;
+    type Response = TokioIo<Watched<Transport>>;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Transport>>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Watched<Transport>>>> + Send>>;
 
     fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -129,7 +133,7 @@ impl Service<Uri> for Connector {
             match connector.open().await {
                 Ok(stream) => {
                     connector.failures.store(0, Ordering::Relaxed);
-                    Ok(TokioIo::new(stream))
+                    Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT)))
                 }
                 Err(error) => {
                     connector.failures.store(failures.saturating_add(1), Ordering::Relaxed);

@@ -35,6 +35,7 @@ pub mod server;
 pub mod shares;
 pub mod transactions;
 pub mod transport;
+mod watchdog;
 
 /// The largest message that either side accepts, in bytes. A leader's frame may be larger ([`replica`]).
 pub const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
@@ -46,8 +47,8 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// Flow-control window of one connection, in bytes.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 
-/// The largest HTTP/2 frame, in bytes. Only a complete frame resets the keep-alive timer of [`client`], so even a slow
-/// link must carry a few frames in one keep-alive interval.
+/// The largest HTTP/2 frame, in bytes. Only a complete frame resets the keep-alive timer of a control connection, so
+/// even a slow link must carry a few frames in one keep-alive interval.
 ///
 /// Each frame is one write. With its header it fits the 64 KiB that TCP passes down the network stack as one packet; a
 /// full 64 KiB would be followed by a second, nearly empty packet.

@@ -28,6 +28,7 @@ use vltava_host::{data_threads, task};
 use crate::gate::Gate;
 pub use crate::transport::DATA_PREAMBLE;
 use crate::transport::{DetachedTransport, Transport};
+use crate::watchdog::{PING_TIMEOUT, Watched};
 use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, registry};
 
 /// How every HTTP/2 connection begins (RFC 9113, section 3.4). As the length of a Kafka frame it would be 1.3 GB.
@@ -35,6 +36,10 @@ const HTTP2_PREFACE: &[u8; 8] = b"PRI * HT";
 
 /// A connection that stays silent for this long is not from another node.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A silent connection gets a ping after the interval, and is closed after the timeout on top.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Accepted connections that wait for their server; more are refused.
 const MAX_PENDING_CONNECTIONS: usize = 128;
@@ -242,8 +247,8 @@ async fn run(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(1024)
         .max_frame_size(MAX_FRAME_BYTES)
-        .http2_keepalive_interval(Some(Duration::from_secs(2)))
-        .http2_keepalive_timeout(Some(Duration::from_secs(4)))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_timeout(Some(if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT }))
         .serve_with_incoming(routes, incoming);
     let mut stopped = stopped;
     tokio::select! {
@@ -267,7 +272,7 @@ impl Drop for PlaneServer {
 
 /// An accepted connection whose first bytes have been read, and which ends when its server stops.
 struct Connection {
-    stream: Transport,
+    stream: Watched<Transport>,
     /// Bytes to hand out before those of the socket.
     preface: &'static [u8],
     stopped: BoxFuture<'static, ()>,
@@ -283,7 +288,8 @@ impl Connection {
             // An error means that the server is gone.
             let _ = stopped.wait_for(|stopped| *stopped).await;
         });
-        Ok(Self { stream: connection.attach()?, preface, stopped })
+        let stream = Watched::new(connection.attach()?, plane, KEEP_ALIVE_INTERVAL + KEEP_ALIVE_TIMEOUT);
+        Ok(Self { stream, preface, stopped })
     }
 }
 

@@ -62,6 +62,11 @@ impl SharesClient {
         let client = messages::shares_client::SharesClient::new(connect(endpoint, Plane::Data));
         Self { client: client.max_decoding_message_size(MAX_MESSAGE_BYTES), cluster_id, timeout }
     }
+
+    /// Adds the time that a large request needs on a slow link.
+    fn timeout_of(&self, request: &impl prost::Message) -> Duration {
+        self.timeout + crate::watchdog::drain_time(request.encoded_len())
+    }
 }
 
 #[async_trait]
@@ -70,7 +75,8 @@ impl SharesHandler for SharesClient {
         let (mut client, count) = (self.client.clone(), writes.len());
         let writes = writes.into_iter().map(Write::from).collect();
         let request = WriteStatesRequest { cluster_id: self.cluster_id.clone(), group_id, writes };
-        let outcomes = unary(self.timeout, request, |request| client.write_states(request)).await?.outcomes;
+        let timeout = self.timeout_of(&request);
+        let outcomes = unary(timeout, request, |request| client.write_states(request)).await?.outcomes;
         let result = |outcome: Outcome| read_error_code(outcome.error_code).map(|()| outcome.state.into());
         one_each(outcomes.into_iter().map(result), count)
     }
@@ -87,7 +93,8 @@ impl SharesHandler for SharesClient {
         let (mut client, cluster_id) = (self.client.clone(), self.cluster_id.clone());
         let request =
             AppendRequest { cluster_id, topic_id: write_topic_id(id), partition: id.partition.value(), batch };
-        let response = unary(self.timeout, request, |request| client.append_dead_letters(request)).await;
+        let timeout = self.timeout_of(&request);
+        let response = unary(timeout, request, |request| client.append_dead_letters(request)).await;
         response.map_err(|error| error.to_string())?.error.map_or(Ok(()), Err)
     }
 }

@@ -245,7 +245,7 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
             Ok(upload) if upload.blocks.is_empty() => {}
             Ok(mut upload) => {
                 // Records without timestamps expire by this time.
-                upload.manifest.uploaded_at = partition.clock().now().value();
+                upload.manifest.uploaded_at = partition.clock().latest().value();
                 return Ok(Some(upload));
             }
             Err(StorageError::Truncated) => break,

@@ -68,7 +68,7 @@ impl ClusterClock {
 
     /// See [`ClusterTime::latest`].
     #[must_use]
-    pub fn now(&self) -> TimestampMs {
+    pub fn latest(&self) -> TimestampMs {
         self.read().latest
     }
 

@@ -104,7 +104,7 @@ impl CoordinatorLog for Partition {
     }
 
     fn now(&self) -> TimestampMs {
-        self.clock().now()
+        self.clock().latest()
     }
 
     fn deletion_time(&self) -> TimestampMs {

@@ -13,6 +13,7 @@ use vltava_coordinator::share::{DeadLetter, DeadLetterBatch, Source};
 use vltava_metadata::configs::{ConfigValue, Configs};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateTopics};
 use vltava_metadata::features::SHARE_VERSION;
+use vltava_peer::failures::Transfer;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES, Origin, Record};
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
 
@@ -171,7 +172,7 @@ async fn create_topic(broker: &Broker, name: &str) -> Result<(), String> {
 fn build(hosted: &HostedPartition, letters: &[DeadLetter], target: Target, copies_records: bool) -> Built {
     let (group_id, TopicPartition { topic_id, partition }) = (hosted.group_id.to_string(), hosted.log.id());
     let source = Source { group_id, topic: hosted.log.name().topic.clone(), topic_id, partition, copies_records };
-    let mut batch = DeadLetterBatch::new(target.max_bytes, hosted.log.clock().now());
+    let mut batch = DeadLetterBatch::new(target.max_bytes, hosted.log.clock().latest());
     let (mut records, mut read_end) = (BTreeMap::new(), Offset(0));
     let failed = |problem| Built { count: 1, batch: Err(problem) };
     for (index, letter) in letters.iter().enumerate() {
@@ -211,7 +212,7 @@ fn read_batch(hosted: &HostedPartition, letters: &[DeadLetter]) -> Result<(BTree
 async fn send(broker: &Arc<Broker>, id: TopicPartition, batch: Bytes) -> Result<(), String> {
     let (leader, leader_epoch) = leader_of(broker, id).ok_or("it has no leader")?;
     let call = async { Ok(leader.append_dead_letters(id, batch).await) };
-    unless_replaced(broker, &[(id, leader_epoch)], call).await.ok_or("its leader has changed")?
+    unless_replaced(broker, Transfer::Shares, &[(id, leader_epoch)], call).await.ok_or("its leader has changed")?
 }
 
 /// On the leader of a dead-letter partition: appends a batch and waits until it is below the high watermark.

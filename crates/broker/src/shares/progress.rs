@@ -19,7 +19,7 @@ use super::with_partition;
 use crate::Broker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
 
 /// The most share partitions in the metrics. Further ones only count towards [`Progress::unknown`].
 const MAX_PARTITIONS: usize = 5_000;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use vltava_host::task;
+use vltava_peer::failures::Transfer;
 use vltava_peer::shares::Results;
 use vltava_types::share::StateWrite;
 use vltava_types::{ErrorCode, TopicPartition};
@@ -73,5 +74,11 @@ async fn send(broker: &Arc<Broker>, group_id: &str, writes: Vec<StateWrite>) -> 
     let topic_id = broker.image().topic_id(CONSUMER_OFFSETS_TOPIC)?;
     let id = TopicPartition { topic_id, partition: broker.groups.partition_of(group_id)? };
     let (coordinator, leader_epoch) = leader_of(broker, id)?;
-    unless_replaced(broker, &[(id, leader_epoch)], coordinator.write_states(group_id.to_owned(), writes)).await
+    unless_replaced(
+        broker,
+        Transfer::Shares,
+        &[(id, leader_epoch)],
+        coordinator.write_states(group_id.to_owned(), writes),
+    )
+    .await
 }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use vltava_peer::CallError;
+use vltava_peer::client::FIRST_CALL_TIMEOUT;
+use vltava_peer::failures::Transfer;
 use vltava_peer::transactions::{Results, TransactionsClient, TransactionsHandler, Verify, WriteMarkers};
 use vltava_types::{BrokerId, TopicPartition};
 
@@ -10,9 +12,9 @@ use super::{markers, verification};
 use crate::Broker;
 use crate::peer_calls::{check_cluster, unless_replaced};
 
-/// Longer than a coordinator holds a request.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
-const MARKERS_TIMEOUT: Duration = markers::REPLICATION_TIMEOUT.saturating_add(Duration::from_secs(1));
+/// The time to connect, and longer than the other broker holds a request.
+const VERIFY_TIMEOUT: Duration = FIRST_CALL_TIMEOUT.saturating_add(Duration::from_secs(3));
+const MARKERS_TIMEOUT: Duration = markers::REPLICATION_TIMEOUT.saturating_add(FIRST_CALL_TIMEOUT);
 
 /// Asks the leader of `state_partition`. `None` if there is no answer.
 pub(super) async fn verify(broker: &Broker, state_partition: TopicPartition, request: Verify) -> Option<Results> {
@@ -26,7 +28,7 @@ pub(super) async fn verify(broker: &Broker, state_partition: TopicPartition, req
         .peers
         .client(&image, partition.leader?, TransactionsClient::new)?
         .verify(request, VERIFY_TIMEOUT);
-    unless_replaced(broker, &[(state_partition, partition.leader_epoch)], call).await
+    unless_replaced(broker, Transfer::Transactions, &[(state_partition, partition.leader_epoch)], call).await
 }
 
 /// `None` if there is no answer; some markers may have been written.
@@ -35,7 +37,13 @@ pub(super) async fn write_markers(broker: &Broker, leader: BrokerId, request: &W
         return Some(markers::answer(broker, request).await);
     }
     let client = broker.transactions.peers.client(&broker.image(), leader, TransactionsClient::new)?;
-    unless_replaced(broker, &request.partitions, client.write_markers(request.clone(), MARKERS_TIMEOUT)).await
+    unless_replaced(
+        broker,
+        Transfer::Transactions,
+        &request.partitions,
+        client.write_markers(request.clone(), MARKERS_TIMEOUT),
+    )
+    .await
 }
 
 impl TransactionsHandler for Broker {

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Also bounds the error of a reading.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
 
 /// The most nodes that a broker asks.
 const MAX_NODES: usize = 6;

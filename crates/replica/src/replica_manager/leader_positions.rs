@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_metadata::ClusterImage;
+use vltava_peer::failures::Transfer;
 use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
 use vltava_peer::{Plane, client};
 use vltava_types::BrokerId;
 
 use super::ReplicaManager;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Each request opens a connection, and may carry tens of kilobytes each way.
+const REQUEST_TIMEOUT: Duration = client::FIRST_CALL_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 impl ReplicaManager {
     /// The results by index in `wanted`. Omits the partitions whose leader is absent, changing or silent. Sends one
@@ -33,7 +35,8 @@ impl ReplicaManager {
                     let Some(other) = image.broker(leader) else { continue };
                     positions::find(client::connect(&other.peer, Plane::Data), request, REQUEST_TIMEOUT).await
                 };
-                let found = found.inspect_err(|error| tracing::debug!(%leader, %error, "cannot get partition offsets"));
+                let found =
+                    found.inspect_err(|error| self.transfer_failures().record(Transfer::Positions, leader, error));
                 let found = asked.iter().zip(found.unwrap_or_default());
                 results.extend(found.filter_map(|(index, info)| Some((*index, info.ok()?))));
             }

@@ -29,8 +29,8 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 5] = [
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
 
-/// Ends a call even if it still makes progress.
-const CALL_TIMEOUT: Duration = Duration::from_mins(30);
+/// Ends a listing whose pages never end. Other calls have a bounded size, and fail only when they stall.
+const LIST_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// The unit in which the transport sees an upload's progress.
 const FRAME_BYTES: usize = 256 << 10;
@@ -85,11 +85,7 @@ impl Bucket {
         read_key: Option<&'a str>,
         request: impl Future<Output = object_store::Result<T>> + Send + 'a,
     ) -> Response<'a, T> {
-        Box::pin(async move {
-            let result = tokio::time::timeout(CALL_TIMEOUT, request).await;
-            let result = result.map_err(|_| StoreError::Failed(format!("a request to {} timed out", self.server)))?;
-            result.map_err(|error| self.explain(read_key, &error))
-        })
+        Box::pin(async move { request.await.map_err(|error| self.explain(read_key, &error)) })
     }
 
     fn explain(&self, read_key: Option<&str>, error: &object_store::Error) -> StoreError {
@@ -143,7 +139,7 @@ impl Store for Bucket {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing> {
-        self.call(None, async move {
+        let listing = self.call(None, async move {
             let directory = self.path(directory);
             let found = self.client.list_with_delimiter(Some(&directory)).await?;
             // Some tools mark a directory with an empty object of the same name.
@@ -152,6 +148,10 @@ impl Store for Bucket {
                 objects: found.objects.iter().filter_map(|object| name(&object.location)).collect(),
                 directories: found.common_prefixes.iter().filter_map(name).collect(),
             })
+        });
+        Box::pin(async move {
+            let listed = tokio::time::timeout(LIST_TIMEOUT, listing).await;
+            listed.map_err(|_| StoreError::Failed(format!("a request to {} timed out", self.server)))?
         })
     }
 

@@ -4,6 +4,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{MAX_OBJECT_BYTES, STALL_TIMEOUT};
 
@@ -29,14 +30,26 @@ const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The progress of bytes in the socket's buffer is not visible, so an upload gets the time to send them at this rate.
+/// Concurrent uploads share it.
 const MIN_BYTES_PER_SECOND: usize = 200 << 10;
+const SHARING_UPLOADS: usize = 16;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
 /// A connection's buffer stays in the processor's cache until it is copied.
 const BUFFER_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Debug)]
-pub struct Transport(Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>);
+pub struct Transport {
+    client: Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>,
+    /// What the sockets of all requests in progress may hold.
+    buffered_bytes: Arc<AtomicUsize>,
+}
+
+/// One request's part of [`Transport::buffered_bytes`].
+struct Buffered<'a> {
+    bytes: usize,
+    total: &'a AtomicUsize,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -68,13 +81,12 @@ impl Transport {
         tcp.set_connect_timeout(Some(STALL_TIMEOUT));
         let https =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
-        Self(
-            Client::builder(TokioExecutor::new())
-                .http1_max_buf_size(BUFFER_BYTES)
-                .pool_timer(TokioTimer::new())
-                .pool_idle_timeout(IDLE_TIMEOUT)
-                .build(https),
-        )
+        let client = Client::builder(TokioExecutor::new())
+            .http1_max_buf_size(BUFFER_BYTES)
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build(https);
+        Self { client, buffered_bytes: Arc::default() }
     }
 
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -96,8 +108,7 @@ impl Transport {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<Response<Incoming>, Failure> {
-        let buffered_bytes = request.body().content_length().min(SOCKET_BUFFER_BYTES);
-        let limit = STALL_TIMEOUT + Duration::from_secs((buffered_bytes / MIN_BYTES_PER_SECOND) as u64);
+        let buffered = Buffered::new(request.body().content_length(), &self.buffered_bytes);
         let progress = Arc::new(Notify::new());
         let reporter = Arc::clone(&progress);
         let (mut head, body) = request.into_parts();
@@ -109,14 +120,44 @@ impl Transport {
             reporter.notify_one();
             frame
         });
-        let stalled = async { while timeout(limit, progress.notified()).await.is_ok() {} };
+        let stalled = async {
+            let (mut since, mut limit) = (Instant::now(), buffered.stall_timeout());
+            while since.elapsed() < limit {
+                if timeout(Duration::from_secs(1), progress.notified()).await.is_ok() {
+                    since = Instant::now();
+                }
+                // An upload that has ended meanwhile has still used the link.
+                limit = limit.max(buffered.stall_timeout());
+            }
+            limit
+        };
         tokio::select! {
             biased;
-            response = self.0.request(http::Request::from_parts(head, body.boxed())) => {
+            response = self.client.request(http::Request::from_parts(head, body.boxed())) => {
                 response.map_err(|error| Failure::connection(&error))
             }
-            () = stalled => Err(Failure::Stalled(limit)),
+            limit = stalled => Err(Failure::Stalled(limit)),
         }
+    }
+}
+
+impl<'a> Buffered<'a> {
+    fn new(body_bytes: usize, total: &'a AtomicUsize) -> Self {
+        let bytes = body_bytes.min(SOCKET_BUFFER_BYTES);
+        total.fetch_add(bytes, Ordering::Relaxed);
+        Self { bytes, total }
+    }
+
+    /// Connections share a link fairly, so a small request does not wait for all bytes of the large ones.
+    fn stall_timeout(&self) -> Duration {
+        let bytes = self.total.load(Ordering::Relaxed).min(self.bytes * SHARING_UPLOADS);
+        STALL_TIMEOUT + Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64)
+    }
+}
+
+impl Drop for Buffered<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -178,4 +219,18 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 
 fn identifier(text: &str) -> Option<String> {
     super::is_identifier(text).then(|| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AtomicUsize, Buffered};
+
+    #[test]
+    fn uploads_that_share_the_link_get_more_time_and_reads_do_not() {
+        let total = AtomicUsize::new(0);
+        let seconds = |bytes| Buffered::new(bytes, &total).stall_timeout().as_secs();
+        assert_eq!([0, 64 << 20].map(seconds), [10, 30]);
+        let _others = [8 << 20; 3].map(|bytes| Buffered::new(bytes, &total));
+        assert_eq!([0, 64 << 20].map(seconds), [10, 91]);
+    }
 }
