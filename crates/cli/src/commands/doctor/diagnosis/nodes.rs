@@ -129,6 +129,11 @@ pub fn disks(facts: &Facts) -> Vec<Finding> {
     directories.filter_map(|(id, reserve_bytes, directory)| disk(id, reserve_bytes, directory, facts)).collect()
 }
 
+pub fn has_disk_problem(id: i32, facts: &Facts) -> bool {
+    let Some(broker) = facts.brokers.get(&id) else { return false };
+    broker.directories.iter().flatten().any(|directory| disk(id, broker.reserve_bytes, directory, facts).is_some())
+}
+
 pub fn set_aside_data(facts: &Facts) -> Vec<Finding> {
     let finding = |id, Directory { path, last_copies, .. }: &Directory| {
         let problem = format!(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::Partition;
 
+use super::nodes::has_disk_problem;
 use crate::commands::doctor::facts::{Check, Facts, PartitionState, Transaction};
 use crate::commands::doctor::finding::{Finding, Severity};
 use crate::commands::moves::{name, names};
@@ -28,6 +29,8 @@ struct Group {
     down: BTreeSet<i32>,
     /// The brokers with missing replicas that run.
     behind: BTreeSet<i32>,
+    /// The leader, if several followers run and none is in sync. One fault is likelier than one on each of them.
+    lone_leader: Option<i32>,
 }
 
 pub fn replication(facts: &Facts) -> Vec<Finding> {
@@ -51,11 +54,12 @@ fn group(state: &PartitionState, min_isr: usize, facts: &Facts) -> Option<Group>
         Some(_) if state.isr.len() < min_isr => Condition::UnderMinIsr,
         Some(_) => Condition::UnderReplicated,
     };
-    let (down, behind) = missing.into_iter().partition(|id| facts.is_down(*id));
-    Some(Group { condition, down, behind })
+    let (down, behind): (BTreeSet<i32>, _) = missing.into_iter().partition(|id| facts.is_down(*id));
+    let is_alone = state.isr.len() == 1 && behind.iter().filter(|id| !has_disk_problem(**id, facts)).count() > 1;
+    Some(Group { condition, down, behind, lone_leader: state.leader.filter(|_| is_alone) })
 }
 
-fn finding(Group { condition, down, behind }: &Group, partitions: &[&Partition]) -> Finding {
+fn finding(Group { condition, down, behind, lone_leader }: &Group, partitions: &[&Partition]) -> Finding {
     let (severity, state) = match condition {
         Condition::Offline => (Severity::Critical, "offline, without a leader"),
         Condition::UnderMinIsr => (Severity::Critical, "under min.insync.replicas, refusing acks=all writes"),
@@ -86,9 +90,15 @@ fn finding(Group { condition, down, behind }: &Group, partitions: &[&Partition])
         let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));
         return finding(fix).with_command(["elect", "unclean"]).with_operands(operands);
     }
+    if let Some(leader) = lone_leader {
+        return finding(format!(
+            "No follower keeps up with the leader, broker {leader}. Unless they have just started or are throttled, \
+             check the network between broker {leader} and the other brokers."
+        ));
+    }
     let fix = format!(
-        "The replicas on {} rejoin when they have caught up. If they do not, fix any disk or throttle listed here. \
-         Watch them grow:",
+        "The replicas on {0} rejoin when they have caught up. If they do not, fix any disk or throttle listed here, and \
+         check {0} for a slow disk (vltava_slow_log_dirs) or a cut link to the other brokers. Watch them grow:",
         brokers(behind)
     );
     let options = behind.iter().flat_map(|id| ["--broker".to_owned(), id.to_string()]);

@@ -141,6 +141,22 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
 }
 
 #[test]
+fn the_broker_that_is_apart_from_the_other_two_is_named() {
+    let named = |leader, isr: &[i32], offline: &[i32]| {
+        let found = findings(|facts| {
+            partition(facts).leader = Some(leader);
+            partition(facts).isr = isr.to_vec();
+            offline.iter().for_each(|id| directory(facts, *id).is_offline = true);
+        });
+        let fix = &found.iter().find(|finding| finding.check == Check::Partitions).unwrap().fix;
+        "123".chars().filter(|id| fix.contains(*id)).collect::<String>()
+    };
+    assert_eq!(named(1, &[1], &[]), "1");
+    assert_eq!(named(2, &[2, 3], &[]), "1");
+    assert_eq!(named(1, &[1], &[2, 3]), "23");
+}
+
+#[test]
 fn a_move_in_progress_explains_a_missing_replica_and_a_throttle() {
     let throttled = |facts: &mut Facts| {
         partition(facts).isr = vec![1, 2];
