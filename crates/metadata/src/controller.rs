@@ -15,6 +15,7 @@ mod election;
 mod features;
 mod full_disks;
 mod growth;
+mod handover;
 mod heartbeats;
 mod isr;
 mod liveness;
@@ -39,6 +40,7 @@ use vltava_types::{BrokerId, IncarnationId};
 
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
+use handover::Handovers;
 use metric_names::MetricNames;
 use sessions::Sessions;
 
@@ -118,6 +120,7 @@ impl Default for ControllerConfig {
 pub struct Controller {
     config: ControllerConfig,
     sessions: Sessions,
+    handovers: Handovers,
     quorum: BTreeMap<BrokerId, QuorumMember>,
     last_running_ms: Option<i64>,
     next_balancing_ms: Option<i64>,
@@ -132,6 +135,7 @@ impl Controller {
         Self {
             config,
             sessions: Sessions::default(),
+            handovers: Handovers::default(),
             quorum: BTreeMap::new(),
             last_running_ms: None,
             next_balancing_ms: None,
@@ -181,7 +185,9 @@ impl Controller {
                 self.register_broker(image, request, now_ms).map(Response::RegisterBroker)
             }
             Request::Heartbeat(request) => self.heartbeat(image, request, now_ms).map(Response::Heartbeat),
-            Request::AlterPartitions(request) => self.alter_partitions(image, request).map(Response::AlterPartitions),
+            Request::AlterPartitions(request) => {
+                self.alter_partitions(image, request, now_ms).map(Response::AlterPartitions)
+            }
             Request::CreateTopics(request) => self.create_topics(image, request).map(Response::CreateTopics),
             Request::DeleteTopics { topics } => self.delete_topics(image, topics).map(Response::DeleteTopics),
             Request::CreatePartitions { topics, validate_only } => {
@@ -239,6 +245,7 @@ impl Controller {
                 return self.fence(image, broker.broker_id);
             }
         }
+        self.handovers.expire(now_ms);
         let mut records = self.retry_pending_changes(image, now_ms);
         if records.is_empty() {
             records = self.grow_topics(image, now_ms);

@@ -16,6 +16,7 @@ pub mod client;
 pub mod clock;
 mod compat;
 pub mod controller;
+pub mod disks;
 pub mod failures;
 pub mod features;
 mod fields;

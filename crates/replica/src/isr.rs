@@ -82,7 +82,7 @@ pub(crate) async fn send_proposals(
     }
 }
 
-fn request(
+pub(crate) fn request(
     broker_id: BrokerId,
     broker_epoch: BrokerEpoch,
     sent: &BTreeMap<TopicPartition, IsrProposal>,

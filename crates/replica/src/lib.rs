@@ -11,6 +11,7 @@ pub mod controller;
 pub mod coordinator_log;
 mod dirty_set;
 pub mod disk;
+mod follower_links;
 mod isr;
 pub mod memory;
 pub mod metrics;

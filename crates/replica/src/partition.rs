@@ -19,6 +19,7 @@ mod context;
 mod corruption;
 mod evidence;
 mod follower;
+mod impaired;
 #[cfg(vltava_sim)]
 mod inspection;
 mod leader;

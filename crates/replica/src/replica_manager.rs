@@ -10,6 +10,7 @@
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
+//! | cut links and slow disks | `link_monitor`, `disk_monitor`, `flush_timer`, `handover` |
 //! | unexplained data | `unclaimed`, `topic_recorder`, `set_aside` |
 //! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `promises`, `clock_monitor` |
 //!
@@ -20,12 +21,16 @@ mod apply;
 mod checkpoints;
 mod cleaner;
 mod clock_monitor;
+mod disk_monitor;
 mod dynamic_config;
+mod flush_timer;
+mod handover;
 mod hosted_partitions;
 mod image_diff;
 mod isolation;
 mod jobs;
 mod leader_positions;
+mod link_monitor;
 mod loading;
 mod local_broker;
 mod log_dir_failure;
@@ -57,6 +62,7 @@ use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
+use vltava_peer::disks::{DiskComparison, DisksHandler};
 use vltava_peer::failures::TransferFailures;
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
@@ -68,10 +74,13 @@ use apply::ImageApplier;
 use checkpoints::Checkpointer;
 pub use cleaner::CleanerStatus;
 use cleaner::LogCleaner;
+use disk_monitor::DiskMonitor;
 use dynamic_config::DynamicConfig;
+use handover::Handovers;
 use hosted_partitions::HostedPartitions;
 use isolation::IsolationDetector;
 use jobs::Jobs;
+use link_monitor::LinkMonitor;
 use local_broker::LocalBroker;
 use log_dir_failure::LogDirFailureHandler;
 pub use log_dir_status::LogDirStatus;
@@ -110,6 +119,7 @@ pub struct ReplicaManager {
     peer_requests: PeerRequests,
     log_ends: Arc<LogEndReporter>,
     mover: Arc<LogMover>,
+    handovers: Arc<Handovers>,
     jobs: Jobs,
     tasks: Arc<Tasks>,
     closer: Arc<LogCloser>,
@@ -171,7 +181,10 @@ impl ReplicaManager {
         let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &assigned);
         let closer =
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
+        let handovers = Handovers::new(&broker);
         let jobs = Jobs {
+            links: LinkMonitor::new(&broker, &context, &handovers),
+            slow_disks: DiskMonitor::new(&broker, &log_dirs, &partitions, &handovers),
             recorder: Arc::clone(opener.recorder()),
             set_aside: SetAsideSweeper::new(&broker, &log_dirs, &partitions, &applied),
             applier: ImageApplier::new(&broker, roles, opener, remover, &mover, assigned_sender, applied_sender),
@@ -194,6 +207,7 @@ impl ReplicaManager {
             fetchers,
             log_ends,
             mover,
+            handovers,
             jobs,
             tasks,
             closer,
@@ -324,6 +338,18 @@ impl ReplicaManager {
         }
     }
 
+    /// How many leaderships this broker has handed over because it was cut off or its disk was slow.
+    #[must_use]
+    pub fn handovers(&self) -> u64 {
+        self.handovers.completed()
+    }
+
+    /// How many log directories flush much more slowly than the other replicas'.
+    #[must_use]
+    pub fn slow_log_dirs(&self) -> u64 {
+        self.jobs.slow_disks.slow_log_dirs()
+    }
+
     #[must_use]
     pub fn cleaner_status(&self) -> CleanerStatus {
         self.jobs.cleaner.status()
@@ -425,6 +451,7 @@ impl ReplicaManager {
 
 impl ReplicaHandler for ReplicaManager {
     async fn follow(&self, hello: Hello, frames: FollowerFrames, updates: mpsc::Sender<LeaderFrame>) {
+        let _open = self.context.follower_links.on_stream_opened(hello.follower);
         self.peer_requests.serve_follower(hello, frames, updates).await;
     }
 }
@@ -445,6 +472,13 @@ impl PromiseHandler for ReplicaManager {
             return Err(CallError::Refused("this broker is not registered yet".to_owned()));
         }
         Ok(promises::give(&self.broker, &self.context, request))
+    }
+}
+
+impl DisksHandler for ReplicaManager {
+    fn compare_disks(&self, request: &DiskComparison) -> Result<Duration, CallError> {
+        self.peer_requests.on_slow_replicas(request)?;
+        Ok(self.log_dirs.flush_time())
     }
 }
 

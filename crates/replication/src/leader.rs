@@ -19,6 +19,7 @@
 //! if the ISR becomes empty. The controller maintains the ELR. The leader's part is to hold back the high watermark,
 //! and to make DeleteRecords wait for ELR members.
 
+mod impaired;
 mod lost_start;
 mod succession;
 
@@ -27,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use vltava_types::Durability;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch, mutation};
 
+pub use self::impaired::required_without_slow_replica;
 pub use self::lost_start::FirstRecords;
 use self::lost_start::LostStart;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
@@ -244,6 +246,7 @@ pub struct LeaderState {
     /// All replicas except this one.
     followers: BTreeMap<BrokerId, FollowerProgress>,
     lost_start: Option<Box<LostStart>>,
+    last_append_ms: i64,
     /// The former leaders that may serve under a promise of this broker, and until when.
     promises: Vec<(BrokerId, i64)>,
 }
@@ -262,6 +265,10 @@ struct FollowerProgress {
     /// A log end offset of the leader, and the time of that sample. Once the follower acknowledges the offset, it
     /// counts as caught up as of that time. This keeps it in sync under continuous appends.
     end_offset_sample: Option<(Offset, i64)>,
+    /// It was cut off, and has sent nothing since. Its subscription may still look open.
+    is_cut: bool,
+    /// When its report of a slow disk expires.
+    slow_until_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -295,6 +302,7 @@ impl LeaderState {
             brokers,
             followers: BTreeMap::new(),
             lost_start: None,
+            last_append_ms: i64::MIN,
             promises: Vec::new(),
             assignment,
         };
@@ -440,6 +448,7 @@ impl LeaderState {
             }
         }
         self.offsets.log_end_offset = log_end_offset;
+        self.last_append_ms = now_ms;
         self.advance_high_watermark(now_ms)
     }
 
@@ -502,7 +511,7 @@ impl LeaderState {
         }
         if lacks_committed_records && !self.isr.contains(&subscription.follower) {
             // It may have been caught up seconds ago, but writes must not wait while it copies what it has missed.
-            (progress.last_caught_up_ms, progress.end_offset_sample) = (i64::MIN, None);
+            progress.start_catching_up();
         }
         // Count only flushed records, because the follower's durability mode may differ from the leader's. A follower
         // in `page-cache` mode acknowledges the rest next.
@@ -640,6 +649,7 @@ impl LeaderState {
 
     /// Handles a timer tick: proposes to add followers that have caught up, or to remove those that lag.
     pub fn on_tick(&mut self, now_ms: i64) -> Vec<LeaderAction> {
+        self.expire_slow_reports(now_ms);
         self.expire_promises(now_ms);
         let mut actions = self.propose_expansion_or_removal(None, now_ms);
         if actions.is_empty() {
@@ -656,7 +666,9 @@ impl LeaderState {
     pub fn is_idle(&self) -> bool {
         let removing = &self.assignment.removing_replicas;
         let is_idle = |(id, follower): (&BrokerId, &FollowerProgress)| {
-            if self.isr.contains(id) {
+            if follower.slow_until_ms.is_some() {
+                false
+            } else if self.isr.contains(id) {
                 let acknowledged = follower.acknowledged(self.config.durability);
                 acknowledged == Some(self.offsets.log_end_offset) && !removing.contains(id)
             } else {
@@ -728,6 +740,9 @@ impl LeaderState {
         let log_end_offset = self.offsets.log_end_offset;
         let durability = self.config.durability;
         let progress = self.followers.get_mut(&follower).expect("the caller looked it up");
+        if std::mem::take(&mut progress.is_cut) && !self.isr.contains(&follower) {
+            progress.start_catching_up();
+        }
         let acknowledged = progress.acknowledged(durability).expect("the caller stored it");
         if log_end_offset <= acknowledged {
             progress.last_caught_up_ms = progress.last_caught_up_ms.max(now_ms);
@@ -884,7 +899,10 @@ impl LeaderState {
         let Some(status) = self.brokers.get(&id) else { return false };
         let Some(follower) = self.followers.get(&id).filter(|follower| follower.is_subscribed) else { return false };
         let Some(stored) = follower.stored else { return false };
-        !status.fenced && !status.in_controlled_shutdown && status.broker_epoch == stored.broker_epoch
+        !status.fenced
+            && !status.in_controlled_shutdown
+            && status.broker_epoch == stored.broker_epoch
+            && !self.is_kept_out(follower)
     }
 
     fn check_invariants(&self) {

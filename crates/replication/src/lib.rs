@@ -17,12 +17,14 @@ mod completeness;
 mod discard;
 mod epoch_cache;
 mod fencing;
+mod flush_times;
 mod follower;
 mod isolated;
 mod leader;
 mod min_isr;
 mod producer_states;
 mod promises;
+mod reachability;
 mod sequence_gaps;
 mod transaction_gate;
 
@@ -32,12 +34,13 @@ pub use completeness::{Completeness, Incomplete};
 pub use discard::{Discard, DiscardPolicy};
 pub use epoch_cache::{EpochCache, EpochEndOffset, EpochEntry};
 pub use fencing::{FencingError, check_leader_epoch};
+pub use flush_times::FlushTimes;
 pub use follower::{FollowerAction, FollowerState, LeaderMessageError};
 pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
     AckState, BrokerStatus, Durability, FetchPosition, FirstRecords, FollowerError, FollowerSubscription, IsrProposal,
     IsrRejection, LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment, ReplicationConfig,
-    fetch_position,
+    fetch_position, required_without_slow_replica,
 };
 pub use min_isr::NotEnoughReplicas;
 pub use producer_states::{
@@ -45,5 +48,6 @@ pub use producer_states::{
     RETAINED_BATCHES, SequenceCheck, SequenceError, TransactionMarker,
 };
 pub use promises::{HeldPromises, Leaderships, PROMISE_MS};
+pub use reachability::{FOLLOWER_PROBE_TIMEOUT_MS, Reachability, SuspectFollower};
 pub use sequence_gaps::SequenceGapTracker;
 pub use transaction_gate::{TransactionError, TransactionGate, VerificationGuard};

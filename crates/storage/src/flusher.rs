@@ -279,7 +279,7 @@ impl Shared {
     }
 
     /// Syncs the files of one log.
-    fn sync(&self, request: &Request) -> Result<(), StorageError> {
+    fn sync(&self, request: &Request, began: Instant) -> Result<(), StorageError> {
         let log = &request.log;
         let Some(flush) = log.begin_flush(&self.log_dir) else { return Ok(()) };
         if request.may_use_journal && flush.is_journaled() {
@@ -287,7 +287,6 @@ impl Shared {
             self.mark_dirty(Arc::clone(log));
             return Ok(());
         }
-        let began = Instant::now();
         match flush.run() {
             Ok(()) => (self.on_flushed)(began.elapsed()),
             Err(error) if error.is_full() => {
@@ -333,14 +332,15 @@ async fn write_behind(shared: Arc<Shared>) {
 
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
     while !shared.has_failed() {
-        let request = lane.queue.lock().start(Instant::now());
+        let began = Instant::now();
+        let request = lane.queue.lock().start(began);
         let Some(request) = request else {
             lane.has_requests.notified().await;
             continue;
         };
         let (shared, lane) = (Arc::clone(&shared), Arc::clone(&lane));
         task::blocking(move || {
-            let synced = shared.sync(&request);
+            let synced = shared.sync(&request, began);
             lane.queue.lock().finish(&request.log);
             drop(request);
             synced.unwrap_or_else(|error| shared.fail(error));

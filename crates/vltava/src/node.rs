@@ -41,7 +41,7 @@ use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
-use vltava_peer::{Plane, callback, positions, promises, replica, server, shares, transactions};
+use vltava_peer::{Plane, callback, disks, positions, promises, replica, server, shares, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
@@ -130,6 +130,7 @@ impl Node {
         let routes = replica::add_routes(Routes::new(), Arc::clone(&replicas));
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
         let routes = promises::add_routes(routes, replicas.clone());
+        let routes = disks::add_routes(routes, replicas.clone());
         let late_broker = Arc::new(LateBroker::default());
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let routes = shares::add_routes(routes, Arc::clone(&late_broker).shares_handler());

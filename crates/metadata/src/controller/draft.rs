@@ -74,6 +74,12 @@ impl<'a> Draft<'a> {
         self.sessions.offline(broker_id).is_some()
     }
 
+    /// Whether the broker has sent this controller a heartbeat within `within_ms`.
+    pub(super) fn was_heard(&self, broker_id: BrokerId, within_ms: i64) -> bool {
+        let session = self.image.broker(broker_id).and_then(|broker| self.sessions.get(broker_id, broker.broker_epoch));
+        self.has_reported_offline_logs(broker_id) && self.sessions.silent_ms(session) <= within_ms
+    }
+
     /// How many leader epochs to skip, if an absent replica may have used them in a history that the quorum has lost.
     pub(super) fn fork_margin(&self, replicas: &[BrokerId]) -> Option<i32> {
         let is_any_unheard = replicas.iter().any(|replica| !self.has_reported_offline_logs(*replica));

@@ -63,7 +63,7 @@ impl Controller {
     }
 
     /// Moves leaderships back to preferred leaders that are in the ISR again, for each broker that lacks more than
-    /// `leader.imbalance.per.broker.percentage` of its preferred leaderships.
+    /// `leader.imbalance.per.broker.percentage` of its preferred leaderships and has not asked for a handover lately.
     pub(super) fn balance_leaders(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         let interval_ms = self.config.leader_imbalance_check_interval_ms;
         let due_at_ms = *self.next_balancing_ms.get_or_insert(now_ms.saturating_add(interval_ms));
@@ -74,6 +74,9 @@ impl Controller {
         let mut elections = 0;
         for partition in imbalanced_partitions(image, self.config.leader_imbalance_per_broker_percentage) {
             let mut update = draft.update(partition);
+            if update.target.preferred_leader().is_some_and(|preferred| self.handovers.is_impaired(preferred)) {
+                continue;
+            }
             update.election = Election::Preferred;
             elections += usize::from(draft.apply(update));
             if elections == MAX_ELECTIONS_PER_BALANCING {

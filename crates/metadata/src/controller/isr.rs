@@ -4,6 +4,7 @@ use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
 use super::brokers::check_broker_epoch;
 use super::draft::Draft;
+use super::handover::is_handover;
 use super::{
     AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, Controller, ControllerError, Decision,
 };
@@ -12,19 +13,27 @@ use crate::record::{MetadataRecord, PartitionChange};
 
 impl Controller {
     pub(super) fn alter_partitions(
-        &self,
+        &mut self,
         image: &ClusterImage,
         request: &AlterPartitions,
+        now_ms: i64,
     ) -> Decision<Result<AlteredPartitions, ControllerError>> {
         if let Err(refused) = check_broker_epoch(image, request.broker_id, request.broker_epoch) {
             return Decision { records: vec![], response: Err(refused) };
         }
         let mut draft = Draft::new(image, &self.config, &self.sessions);
-        let answers = request
-            .partitions
-            .iter()
-            .map(|proposal| (proposal.partition, alter_partition(&mut draft, request.broker_id, proposal)))
-            .collect();
+        let broker_id = request.broker_id;
+        if request.partitions.is_empty() {
+            self.handovers.on_request(broker_id, now_ms);
+        }
+        let mut decide = |proposal: &AlterPartition| {
+            check_proposal(&draft, broker_id, proposal)?;
+            if is_handover(broker_id, proposal) {
+                return Err(self.handovers.decide(&mut draft, broker_id, proposal, now_ms));
+            }
+            alter_partition(&mut draft, broker_id, proposal)
+        };
+        let answers = request.partitions.iter().map(|proposal| (proposal.partition, decide(proposal))).collect();
         draft.decide(Ok(answers))
     }
 }
@@ -35,7 +44,7 @@ fn alter_partition(
     proposal: &AlterPartition,
 ) -> Result<AlteredPartition, ErrorCode> {
     let partition = proposal.partition;
-    if let Err(refusal) = check_proposal(draft, broker_id, proposal) {
+    if let Err(refusal) = check_members(draft, broker_id, proposal) {
         if refusal == ErrorCode::IneligibleReplica {
             // The leader now advances the high watermark without the replica. A delayed duplicate of this proposal
             // could arrive when the replica is eligible again but lacks committed records. An empty change bumps the
@@ -87,11 +96,17 @@ fn check_proposal(draft: &Draft<'_>, broker_id: BrokerId, proposal: &AlterPartit
     if (0..new_isr.len()).any(|index| is_duplicate(index) || !current.replicas.contains(&new_isr[index])) {
         return Err(ErrorCode::InvalidRequest);
     }
-    if !new_isr.contains(&broker_id) {
+    Ok(())
+}
+
+fn check_members(draft: &Draft<'_>, broker_id: BrokerId, proposal: &AlterPartition) -> Result<(), ErrorCode> {
+    let TopicPartition { topic_id, partition } = proposal.partition;
+    let current = draft.image.partition(topic_id, partition).expect("the proposal was checked");
+    if proposal.new_isr.iter().all(|(member, _)| *member != broker_id) {
         return Err(ErrorCode::InvalidRequest);
     }
     // No follower can be in sync with a leader that has not recovered from its unclean election.
-    if current.leader_recovering && !proposal.leader_recovered && new_isr.len() > 1 {
+    if current.leader_recovering && !proposal.leader_recovered && proposal.new_isr.len() > 1 {
         return Err(ErrorCode::InvalidRequest);
     }
     // Reject a broker that is fenced, stopping, unregistered (KIP-841) or restarted (KIP-903), whatever the leader

@@ -3,6 +3,7 @@
 mod brokers;
 mod damage;
 mod full_disks;
+mod handover;
 mod last_known;
 mod partitions;
 mod properties;

@@ -17,6 +17,7 @@ use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 use super::authority::GivenPromises;
 use super::{Partition, RemoteReader};
 use crate::cluster_clock::ClusterClock;
+use crate::follower_links::FollowerLinks;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
@@ -57,6 +58,7 @@ pub struct PartitionContext {
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
+    pub(crate) follower_links: FollowerLinks,
 }
 
 impl PartitionContext {
@@ -83,6 +85,7 @@ impl PartitionContext {
             matches: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),
+            follower_links: FollowerLinks::default(),
         })
     }
 

@@ -10,8 +10,10 @@ use super::apply::ImageApplier;
 use super::checkpoints::Checkpointer;
 use super::cleaner::LogCleaner;
 use super::clock_monitor::ClockMonitor;
+use super::disk_monitor::DiskMonitor;
 use super::hosted_partitions::HostedPartitions;
 use super::isolation::IsolationDetector;
+use super::link_monitor::LinkMonitor;
 use super::local_broker::LocalBroker;
 use super::log_dir_failure::LogDirFailureHandler;
 use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs};
@@ -49,6 +51,8 @@ pub(super) struct Jobs {
     pub checkpointer: Arc<Checkpointer>,
     pub recorder: Arc<TopicRecorder>,
     pub set_aside: Arc<SetAsideSweeper>,
+    pub links: Arc<LinkMonitor>,
+    pub slow_disks: Arc<DiskMonitor>,
     pub scrubber: Arc<Scrubber>,
     pub log_dir_failures: Arc<LogDirFailureHandler>,
 }
@@ -104,6 +108,8 @@ impl Jobs {
             spawn(critical("log starts", log_starts)),
             spawn(critical("space", free_space)),
             spawn(critical("flushes", hung_disks)),
+            spawn(critical("links", every(LinkMonitor::INTERVAL, &self.links, LinkMonitor::check))),
+            spawn(critical("slow disks", every(DiskMonitor::INTERVAL, &self.slow_disks, DiskMonitor::check))),
             spawn(Scrubber::run(Arc::downgrade(scrubber))),
             spawn(critical("failed disks", failed_disks)),
         ]

@@ -16,6 +16,7 @@ use vltava_host::task;
 use vltava_storage::{Flusher, LogDir, LogManager, StorageError};
 use vltava_types::DirectoryId;
 
+use super::flush_timer::FlushTimer;
 use super::local_broker::LocalBroker;
 use crate::cold_reads::ColdReads;
 use crate::disk::{Disk, FreeSpace};
@@ -33,6 +34,8 @@ pub(super) struct LogDirs {
     logs: LogManager,
     /// The directories that were online after start-up, including those that have failed since.
     disks: Vec<Arc<Disk>>,
+    /// One for each of `disks`.
+    timers: Vec<Arc<FlushTimer>>,
     /// Notified by a disk when it fails.
     disk_failure: Arc<Notify>,
     /// A directory that held logs was missing at start-up.
@@ -47,11 +50,12 @@ impl LogDirs {
         let may_miss_directories = logs.may_miss_directories();
         let disk_failure = Arc::new(Notify::new());
         let open_disk = |log_dir| open_disk(log_dir, config, &disk_failure, flush_durations);
-        let disks = logs.online().into_iter().map(open_disk).collect();
+        let (disks, timers) = logs.online().into_iter().map(open_disk).unzip();
         Arc::new(Self {
             configured: config.log_dirs.clone(),
             logs,
             disks,
+            timers,
             disk_failure,
             may_miss_directories,
             has_forgotten_missing: AtomicBool::new(false),
@@ -64,6 +68,16 @@ impl LogDirs {
 
     pub fn disks(&self) -> &[Arc<Disk>] {
         &self.disks
+    }
+
+    pub fn timed_disks(&self) -> impl Iterator<Item = (&Arc<Disk>, &Arc<FlushTimer>)> {
+        self.disks.iter().zip(&self.timers)
+    }
+
+    /// The recent flush time of the slowest directory that is in use.
+    pub fn flush_time(&self) -> Duration {
+        let healthy = self.timed_disks().filter(|(disk, _)| !disk.has_failed.load(Ordering::Acquire));
+        healthy.map(|(disk, timer)| timer.times().recent(disk.flusher.stalled_for())).max().unwrap_or(Duration::MAX)
     }
 
     pub fn healthy_disks(&self) -> impl Iterator<Item = &Arc<Disk>> {
@@ -179,7 +193,8 @@ fn open_disk(
     config: &BrokerConfig,
     failure: &Arc<Notify>,
     flush_durations: &FlushDurations,
-) -> Arc<Disk> {
+) -> (Arc<Disk>, Arc<FlushTimer>) {
+    let timer = Arc::new(FlushTimer::start());
     let label = LogDirLabel { log_dir: log_dir.path().display().to_string() };
     let flush_duration = flush_durations.get_or_create(&label).clone();
     let disk = Arc::new_cyclic(|disk: &Weak<Disk>| {
@@ -189,7 +204,11 @@ fn open_disk(
                 disk.on_error(&error);
             }
         };
-        let on_flushed = move |elapsed: Duration| flush_duration.observe(elapsed.as_secs_f64());
+        let timer = Arc::clone(&timer);
+        let on_flushed = move |elapsed: Duration| {
+            flush_duration.observe(elapsed.as_secs_f64());
+            timer.on_flushed(elapsed);
+        };
         Disk {
             flusher: Flusher::start_with_journal(&log_dir, FLUSH_THREADS, on_flushed, on_failure),
             log_dir,
@@ -205,5 +224,5 @@ fn open_disk(
         disk.flusher.use_io_uring();
     }
     disk.refresh_free_space();
-    disk
+    (disk, timer)
 }

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use vltava_config::ReplicaSelector;
 use vltava_host::task;
 use vltava_peer::CallError;
+use vltava_peer::disks::DiskComparison;
 use vltava_peer::positions::{LagInfo, Position, PositionsRequest};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame};
 use vltava_types::{BrokerId, ErrorCode};
@@ -60,6 +61,17 @@ impl PeerRequests {
         replica_stream::serve(&hello, frames, memory, &|id| self.partitions.get(id), throttle, delay).await;
         // This ends the response.
         drop(updates);
+    }
+
+    /// Passes a follower's report of its slow disk to the partitions.
+    pub fn on_slow_replicas(&self, request: &DiskComparison) -> Result<(), CallError> {
+        if !self.is_recipient(request.recipient, &request.cluster_id) {
+            return Err(CallError::Refused("the request is addressed to another broker".to_owned()));
+        }
+        for partition in request.slow_replicas.iter().filter_map(|id| self.partitions.get(*id)) {
+            partition.on_slow_follower(request.sender);
+        }
+        Ok(())
     }
 
     /// Looks up consumer positions in the logs, for a group coordinator's lag metrics.

@@ -35,10 +35,11 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
             }
         } else {
             // Under load, the thread commits group after group without returning to the runtime.
-            let shared = Arc::clone(&shared);
+            let (shared, mut began) = (Arc::clone(&shared), Instant::now());
             group = task::blocking(move || {
                 while group.begin(&shared) {
-                    group.commit(&shared);
+                    group.commit(&shared, began);
+                    began = Instant::now();
                 }
                 group
             })
@@ -73,7 +74,7 @@ async fn commit_on(ring: &mut Ring, journal: &Journal, shared: &Arc<Shared>, mut
     }
     let shared = Arc::clone(shared);
     task::blocking(move || {
-        group.commit(&shared);
+        group.commit(&shared, began);
         group
     })
     .await
@@ -102,10 +103,9 @@ impl Group {
         has_work
     }
 
-    /// Blocks for the commit.
-    fn commit(&mut self, shared: &Shared) {
+    /// Blocks for the commit. Its duration counts from `began`, and includes the wait for a thread.
+    fn commit(&mut self, shared: &Shared, began: Instant) {
         if let Some(journal) = shared.journal.as_ref().filter(|_| !self.flushes.is_empty()) {
-            let began = Instant::now();
             let commit = journal.commit(&mut self.flushes);
             self.end(shared, commit, began);
         }

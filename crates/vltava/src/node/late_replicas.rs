@@ -1,10 +1,12 @@
 //! Handles replica streams and position requests from other nodes, which may arrive before the replica manager exists.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_peer::CallError;
+use vltava_peer::disks::{DiskComparison, DisksHandler};
 use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
@@ -33,6 +35,13 @@ impl ReplicaHandler for LateReplicas {
 impl PromiseHandler for LateReplicas {
     fn promise(&self, request: &PromiseRequest) -> Result<PromiseResponse, CallError> {
         self.replicas.get().ok_or_else(|| CallError::Refused("the logs are being opened".to_owned()))?.promise(request)
+    }
+}
+
+impl DisksHandler for LateReplicas {
+    fn compare_disks(&self, request: &DiskComparison) -> Result<Duration, CallError> {
+        let replicas = self.replicas.get().ok_or_else(|| CallError::Refused("the logs are being opened".to_owned()))?;
+        replicas.compare_disks(request)
     }
 }
 

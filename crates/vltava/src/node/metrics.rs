@@ -244,6 +244,16 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
     let failures =
         broker.replicas.transfer_failures().totals().into_iter().map(|(kind, total)| ([("kind", kind)], total));
     out.counters("vltava_peer_transfer_failures", "Failed streams and calls to other brokers", failures)?;
+    out.counter(
+        "vltava_leader_handovers",
+        "Leaderships given up because of a cut link or a slow disk",
+        broker.replicas.handovers(),
+    )?;
+    out.gauge(
+        "vltava_slow_log_dirs",
+        "Log directories that flush much more slowly than the other replicas'",
+        broker.replicas.slow_log_dirs(),
+    )?;
     let skew_seconds = broker.replicas.clock().read().skew_ms / 1000;
     out.gauge_signed("vltava_clock_skew_seconds", "How far this broker's clock is ahead of the median", skew_seconds)?;
 

@@ -1,0 +1,61 @@
+//! Which followers have a replica stream to this broker, and what is known of those that writes wait for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use vltava_replication::{FOLLOWER_PROBE_TIMEOUT_MS, Reachability, SuspectFollower};
+use vltava_types::BrokerId;
+
+#[derive(Default)]
+pub(crate) struct FollowerLinks {
+    /// Each open stream holds a clone of its follower's entry.
+    streams: Mutex<BTreeMap<BrokerId, Arc<()>>>,
+    /// Each with the time at which writes last waited for it.
+    suspects: Mutex<BTreeMap<BrokerId, (SuspectFollower, i64)>>,
+    /// Spares acknowledgements the lock.
+    has_suspects: AtomicBool,
+}
+
+impl FollowerLinks {
+    /// The stream counts as open until the result is dropped.
+    pub fn on_stream_opened(&self, follower: BrokerId) -> Arc<()> {
+        Arc::clone(self.streams.lock().entry(follower).or_default())
+    }
+
+    pub fn on_acknowledged(&self, follower: BrokerId, now_ms: i64) {
+        if self.has_suspects.load(Ordering::Relaxed)
+            && let Some((suspect, _)) = self.suspects.lock().get_mut(&follower)
+        {
+            suspect.on_heard(now_ms);
+        }
+    }
+
+    /// Records the followers that writes wait for now. Returns those to probe.
+    pub fn on_tick(&self, mut awaited: BTreeSet<BrokerId>, now_ms: i64) -> BTreeSet<BrokerId> {
+        let (mut streams, mut suspects) = (self.streams.lock(), self.suspects.lock());
+        streams.retain(|_, open| Arc::strong_count(open) > 1);
+        // This also discards what was known before a pause of this process.
+        suspects.retain(|_, (_, awaited_ms)| now_ms - *awaited_ms <= FOLLOWER_PROBE_TIMEOUT_MS);
+        awaited.retain(|id| {
+            let (suspect, awaited_ms) = suspects.entry(*id).or_insert((SuspectFollower::new(now_ms), now_ms));
+            *awaited_ms = now_ms;
+            suspect.on_tick(streams.contains_key(id), now_ms)
+        });
+        self.has_suspects.store(!suspects.is_empty(), Ordering::Relaxed);
+        awaited
+    }
+
+    pub fn on_probed(&self, follower: BrokerId, has_answered: bool, now_ms: i64) {
+        if let Some((suspect, _)) = self.suspects.lock().get_mut(&follower) {
+            suspect.on_probed(has_answered, now_ms);
+        }
+    }
+
+    /// As of the last tick at which writes waited for the follower.
+    pub fn reachability(&self, follower: BrokerId) -> Reachability {
+        let suspects = self.suspects.lock();
+        suspects.get(&follower).map_or(Reachability::Reachable, |(suspect, at_ms)| suspect.reachability(*at_ms))
+    }
+}

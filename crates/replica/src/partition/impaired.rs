@@ -1,0 +1,59 @@
+//! Applies the leader's decisions about replicas that are cut off or slow.
+//!
+//! A slow disk may hold the partition lock, so a locked partition is skipped. The callers repeat their calls.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use vltava_replication::{IsrProposal, LeaderAction, LeaderState};
+use vltava_types::BrokerId;
+
+use super::{Partition, PartitionContext, Role};
+
+impl PartitionContext {
+    /// The partitions that are not idle.
+    pub(crate) fn active_partitions(&self) -> Vec<Arc<Partition>> {
+        self.scheduled.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Partition {
+    pub(crate) fn suspects(&self) -> BTreeSet<BrokerId> {
+        self.ask_leader(LeaderState::suspects).unwrap_or_default()
+    }
+
+    /// Removes followers that are cut off from the ISR, or returns the request for a handover if this leader is.
+    pub(crate) fn work_around_cut(&self) -> Option<IsrProposal> {
+        let reachability = |id| self.context.follower_links.reachability(id);
+        self.shrink_isr("it is cut off from this leader", |leader, now_ms| {
+            leader.remove_cut_followers(reachability, now_ms)
+        });
+        self.ask_leader(|leader, now_ms| leader.handover_if_cut_off(reachability, now_ms))?
+    }
+
+    pub(crate) fn handover_if_slow(&self, faster: &BTreeSet<BrokerId>) -> Option<IsrProposal> {
+        self.ask_leader(|leader, now_ms| leader.handover_if_slow(faster, now_ms))?
+    }
+
+    pub(crate) fn on_slow_follower(&self, follower: BrokerId) {
+        self.shrink_isr("its disk is slow", |leader, now_ms| leader.on_slow_follower(follower, now_ms));
+    }
+
+    fn ask_leader<T>(&self, ask: impl FnOnce(&LeaderState, i64) -> T) -> Option<T> {
+        let state = self.state.try_lock()?;
+        let Role::Leader(leader) = &state.role else { return None };
+        Some(ask(leader, self.context.now_ms()))
+    }
+
+    fn shrink_isr(&self, reason: &str, decide: impl FnOnce(&mut LeaderState, i64) -> Vec<LeaderAction>) {
+        let Some(mut state) = self.state.try_lock() else { return };
+        let Role::Leader(leader) = &mut state.role else { return };
+        let actions = decide(leader, self.context.now_ms());
+        if let [LeaderAction::ProposeIsr(IsrProposal { new_isr, .. })] = actions.as_slice() {
+            for follower in leader.isr().iter().filter(|id| new_isr.iter().all(|(member, _)| member != *id)) {
+                tracing::warn!(partition = %self.name, %follower, "removing a follower from the isr: {reason}");
+            }
+        }
+        self.execute_leader_actions(&mut state, actions);
+    }
+}
