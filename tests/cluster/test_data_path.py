@@ -111,7 +111,7 @@ def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path)
 def test_the_streams_of_a_follower_share_its_throttle(make_cluster):
     cluster = make_cluster(num_replica_fetchers="8")
     create_topic(cluster, TOPIC, 16, follower_replication_throttled_replicas="*")
-    set_config(cluster, "broker", "3", "follower.replication.throttled.rate=100000")
+    set_config(cluster, "broker", "3", "follower.replication.throttled.rate=200000")
     follower = cluster.broker(3)
     follower.stop()
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "batch.size": 16_384})
@@ -126,5 +126,5 @@ def test_the_streams_of_a_follower_share_its_throttle(make_cluster):
     follower.start()
     wait_for("the copy to make progress", lambda: copied() > 1_000_000, timeout=60)
     time.sleep(1)
-    # Each of the two leaders sends at the full rate, and is up to two reads of 256 KiB ahead of it.
-    assert copied() <= 2 * (100_000 * (time.monotonic() - began) + 2 * (256 << 10))
+    # The two leaders share the rate, and are up to two grants of 256 KiB ahead of it.
+    assert copied() <= 200_000 * (time.monotonic() - began) + 2 * (256 << 10)

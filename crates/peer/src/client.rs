@@ -133,7 +133,7 @@ impl Service<Uri> for Connector {
             match connector.open().await {
                 Ok(stream) => {
                     connector.failures.store(0, Ordering::Relaxed);
-                    Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT)))
+                    Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT).with_drain_time()))
                 }
                 Err(error) => {
                     connector.failures.store(failures.saturating_add(1), Ordering::Relaxed);

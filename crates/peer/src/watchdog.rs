@@ -19,9 +19,9 @@ pub(crate) const PING_TIMEOUT: Duration = Duration::from_hours(24);
 /// The timeout grows to twice the longest silence that a connection has survived, up to this.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The peer may be silent while a large message reaches it, and the progress of bytes in the socket is not visible. Writes
+/// A server may be silent while a large request reaches it, and the progress of bytes in the socket is not visible. Writes
 /// of this size therefore get the time to drain at a low rate, up to a limit.
-const LARGE_WRITE_BYTES: usize = 16 * 1024;
+const LARGE_WRITE_BYTES: usize = 48 * 1024;
 const DRAINED_BYTES_PER_MS: u64 = 16;
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(60);
 
@@ -31,6 +31,7 @@ pub(crate) struct Watched<S> {
     silence: Silence,
     /// `None` on the control plane. It is moved only when it fires.
     timer: Option<Pin<Box<Sleep>>>,
+    waits_for_drain: bool,
 }
 
 struct Silence {
@@ -58,11 +59,16 @@ impl<S> Watched<S> {
     pub fn new(stream: S, plane: Plane, timeout: Duration) -> Self {
         let now = Instant::now();
         let timer = (plane == Plane::Data).then(|| Box::pin(sleep(timeout)));
-        Self { stream, silence: Silence { timeout, last_read: now, drained_at: now }, timer }
+        Self { stream, silence: Silence { timeout, last_read: now, drained_at: now }, timer, waits_for_drain: false }
     }
 
-    fn on_written(&mut self, bytes: usize) -> usize {
-        if bytes >= LARGE_WRITE_BYTES {
+    /// For clients. A server needs no such allowance, because followers send heartbeats while they receive.
+    pub fn with_drain_time(self) -> Self {
+        Self { waits_for_drain: true, ..self }
+    }
+
+    fn on_written(&mut self, offered_bytes: usize, bytes: usize) -> usize {
+        if self.waits_for_drain && offered_bytes >= LARGE_WRITE_BYTES {
             self.silence.on_large_write(bytes, Instant::now());
         }
         bytes
@@ -71,7 +77,7 @@ impl<S> Watched<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, silence, timer } = self.get_mut();
+        let Self { stream, silence, timer, .. } = self.get_mut();
         let read = Pin::new(stream).poll_read(context, buffer);
         let Some(timer) = timer else { return read };
         if read.is_ready() {
@@ -91,7 +97,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes).map_ok(|count| self.on_written(count))
+        Pin::new(&mut self.stream).poll_write(context, bytes).map_ok(|count| self.on_written(bytes.len(), count))
     }
 
     fn poll_write_vectored(
@@ -99,7 +105,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices).map_ok(|count| self.on_written(count))
+        let offered_bytes = slices.iter().map(|slice| slice.len()).sum();
+        Pin::new(&mut self.stream)
+            .poll_write_vectored(context, slices)
+            .map_ok(|count| self.on_written(offered_bytes, count))
     }
 
     fn is_write_vectored(&self) -> bool {

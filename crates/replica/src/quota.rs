@@ -35,12 +35,6 @@ impl Quota {
         self.0.lock().bytes += bytes as f64;
     }
 
-    /// Replaces an estimate that was recorded before the transfer.
-    pub(crate) fn correct(&self, recorded: u64, transferred: u64) {
-        let mut debt = self.0.lock();
-        debt.bytes = (debt.bytes + transferred as f64 - recorded as f64).max(0.0);
-    }
-
     /// How long to wait until the recorded bytes are within the current rate.
     pub fn pause(&self, bytes_per_second: u64) -> Duration {
         let mut debt = self.0.lock();

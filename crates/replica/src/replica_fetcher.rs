@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior};
 use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::Endpoint;
@@ -38,6 +38,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// How long opening a stream may take. The connection's own timeouts detect a silent leader much sooner.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A leader closes a silent connection, and a follower has nothing else to send while a large batch arrives.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1500);
 
 /// The most subscriptions in one frame, so that the leader serves the first while the others cross a slow link.
 const FRAME_SUBSCRIPTIONS: usize = 256;
@@ -348,6 +351,8 @@ impl<'a> Stream<'a> {
     /// Runs until the stream breaks or is no longer needed.
     async fn run(&mut self, mut updates: LeaderFrames) -> Result<(), CallError> {
         self.reconcile(self.assignment.take_all());
+        let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
+        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.send().await?;
             let next_retry = self.paused.values().min().copied();
@@ -366,6 +371,8 @@ impl<'a> Stream<'a> {
                     let is_due = |(_, until): &(&TopicPartition, &Instant)| **until <= now;
                     self.reconcile(self.paused.iter().filter(is_due).map(|(partition, _)| *partition).collect());
                 }
+                // A heartbeat announces the credit again.
+                _ = heartbeats.tick() => self.own_credit_bytes = None,
                 () = self.grants.receive(&mut self.outgoing_grants) => {}
                 message = updates.next_with_flow() => {
                     let (frame, flow) = message.ok_or_else(closed)??;

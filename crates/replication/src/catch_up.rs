@@ -108,7 +108,9 @@ struct Stream {
 struct OpenGrant {
     grant: Grant,
     at_ms: u64,
-    was_alone: bool,
+    /// What was granted at that time, with this grant: to all leaders, and to its own.
+    total_bytes: u64,
+    leader_bytes: u64,
     /// An overdue grant counts in no window.
     is_overdue: bool,
 }
@@ -147,6 +149,14 @@ impl Budget {
         let shares = self.streams.len().max(4) as u64;
         let stream = self.streams.get_mut(&id).expect("it was chosen above");
         let leader = self.leaders.get_mut(&id.0).expect("every stream's leader is known");
+        // A leader's first grant waits until the link is empty, or its base delay would include the others' queue.
+        if leader.base_delay_ms.is_none() && leader.window.granted_bytes == 0 {
+            if self.window.granted_bytes > 0 {
+                return None;
+            }
+            // The empty window refills in one burst.
+            self.window.bytes = (self.window.bytes / 2).max(self.window.bytes.min(INITIAL_WINDOW_BYTES));
+        }
         self.window.restart_if_idle(now_ms);
         leader.window.restart_if_idle(now_ms);
         let share = (self.window.bytes.min(leader.window.bytes) / shares).min(stream.credit_bytes / 4);
@@ -154,10 +164,9 @@ impl Budget {
         self.last_grant_id += 1;
         let grant = Grant { id: self.last_grant_id, class, bytes };
         stream.last_grant_ids[class as usize] = grant.id;
-        let was_alone = self.window.granted_bytes == 0;
-        stream.grants.push(OpenGrant { grant, at_ms: now_ms, was_alone, is_overdue: false });
-        self.window.on_granted(bytes, now_ms);
-        leader.window.on_granted(bytes, now_ms);
+        let (total_bytes, leader_bytes) =
+            (self.window.on_granted(bytes, now_ms), leader.window.on_granted(bytes, now_ms));
+        stream.grants.push(OpenGrant { grant, at_ms: now_ms, total_bytes, leader_bytes, is_overdue: false });
         Some((id, grant))
     }
 
@@ -166,17 +175,19 @@ impl Budget {
         let grants = &mut self.streams.get_mut(&id)?.grants;
         let open = grants.remove(grants.iter().position(|open| open.grant.id == settlement.grant_id)?);
         self.release(id.0, &open);
+        let leader = self.leaders.get_mut(&id.0).expect("every stream's leader is known");
+        let delay_ms = now_ms.saturating_sub(open.at_ms).max(1);
+        leader.base_delay_ms.get_or_insert(delay_ms.min(MAX_BASE_DELAY_MS));
         if settlement.used_bytes > 0 {
-            let leader = self.leaders.get_mut(&id.0).expect("every stream's leader is known");
-            let delay_ms = now_ms.saturating_sub(open.at_ms).max(1);
             // A lone grant's delay is not caused by catch-up, so it replaces the minimum. Otherwise a longer route or a
             // busy disk would keep the window closed for good.
-            let known_ms = leader.base_delay_ms.filter(|_| !open.was_alone).unwrap_or(MAX_BASE_DELAY_MS);
+            let was_alone = open.total_bytes == open.grant.bytes;
+            let known_ms = leader.base_delay_ms.filter(|_| !was_alone).unwrap_or(MAX_BASE_DELAY_MS);
             let base_delay_ms = *leader.base_delay_ms.insert(known_ms.min(delay_ms));
             let target_ms = base_delay_ms + base_delay_ms / 2 + TARGET_QUEUE_MS;
             let bytes = settlement.used_bytes.clamp(MIN_GRANT_BYTES, open.grant.bytes);
-            self.window.adapt(bytes, delay_ms, target_ms);
-            leader.window.adapt(bytes, delay_ms, target_ms);
+            self.window.adapt(bytes, open.total_bytes, delay_ms, target_ms);
+            leader.window.adapt(bytes, open.leader_bytes, delay_ms, target_ms);
         }
         Some(open.grant)
     }
@@ -220,14 +231,12 @@ impl Stream {
 struct Window {
     bytes: u64,
     granted_bytes: u64,
-    /// `granted_bytes` just after the last grant.
-    peak_bytes: u64,
     last_grant_ms: u64,
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Self { bytes: INITIAL_WINDOW_BYTES, granted_bytes: 0, peak_bytes: 0, last_grant_ms: 0 }
+        Self { bytes: INITIAL_WINDOW_BYTES, granted_bytes: 0, last_grant_ms: 0 }
     }
 }
 
@@ -242,18 +251,22 @@ impl Window {
         }
     }
 
-    const fn on_granted(&mut self, bytes: u64, now_ms: u64) {
+    /// Returns all granted bytes.
+    const fn on_granted(&mut self, bytes: u64, now_ms: u64) -> u64 {
         self.granted_bytes += bytes;
-        self.peak_bytes = self.granted_bytes;
         self.last_grant_ms = now_ms;
+        self.granted_bytes
     }
 
-    /// Scales a settled grant's part of the window by `target_ms / delay_ms`. The window at most doubles in a round
-    /// trip, and grows only while half of it is used.
-    fn adapt(&mut self, settled_bytes: u64, delay_ms: u64, target_ms: u64) {
-        let scaled = (settled_bytes * target_ms / delay_ms).min(2 * settled_bytes);
-        let ceiling = self.bytes.max(2 * self.peak_bytes);
-        self.bytes = (self.bytes + scaled).saturating_sub(settled_bytes).clamp(MIN_GRANT_BYTES, ceiling);
+    /// `in_flight_bytes` took `delay_ms`. The window grows towards what that rate carries in `target_ms`, and at most
+    /// doubles in a round trip. A late grant shrinks its own part of the window in proportion.
+    fn adapt(&mut self, settled_bytes: u64, in_flight_bytes: u64, delay_ms: u64, target_ms: u64) {
+        self.bytes = if delay_ms <= target_ms {
+            let supported = (in_flight_bytes * target_ms / delay_ms).min(2 * in_flight_bytes);
+            supported.clamp(self.bytes, self.bytes + settled_bytes)
+        } else {
+            (self.bytes + settled_bytes * target_ms / delay_ms).saturating_sub(settled_bytes).max(MIN_GRANT_BYTES)
+        };
     }
 }
 

@@ -149,7 +149,7 @@ const GENERAL: &[ConfigDef] = &[
         .at_least(0)
         .cluster_wide()
         .honoured()
-        .doc("The bytes per second that each leader may send to this broker's throttled, out-of-sync replicas."),
+        .doc("The bytes per second that all leaders together send to this broker's throttled, out-of-sync replicas."),
     int("group.initial.rebalance.delay.ms", "3000", Medium)
         .honoured()
         .doc("How long a new group waits for more members."),

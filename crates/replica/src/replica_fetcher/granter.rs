@@ -27,6 +27,8 @@ struct State {
     budget: Budget,
     /// The budget bounds these queues.
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Grant>>,
+    /// What throttled grants were charged and did not use. It pays for the next ones.
+    refund_bytes: u64,
 }
 
 /// One stream's grants. Dropping it returns them to the budget.
@@ -60,12 +62,13 @@ impl Granter {
 
     /// Issues all possible grants. Returns when to try again if nothing changes.
     fn issue(&self, throttled_rate: u64) -> Option<Duration> {
-        let State { budget, streams } = &mut *self.state.lock();
+        let State { budget, streams, refund_bytes } = &mut *self.state.lock();
         let mut pause = self.throttle.pause(throttled_rate);
         while let Some((id, grant)) = budget.next_grant(pause.is_zero(), self.now_ms()) {
             streams[&id].send(grant).expect("a stream leaves the budget before it drops its receiver");
             if grant.class == Class::Throttled {
-                self.throttle.record(grant.bytes);
+                self.throttle.record(grant.bytes.saturating_sub(*refund_bytes));
+                *refund_bytes = refund_bytes.saturating_sub(grant.bytes);
                 pause = self.throttle.pause(throttled_rate);
             }
         }
@@ -86,12 +89,13 @@ impl StreamGrants<'_> {
 
     /// Call it after the frame's records are appended, so that a slow disk slows the grants too.
     pub fn on_flow(&self, flow: &LeaderFlow, credit_bytes: u64) {
-        let budget = &mut self.granter.state.lock().budget;
+        let State { budget, refund_bytes, .. } = &mut *self.granter.state.lock();
         for settlement in &flow.settlements {
             if let Some(grant) = budget.on_settled(self.id, *settlement, self.granter.now_ms())
                 && grant.class == Class::Throttled
             {
-                self.granter.throttle.correct(grant.bytes, settlement.used_bytes);
+                self.granter.throttle.record(settlement.used_bytes.saturating_sub(grant.bytes));
+                *refund_bytes += grant.bytes.saturating_sub(settlement.used_bytes);
             }
         }
         budget.on_demand(self.id, flow.demand, credit_bytes);
@@ -101,7 +105,7 @@ impl StreamGrants<'_> {
 
 impl Drop for StreamGrants<'_> {
     fn drop(&mut self) {
-        let State { budget, streams } = &mut *self.granter.state.lock();
+        let State { budget, streams, .. } = &mut *self.granter.state.lock();
         budget.on_closed(self.id);
         streams.remove(&self.id);
         self.granter.changed.notify_one();

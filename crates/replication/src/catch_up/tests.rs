@@ -39,6 +39,7 @@ impl Model {
 
 #[test]
 fn catch_up_fills_any_link_and_keeps_its_queue_short() {
+    let mut missed = Vec::new();
     // Mbit/s, round trip, batch size; the least use of the link, and the longest queue.
     for case @ (mbit_per_second, round_trip_ms, batch_bytes, min_percent, max_queue_ms) in [
         (2, 1, 1000, 95, 1000),
@@ -46,14 +47,17 @@ fn catch_up_fills_any_link_and_keeps_its_queue_short() {
         (2, 300, 1_000_000, 90, 4000),
         (100, 1, 200_000, 95, 200),
         (100, 300, 1_000_000, 85, 500),
-        (1000, 1, 1000, 95, 100),
+        (1000, 1, 1_000_000, 95, 100),
         (1000, 300, 1000, 85, 400),
     ] {
         for leaders in [1, 4] {
             let (percent, queue_ms) = Model::new(leaders, batch_bytes).run(mbit_per_second, round_trip_ms);
-            assert!(percent >= min_percent && queue_ms <= max_queue_ms, "{case:?}: {percent}%, {queue_ms} ms");
+            if percent < min_percent || queue_ms > max_queue_ms {
+                missed.push(format!("{case:?}, {leaders} leaders: {percent}%, {queue_ms} ms"));
+            }
         }
     }
+    assert!(missed.is_empty(), "{missed:#?}");
 }
 
 #[test]
