@@ -224,6 +224,9 @@ pub struct LongRuns {
     /// Simulate quorum changes instead: voter changes, lost disks, new addresses and stale settings.
     #[arg(long, conflicts_with = "mutations")]
     quorum_changes: bool,
+    /// Inject one fault for each seed, and require availability while it lasts.
+    #[arg(long, conflicts_with = "quorum_changes")]
+    availability: bool,
     /// Disable this rule. Runs are then expected to fail.
     #[arg(long, conflicts_with = "mutations")]
     without: Option<String>,
@@ -237,6 +240,11 @@ impl LongRuns {
     /// Runs of a minute and a half, starting at seed `first`.
     pub fn short(first: u64, seeds: u64) -> Self {
         Self { first: Some(first), seeds: Some(seeds), minutes: Some(1.5), ..Self::default() }
+    }
+
+    /// Availability runs, starting at seed `first`.
+    pub fn availability(first: u64, seeds: u64) -> Self {
+        Self { first: Some(first), seeds: Some(seeds), availability: true, ..Self::default() }
     }
 
     const fn are_asked_for(&self) -> bool {
@@ -254,6 +262,7 @@ impl LongRuns {
         command.args(self.minutes.map(|minutes| format!("--minutes={minutes}")));
         command.args(self.without.as_ref().map(|rule| format!("--without={rule}")));
         command.args(self.trace.then_some("--trace")).args(self.mutations.then_some("--mutations"));
+        command.args(self.availability.then_some("--availability"));
         run(command.args(self.quorum_changes.then_some("--quorum-changes")))
     }
 }

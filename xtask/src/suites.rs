@@ -9,6 +9,7 @@ use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
 use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, sim_cargo, smoke, target};
 
 const SEEDS_OF_EACH_CHANGE: u64 = 20;
+const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
 
 /// Searches thousands of storage seeds, so it belongs to the long suites.
@@ -226,7 +227,8 @@ impl Suite {
                     run(sim_cargo("test", "sim").args(["--test", "tiering"]).env("VLTAVA_TIERING_SEEDS", "0..40"))
                 })
                 .and_then(|()| run(sim_cargo("test", "sim").args(["--test", "damage"]).env("VLTAVA_DAMAGE", "matrix")))
-                .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run()),
+                .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run())
+                .and_then(|()| LongRuns::availability(0, 116).run()),
             Self::LongChaos => {
                 chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"].map(str::to_owned))
             }
@@ -234,7 +236,8 @@ impl Suite {
             Self::Sim => run(sim_cargo("test", "sim")
                 .args(["--", "--skip", OMITTED_SYNCS_TEST])
                 .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))
-            .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()),
+            .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run())
+            .and_then(|()| LongRuns::availability(0, AVAILABILITY_SEEDS_OF_EACH_CHANGE).run()),
             Self::Cluster => run(&mut process_tests("cluster")?),
             Self::LongCluster => run(process_tests("cluster")?.arg("--long")),
             Self::PowerCuts => run(&mut process_tests("power")?),

@@ -61,7 +61,7 @@ impl Machine {
         self.state.clock_offset_ms.set(offset_ms);
     }
 
-    /// Adds up to `delay_ms` of latency to blocking work.
+    /// Adds between half and all of `delay_ms` as latency to blocking work.
     pub fn set_disk_delay_ms(&self, delay_ms: u64) {
         HAS_ANY_FAULT.set(true);
         self.state.disk_delay_ms.set(delay_ms);

@@ -86,7 +86,12 @@ where
         if !turmoil::in_simulation() {
             return work();
         }
-        let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + crate::machine::disk_delay_ms());
+        // No job on a slow disk finishes at once.
+        let min_delay_ms = crate::machine::disk_delay_ms() / 2;
+        if min_delay_ms > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(min_delay_ms)).await;
+        }
+        let delay_ms = crate::random::u64() % (MAX_DISK_DELAY_MS + min_delay_ms);
         let delay = tokio::time::sleep(std::time::Duration::from_millis(delay_ms));
         if crate::random::u64().is_multiple_of(LATE_OUTCOME_CHANCE) {
             let outcome = work();

@@ -2,6 +2,7 @@
 
 mod corruption;
 mod links;
+mod transmission;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use vltava_host::random::Generator;
 pub use corruption::is_detectable;
 pub use links::InFlight;
 
+use self::transmission::Transmission;
 use crate::clock;
 use crate::network::{LinkState, NetworkState};
 
@@ -44,6 +46,9 @@ pub struct ClusterOptions {
     pub brokers: u16,
     /// Brokers `1..=voters` are also voters. The others are learners and serve gRPC on their client port.
     pub voters: u16,
+    /// The number of voters without the broker role. Their ids follow those of the brokers.
+    pub controllers: u16,
+    pub data_threads: usize,
     /// How much simulated time may pass before the run counts as stuck.
     pub duration: Duration,
     /// Broker properties that override the simulation's defaults.
@@ -63,6 +68,8 @@ impl ClusterOptions {
             seed,
             brokers: 3,
             voters: 3,
+            controllers: 0,
+            data_threads: 1,
             duration: Duration::from_secs(120),
             properties: BTreeMap::new(),
             tick: TICK,
@@ -76,6 +83,8 @@ impl ClusterOptions {
 pub struct Cluster {
     sim: turmoil::Sim<'static>,
     brokers: u16,
+    /// Brokers and dedicated controllers.
+    nodes: u16,
     clients: Vec<String>,
     /// Each broker's metadata disk, followed by its data disks.
     disks: BTreeMap<i32, Vec<SimDisk>>,
@@ -87,6 +96,8 @@ pub struct Cluster {
     held: BTreeSet<(String, String)>,
     /// For each held link, keyed by the addresses of its ends: its state in the forward and the reverse direction.
     link_states: BTreeMap<(IpAddr, IpAddr), (LinkState, LinkState)>,
+    /// The queues of limited links, in the same two directions.
+    transmissions: BTreeMap<(IpAddr, IpAddr), (Transmission, Transmission)>,
     random: Generator,
     /// The maximum latency of a healthy link.
     max_latency: Duration,
@@ -149,8 +160,10 @@ impl Cluster {
         let mut processes = BTreeMap::new();
         let mut machines = BTreeMap::new();
         Machine::forget_all();
+        Machine::set_data_threads(options.data_threads);
         SimDisk::unmount_all();
-        for id in 1..=options.brokers {
+        let nodes = options.brokers + options.controllers;
+        for id in 1..=nodes {
             let mount = |disk| SimDisk::mount(mount_point(i32::from(id), disk), vltava_host::random::u64());
             let mounted: Vec<SimDisk> = (0..=options.data_disks).map(mount).collect();
             disks.insert(i32::from(id), mounted.clone());
@@ -181,10 +194,11 @@ impl Cluster {
                 }
             });
         }
-        let names = (1..=options.brokers).map(|id| (sim.lookup(host_name(id)), host_name(id))).collect();
+        let names = (1..=nodes).map(|id| (sim.lookup(host_name(id)), host_name(id))).collect();
         Self {
             sim,
             brokers: options.brokers,
+            nodes,
             clients: Vec::new(),
             disks,
             processes,
@@ -193,6 +207,7 @@ impl Cluster {
             network: NetworkState::default(),
             held: BTreeSet::new(),
             link_states: BTreeMap::new(),
+            transmissions: BTreeMap::new(),
             random: Generator::new(options.seed),
             max_latency,
             names,
@@ -231,10 +246,10 @@ impl Cluster {
         !self.processes[&broker].is_down.get()
     }
 
-    /// The hosts of brokers and clients.
+    /// The hosts of nodes and clients.
     #[must_use]
     pub fn hosts(&self) -> Vec<String> {
-        (1..=self.brokers).map(host_name).chain(self.clients.iter().cloned()).collect()
+        (1..=self.nodes).map(host_name).chain(self.clients.iter().cloned()).collect()
     }
 
     /// Steps until all clients have ended.
@@ -409,20 +424,27 @@ pub(crate) fn broker_name(id: i32) -> String {
 }
 
 fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
-    let voters: Vec<String> =
-        (1..=options.voters).map(|voter| format!("{voter}@{}:{CONTROLLER_PORT}", host_name(voter))).collect();
+    let controllers = options.brokers + 1..=options.brokers + options.controllers;
+    let voters: Vec<String> = (1..=options.voters)
+        .chain(controllers)
+        .map(|voter| format!("{voter}@{}:{CONTROLLER_PORT}", host_name(voter)))
+        .collect();
     let name = host_name(id);
     let log_dirs: Vec<String> = log_dir_disks(options.data_disks).map(|disk| log_dir(i32::from(id), disk)).collect();
     let client_listener = format!("PLAINTEXT://0.0.0.0:{CLIENT_PORT}");
-    let (roles, listeners) = match id <= options.voters {
-        true => ("broker,controller", format!("{client_listener},CONTROLLER://0.0.0.0:{CONTROLLER_PORT}")),
-        false => ("broker", client_listener),
+    let controller_listener = format!("CONTROLLER://0.0.0.0:{CONTROLLER_PORT}");
+    let advertised =
+        if id <= options.brokers { &client_listener } else { &controller_listener }.replace("0.0.0.0", &name);
+    let (roles, listeners) = match id {
+        id if id <= options.voters => ("broker,controller", format!("{client_listener},{controller_listener}")),
+        id if id <= options.brokers => ("broker", client_listener),
+        _ => ("controller", controller_listener),
     };
     let mut properties: BTreeMap<String, String> = [
         ("node.id", id.to_string()),
         ("process.roles", roles.to_owned()),
         ("listeners", listeners),
-        ("advertised.listeners", format!("PLAINTEXT://{name}:{CLIENT_PORT}")),
+        ("advertised.listeners", advertised),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned()),
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("controller.quorum.voters", voters.join(",")),

@@ -24,7 +24,7 @@ mod workload;
 
 pub use cluster::{Cluster, ClusterOptions, Exit, InFlight, is_detectable, log_dir};
 pub use history::{Acknowledged, History, Violation};
-pub use network::{NetworkState, ordered};
+pub use network::{LinkSpeed, NetworkState, ordered};
 pub use scenario::{Fault, Outcome, Scenario, Victim};
 pub use trace::{Trace, show_events};
 pub use workload::{Producer, acts_as_leader, find_controller, find_leader, read_to_end, tail, wait_until_in_sync};

@@ -46,6 +46,9 @@ struct Arguments {
     /// Simulate quorum changes instead of long runs: voter changes, lost disks, new addresses and stale settings.
     #[arg(long, conflicts_with = "mutations")]
     quorum_changes: bool,
+    /// Inject one fault for each seed, and require availability while it lasts. Ignores `--minutes`.
+    #[arg(long, conflicts_with = "quorum_changes")]
+    availability: bool,
     /// Disable each rule in turn, and report how many seeds it takes to detect that. `--seeds` sets the maximum.
     #[arg(long)]
     mutations: bool,
@@ -79,7 +82,7 @@ const RULES: &[(&str, &str)] = &[
     ("pending-shrink", "a replica proposed for removal stays in the maximal ISR until the controller agrees"),
     ("isr-join", "a follower joins the ISR only with all committed records"),
     ("raft-flush", "Raft's log is on disk before it is acknowledged"),
-    ("leader-lease", "a leader whose controller session has expired serves no requests"),
+    ("leader-lease", "a leader without a session or its followers' promises serves only committed records"),
     ("acks-all", "acks=all waits for all in-sync replicas"),
     ("follower-log-start", "a follower's log starts where its leader's does"),
     ("producer-state", "a new leader knows each producer's last batches"),
@@ -107,6 +110,15 @@ const RULES: &[(&str, &str)] = &[
     ("consumer-group-release", "a partition is assigned only after its owner has released it"),
 ];
 
+/// Rules that `--availability` exercises.
+const AVAILABILITY_RULES: &[(&str, &str)] = &[
+    ("follower-promises", "a leader whose heartbeats are late asks its followers to promise not to lead"),
+    ("promise-wait", "a new leader waits until its promise to the former leader has expired"),
+    ("leader-handover", "a leader that is cut from its followers hands over"),
+    ("cut-follower", "a follower that is cut from its leader leaves the ISR before replica.lag.time.max.ms"),
+    ("slow-disk", "a leader whose disk is much slower than its followers' hands over"),
+];
+
 /// Rules that only `--quorum-changes` exercises.
 const QUORUM_RULES: &[&str] = &["formation-id", "committed-entries"];
 
@@ -118,7 +130,11 @@ fn main() -> ExitCode {
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     if let Some(rule) = &arguments.without {
         let rule = &rule.split('+').map(compat::current_rule_name).collect::<Vec<_>>().join("+");
-        let known = RULES.iter().flat_map(|(names, _)| names.split('+')).chain(QUORUM_RULES.iter().copied());
+        let known = RULES
+            .iter()
+            .chain(AVAILABILITY_RULES)
+            .flat_map(|(names, _)| names.split('+'))
+            .chain(QUORUM_RULES.iter().copied());
         let is_known = |rule: &str| known.clone().any(|name| name == rule);
         assert!(rule.split('+').all(is_known), "no such rule: {rule}");
         vltava_types::mutation::switch_off(rule);
@@ -148,7 +164,7 @@ fn run_quorum_changes(seed: u64, arguments: &Arguments) -> ExitCode {
 }
 
 fn run_one(seed: u64, duration: Duration, arguments: &Arguments) -> ExitCode {
-    let mut plan = Plan::draw(seed, duration);
+    let mut plan = if arguments.availability { Plan::draw_availability(seed) } else { Plan::draw(seed, duration) };
     if arguments.no_transactions {
         plan.transactions = None;
     }
@@ -237,6 +253,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     let (hours, minutes) = (count as f64 * arguments.minutes / 60.0, started.elapsed().as_secs_f64() / 60.0);
     let work = match arguments.quorum_changes {
         true => format!("of quorum changes in {minutes:.1} minutes"),
+        false if arguments.availability => format!("of availability in {minutes:.1} minutes"),
         false => format!(
             "with {hours:.1} simulated hours under faults in {minutes:.1} minutes ({:.2} hours a minute)",
             hours / minutes
@@ -248,13 +265,14 @@ fn run_many(arguments: &Arguments) -> ExitCode {
 
 /// Disables each rule in turn and runs seeds until one fails.
 fn run_mutations(arguments: &Arguments) -> ExitCode {
+    let rules = if arguments.availability { AVAILABILITY_RULES } else { RULES };
     let max_seeds = arguments.seeds.unwrap_or(50);
     let next = AtomicU64::new(0);
     let missed = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..arguments.jobs.max(1) {
             scope.spawn(|| {
-                while let Some((rule, description)) = RULES.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
+                while let Some((rule, description)) = rules.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let mut seeds = arguments.first..arguments.first + max_seeds;
                     let caught = seeds.find_map(|seed| {
                         let output = run_in_a_process(seed, arguments, Some(rule)).err()?;
@@ -290,6 +308,7 @@ fn run_in_a_process(seed: u64, arguments: &Arguments, without: Option<&str>) -> 
     command.args(["--seed", &seed.to_string(), "--minutes", &arguments.minutes.to_string()]);
     command.args(["--shorten", &arguments.shorten().to_string()]);
     command.args(arguments.quorum_changes.then_some("--quorum-changes"));
+    command.args(arguments.availability.then_some("--availability"));
     // Freed memory is reused at once. Returning it to the operating system would cost a tenth of the run time.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     if let Some(rule) = without {

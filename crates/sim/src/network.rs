@@ -17,6 +17,16 @@ pub struct NetworkState {
     pub flaky: BTreeSet<(String, String)>,
     /// Slow links, with their maximum latency.
     pub slow: BTreeMap<(String, String), Duration>,
+    /// Links with a fixed round trip and a limited bandwidth.
+    pub limited: BTreeMap<(String, String), LinkSpeed>,
+}
+
+/// The speed of a link. Each message also takes one or two ticks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LinkSpeed {
+    pub round_trip: Duration,
+    /// In each direction.
+    pub mbit_per_second: u64,
 }
 
 impl NetworkState {
@@ -33,7 +43,10 @@ impl NetworkState {
     pub(crate) fn is_faulty(&self, one: &str, other: &str) -> bool {
         let pair = ordered(one, other);
         let back = (pair.1.clone(), pair.0.clone());
-        self.closed.contains(&pair) || self.closed.contains(&back) || self.flaky.contains(&pair)
+        self.closed.contains(&pair)
+            || self.closed.contains(&back)
+            || self.flaky.contains(&pair)
+            || self.limited.contains_key(&pair)
     }
 
     pub(crate) fn latency(&self, one: &str, other: &str) -> Option<Duration> {
@@ -46,7 +59,7 @@ impl NetworkState {
         } else if self.flaky.contains(&ordered(from, to)) {
             LinkState::Flaky
         } else {
-            LinkState::Open
+            self.limited.get(&ordered(from, to)).copied().map_or(LinkState::Open, LinkState::Limited)
         }
     }
 }
@@ -57,14 +70,16 @@ pub(crate) enum LinkState {
     Open,
     Closed,
     Flaky,
+    Limited(LinkSpeed),
 }
 
 impl LinkState {
-    pub fn lets_through(self, random: &mut Generator) -> bool {
+    pub fn lets_through(self, random: &mut Generator, has_arrived: impl FnOnce(LinkSpeed) -> bool) -> bool {
         match self {
             Self::Open => true,
             Self::Closed => false,
             Self::Flaky => random.below(100) < FLAKY_PERCENT,
+            Self::Limited(speed) => has_arrived(speed),
         }
     }
 }

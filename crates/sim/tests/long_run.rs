@@ -1,5 +1,6 @@
 //! A few short seeds of the long run. `cargo xtask sim --seeds 200` runs more and longer ones.
 
+use std::process::Command;
 use std::time::Duration;
 
 use vltava_sim::long_run::{self, Plan};
@@ -18,5 +19,21 @@ fn check(seed: u64, duration: Duration) {
 fn a_minute_of_faults_causes_no_violation() {
     for seed in 100..103 {
         check(seed, Duration::from_secs(60));
+    }
+}
+
+/// The suite also runs these seeds with every rule enabled.
+#[test]
+#[allow(clippy::disallowed_methods, reason = "a rule is disabled for a whole process")]
+fn availability_runs_detect_disabled_rules() {
+    for (rule, seed, violation) in [
+        ("follower-promises", "0", "unavailable"),
+        ("promise-wait", "1", "watermark-went-back"),
+        ("leader-lease", "1", "watermark-went-back"),
+    ] {
+        let mut simulator = Command::new(env!("CARGO_BIN_EXE_vltava-sim"));
+        let output = simulator.args(["--availability", "--seed", seed, "--without", rule]).output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(report.contains(&format!("s {violation}: ")), "without {rule}: {report}");
     }
 }

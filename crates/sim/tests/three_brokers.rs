@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use vltava_sim::{Fault, InFlight, Outcome, Scenario, Victim, show_events};
+use vltava_client::{Connection, Options};
+use vltava_protocol::messages::ApiVersionsRequest;
+use vltava_sim::{Cluster, ClusterOptions, Fault, InFlight, Outcome, Scenario, Victim, show_events};
 
 /// The default seeds. `VLTAVA_SEEDS` overrides them.
 const SEEDS: std::ops::Range<u64> = 100..120;
@@ -49,6 +51,25 @@ fn nothing_acknowledged_is_lost_when_a_leader_is_isolated_from_brokers() {
 fn nothing_acknowledged_is_lost_when_a_leader_is_isolated_from_brokers_and_clients() {
     check(Fault::Disconnection(InFlight::Delivered));
     check(Fault::Disconnection(InFlight::Lost));
+}
+
+#[test]
+fn a_paused_broker_answers_only_after_it_resumes() {
+    let mut cluster = Cluster::new(&ClusterOptions { tick: Duration::from_millis(10), ..ClusterOptions::new(1) });
+    let (address, machine) = (cluster.addresses().remove(0), cluster.machine(1).clone());
+    cluster.client("client", async move {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let mut connection = Connection::connect(&address, Options::default()).await?;
+        let request = ApiVersionsRequest::default();
+        connection.call(0, &request).await?;
+        machine.pause();
+        let mut response = Box::pin(connection.call(0, &request));
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut response).await.is_err());
+        machine.resume();
+        response.await?;
+        Ok(())
+    });
+    cluster.run().unwrap();
 }
 
 /// All brokers at once in `flush` mode, all but one in `page-cache` mode.

@@ -79,17 +79,23 @@ impl Cluster {
             return;
         }
         let (link_states, random) = (&self.link_states, &mut self.random);
+        let (transmissions, now) = (&mut self.transmissions, self.sim.elapsed());
         self.sim.links(|links| {
             for link in links {
                 let ends = link.pair();
                 let Some((forward, reverse)) = link_states.get(&ends) else { continue };
+                let (outbound, inbound) = transmissions.entry(ends).or_default();
                 for message in link {
                     let (from, _) = message.pair();
-                    let link_state = if from.ip() == ends.0 { forward } else { reverse };
-                    if link_state.lets_through(random) {
+                    let (link_state, transmission) =
+                        if from.ip() == ends.0 { (forward, &mut *outbound) } else { (reverse, &mut *inbound) };
+                    if link_state.lets_through(random, |speed| transmission.has_arrived(message.protocol(), speed, now))
+                    {
                         message.deliver();
                     }
                 }
+                outbound.end_step();
+                inbound.end_step();
             }
         });
     }
@@ -112,6 +118,18 @@ impl Cluster {
         }
     }
 
+    /// Simulates SIGSTOP. The HTTP/2 library's tasks cannot be paused, so the links to other nodes are held as well.
+    pub fn pause(&mut self, broker: i32) {
+        self.machine(broker).pause();
+        self.isolate(broker);
+    }
+
+    /// Undoes [`Cluster::pause`].
+    pub fn resume(&mut self, broker: i32) {
+        self.machine(broker).resume();
+        self.heal(broker, InFlight::Delivered);
+    }
+
     /// Undoes [`Cluster::isolate`] and [`Cluster::disconnect`].
     pub fn heal(&mut self, broker: i32, in_flight: InFlight) {
         if in_flight == InFlight::Lost {
@@ -131,6 +149,6 @@ impl Cluster {
     }
 
     fn others(&self, broker: &str) -> Vec<String> {
-        (1..=self.brokers).map(host_name).filter(|other| other != broker).collect()
+        (1..=self.nodes).map(host_name).filter(|other| other != broker).collect()
     }
 }

@@ -8,9 +8,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_protocol::batch::{Record, RecordHeader};
+use vltava_protocol::batch::{BatchBuilder, Record, RecordHeader};
 use vltava_types::TimestampMs;
 
+use super::availability::Probe;
 use super::transaction_history::TransactionHistory;
 
 /// The topic name and partition index. The topic exists for the whole run.
@@ -59,6 +60,16 @@ impl Write {
         let header =
             || RecordHeader { key: Bytes::from_static(b"number"), value: Some(Bytes::from(number.to_string())) };
         if self.is_tombstone || number.is_multiple_of(7) { vec![header()] } else { vec![] }
+    }
+
+    /// A batch of this one record.
+    #[must_use]
+    pub fn batch(&self, number: WriteId, mut builder: BatchBuilder) -> Bytes {
+        let (key, value) = (self.record_key.as_bytes(), self.value(number));
+        let headers = self.headers(number);
+        let headers: Vec<_> = headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
+        builder.append(vltava_host::clock::now(), Some(key), value.as_deref(), &headers);
+        builder.build()
     }
 }
 
@@ -141,6 +152,8 @@ pub struct History {
     pub deleted_to: BTreeMap<PartitionKey, i64>,
     pub partitions: BTreeMap<String, i32>,
     pub operations: BTreeMap<&'static str, Operations>,
+    /// When each probe last succeeded.
+    pub probe_succeeded_at: BTreeMap<Probe, Duration>,
     pub final_reads: BTreeMap<PartitionKey, FinalRead>,
     pub transactions: TransactionHistory,
     /// The number of transactional writers that are still running.

@@ -150,7 +150,7 @@ impl InvariantChecker {
     /// Returns the invariants that are violated now.
     pub fn check(&mut self, cluster: &Cluster, plan: &Plan, now: Duration) -> Vec<Violation> {
         let mut found = Violations::new();
-        let running: Vec<(i32, Arc<Broker>)> = (1..=i32::from(plan.brokers))
+        let running: Vec<(i32, Arc<Broker>)> = (1..=i32::from(plan.nodes()))
             .filter_map(|id| {
                 let view = cluster.view(id)?;
                 self.check_image(id, &view.image(), &mut found);

@@ -51,7 +51,7 @@ pub fn unmet_conditions(
     history: &History,
 ) -> Vec<String> {
     let mut missing = vec![];
-    for broker in 1..=i32::from(plan.brokers) {
+    for broker in 1..=i32::from(plan.nodes()) {
         match cluster.view(broker) {
             None => missing.push(format!("broker {broker} is not running")),
             Some(view) => {

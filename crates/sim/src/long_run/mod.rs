@@ -6,8 +6,11 @@
 //! 2. The nemesis heals all faults. Everything must work again within [`LIVENESS_LIMIT`].
 //! 3. Every partition is read a final time, and the [`checker`] compares the history with the result.
 //!
+//! A plan from [`Plan::draw_availability`] has one fault, and [`availability`] is checked while it lasts.
+//!
 //! [`shrink()`] reduces a failing plan to the parts that its failure needs.
 
+mod availability;
 mod checker;
 mod history;
 mod invariants;
@@ -19,19 +22,22 @@ mod shrink;
 mod transaction_history;
 mod workload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterOptions};
+use availability::AvailabilityChecker;
 use history::{History, Operations, Stage};
 use invariants::InvariantChecker;
 use nemesis::{Nemesis, World};
 use workload::{Context, Pace, Requests};
 
 pub use history::Violation;
-pub use plan::{Action, AdminOp, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TransactionPlan};
+pub use plan::{
+    Action, AdminOp, Availability, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TransactionPlan,
+};
 pub use shrink::shrink;
 
 /// The interval between invariant checks while no fault begins or ends.
@@ -63,6 +69,8 @@ pub struct Report {
     pub notes: Vec<(Duration, String)>,
     /// The time from healing until all liveness conditions were met.
     pub recovery: Option<Duration>,
+    /// The longest pause of any probe during the fault, if the plan requires availability.
+    pub longest_pause: Option<Duration>,
 }
 
 impl Report {
@@ -78,6 +86,7 @@ impl Report {
             operations: BTreeMap::new(),
             notes: vec![],
             recovery: None,
+            longest_pause: None,
         }
     }
 }
@@ -88,7 +97,8 @@ impl fmt::Display for Report {
         write!(
             formatter,
             "{simulated:?}, {acknowledged} of {writes} values acknowledged, recovery {recovery:?}, digest {digest:016x}"
-        )
+        )?;
+        self.longest_pause.map_or(Ok(()), |pause| write!(formatter, ", longest pause {pause:?}"))
     }
 }
 
@@ -104,6 +114,8 @@ pub fn run(plan: &Plan) -> Report {
     let mut options = ClusterOptions::new(plan.seed);
     options.brokers = plan.brokers;
     options.voters = plan.voters;
+    options.controllers = plan.controllers;
+    options.data_threads = plan.data_threads;
     options.tick = plan.tick;
     options.allows_broker_failures = true;
     options.data_disks = plan.data_disks;
@@ -122,10 +134,12 @@ pub fn run(plan: &Plan) -> Report {
     for host in 0..plan::CLIENT_HOSTS {
         cluster.client(&client_host(host), workload::run_host(context.clone(), host));
     }
+    cluster.set_network(network_faults::healthy_state(&plan), &BTreeSet::new());
     let mut run = Run {
         cluster,
         context,
         invariants: InvariantChecker::default(),
+        availability: None,
         nemesis: Nemesis::default(),
         phase: Phase::Setup,
         next_step: 0,
@@ -141,6 +155,7 @@ struct Run {
     cluster: Cluster,
     context: Context,
     invariants: InvariantChecker,
+    availability: Option<AvailabilityChecker>,
     nemesis: Nemesis,
     phase: Phase,
     next_step: usize,
@@ -213,13 +228,12 @@ impl Run {
 
     fn with_world<T>(&mut self, now: Duration, act: impl FnOnce(&mut Nemesis, &mut World<'_>) -> T) -> T {
         let mut history = self.context.history.lock().expect("the lock is not poisoned");
-        let brokers = self.context.plan.brokers;
         let mut world = World {
             cluster: &mut self.cluster,
             invariants: &mut self.invariants,
             history: &mut history,
             request: &|op| self.context.request(op),
-            brokers,
+            plan: &self.context.plan,
             now,
         };
         act(&mut self.nemesis, &mut world)
@@ -242,12 +256,14 @@ impl Run {
                     self.next_step += 1;
                     match &step.action {
                         Action::Fault(fault, target, duration) => {
+                            self.availability = AvailabilityChecker::start(&plan, self.invariants.newest(), now);
                             self.on_transition(now);
                             self.with_world(now, |nemesis, world| nemesis.begin(world, fault, target, *duration));
                         }
                         Action::Admin(op) => self.context.request(op.clone()),
                     }
                 }
+                self.check_availability(now);
                 if since + plan.duration <= now {
                     self.with_world(now, |nemesis, world| nemesis.heal_all(world));
                     self.on_transition(now);
@@ -289,6 +305,14 @@ impl Run {
         }
     }
 
+    fn check_availability(&mut self, now: Duration) {
+        let Some(checker) = &mut self.availability else { return };
+        let mut history = self.context.history();
+        for detail in checker.check(&history.probe_succeeded_at, self.invariants.newest(), now) {
+            history.violate(now, "unavailable", detail);
+        }
+    }
+
     fn enter(&mut self, stage: Stage, phase: Phase, now: Duration) {
         self.on_transition(now);
         self.context.history().stage = stage;
@@ -312,6 +336,7 @@ impl Run {
             operations: history.operations.clone(),
             notes: history.notes.clone(),
             recovery: self.recovery,
+            longest_pause: self.availability.as_ref().map(|checker| checker.longest_pause),
         }
     }
 }

@@ -12,10 +12,10 @@ use vltava_host::disk::{Faults, SimDisk};
 use self::decommission::Decommission;
 use super::history::History;
 use super::invariants::InvariantChecker;
-use super::network_faults::state_of;
-use super::plan::{AdminOp, FailedFlushes, Fault, NetworkFault, Restarted, Target};
+use super::network_faults::{healthy_state, state_of};
+use super::plan::{AdminOp, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Target};
 use crate::cluster::{Cluster, Exit, log_dir};
-use crate::network::{NetworkState, ordered};
+use crate::network::ordered;
 
 /// The delay before the simulated supervisor restarts a process that has exited.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -71,13 +71,13 @@ pub struct World<'a> {
     pub history: &'a mut History,
     /// Queues an admin operation.
     pub request: &'a dyn Fn(AdminOp),
-    pub brokers: u16,
+    pub plan: &'a Plan,
     pub now: Duration,
 }
 
 impl World<'_> {
     fn all(&self) -> Vec<i32> {
-        (1..=i32::from(self.brokers)).collect()
+        (1..=i32::from(self.plan.nodes())).collect()
     }
 
     fn crash(&mut self, broker: i32) {
@@ -325,7 +325,9 @@ impl Nemesis {
                 // Real connections survive a short partition but not a long one, so alternate between the two.
                 self.healed_network_faults += 1;
                 if self.healed_network_faults.is_multiple_of(2) && !matches!(active.fault, Fault::Pause(_)) {
-                    lost.extend(state_of(&fault, world.brokers).closed.iter().map(|(one, other)| ordered(one, other)));
+                    lost.extend(
+                        state_of(&fault, world.plan.nodes()).closed.iter().map(|(one, other)| ordered(one, other)),
+                    );
                 }
             }
         }
@@ -335,11 +337,14 @@ impl Nemesis {
     }
 
     fn apply_network(&self, world: &mut World<'_>, lost: &BTreeSet<(String, String)>) {
-        let mut state = NetworkState::default();
+        let mut state = healthy_state(world.plan);
         for fault in self.active.iter().filter_map(|active| active.network.as_ref()) {
-            let more = state_of(fault, world.brokers);
+            let more = state_of(fault, world.plan.nodes());
             state.closed.extend(more.closed);
             state.flaky.extend(more.flaky);
+            state.limited.extend(more.limited);
+            // A limited link would ignore the latency.
+            state.limited.retain(|link, _| !more.slow.contains_key(link));
             state.slow.extend(more.slow);
         }
         world.cluster.set_network(state, lost);
@@ -438,7 +443,7 @@ impl Nemesis {
                         continue;
                     }
                     let next = broker + 1;
-                    if next > i32::from(world.brokers) {
+                    if next > i32::from(world.plan.nodes()) {
                         active.rolling = None;
                         active.until = now;
                     } else {

@@ -1,9 +1,19 @@
 //! Translates a network fault into the state of each link.
 
 use super::client_host;
-use super::plan::{CLIENT_HOSTS, NetworkFault};
+use super::plan::{CLIENT_HOSTS, NetworkFault, Plan};
 use crate::cluster::broker_name;
 use crate::network::{NetworkState, ordered};
+
+/// The links of a plan while it has no fault.
+pub fn healthy_state(plan: &Plan) -> NetworkState {
+    let mut state = NetworkState::default();
+    let Some(speed) = plan.links else { return state };
+    for one in 1..=i32::from(plan.nodes()) {
+        state.limited.extend((1..one).map(|other| (ordered(&broker_name(one), &broker_name(other)), speed)));
+    }
+    state
+}
 
 /// The links that a fault closes, makes flaky or slows down.
 pub fn state_of(fault: &NetworkFault, brokers: u16) -> NetworkState {
@@ -53,6 +63,11 @@ pub fn state_of(fault: &NetworkFault, brokers: u16) -> NetworkState {
         NetworkFault::ControllerIsolated => {}
         NetworkFault::Flaky(one) => {
             others(*one).for_each(|other| _ = state.flaky.insert(ordered(&broker_name(*one), &broker_name(other))));
+        }
+        NetworkFault::Limited(one, others, speed) => {
+            for other in others {
+                state.limited.insert(ordered(&broker_name(*one), &broker_name(*other)), *speed);
+            }
         }
         NetworkFault::Slow(one, latency) => {
             for other in others(*one) {

@@ -23,7 +23,7 @@ const FAULTS: [(&str, Action, Action); 8] = [
         |cluster, broker| cut_link(cluster, broker, broker % 3 + 1),
         |cluster, _| cluster.set_network(NetworkState::default(), &BTreeSet::new()),
     ),
-    ("pause", |cluster, broker| cluster.machine(broker).pause(), |cluster, broker| cluster.machine(broker).resume()),
+    ("pause", Cluster::pause, Cluster::resume),
     ("shutdown", |cluster, broker| cluster.request_shutdown(broker), replace_process),
     (
         "total power loss",

@@ -55,7 +55,7 @@ impl Nemesis {
             self.next_broker_change = now + SECOND / 2 + up_to(6 * SECOND);
             match self.active.take() {
                 Some((Fault::Isolation, broker)) => cluster.heal(broker, InFlight::Delivered),
-                Some((Fault::Pause, broker)) => cluster.machine(broker).resume(),
+                Some((Fault::Pause, broker)) => cluster.resume(broker),
                 Some((Fault::PowerLoss, broker)) => cluster.disk(broker, 0).set_faults(Faults::default()),
                 None if world.has_broker_faults.get() => self.begin(cluster, world),
                 Some(_) | None => {}
@@ -82,7 +82,7 @@ impl Nemesis {
             PowerLoss => cluster.fail_power_at(broker, 0, 1 + below(60)),
             TotalPowerLoss => BROKERS.into_iter().for_each(|broker| cluster.crash(broker)),
             Isolation => cluster.isolate(broker),
-            Pause => cluster.machine(broker).pause(),
+            Pause => cluster.pause(broker),
             Wipe => {
                 cluster.crash(broker);
                 cluster.disk(broker, 0).wipe();

@@ -11,6 +11,14 @@ impl fmt::Display for Plan {
             formatter,
             "seed {seed}: {brokers} brokers, {voters} of them vote, {duration:?} in ticks of {tick:?}"
         )?;
+        let Self { controllers, data_threads, links, .. } = self;
+        writeln!(
+            formatter,
+            "  {controllers} dedicated controllers, {data_threads} data threads, link limit: {links:?}"
+        )?;
+        if let Some(availability) = &self.availability {
+            writeln!(formatter, "  {availability:?}")?;
+        }
         if self.data_disks > 0 {
             writeln!(formatter, "  one metadata disk and {} data disks", self.data_disks)?;
         }

@@ -20,12 +20,15 @@ impl Plan {
         let page_cache = draw.one_in(5);
         let topics = topics(&mut draw, brokers, bad_disk.is_some(), page_cache);
         let producers = producers(&mut draw, &topics);
-        let readers = (0..topics.len()).filter(|_| !draw.one_in(4)).map(|topic| ReaderPlan { topic }).collect();
+        let readers = readers(&mut draw, &topics);
         let groups = groups(&mut draw, &topics);
         let mut plan = Self {
             seed,
             brokers,
             voters,
+            controllers: 0,
+            data_threads: 1,
+            links: None,
             data_disks: draw.choose(&[0, 0, 0, 1, 2, 2]),
             bad_disk,
             tick: Duration::from_millis(draw.choose(&[5, 10, 10, 20])),
@@ -37,14 +40,17 @@ impl Plan {
             readers,
             groups,
             transactions: TransactionPlan::draw(seed),
+            availability: None,
             steps: vec![],
         };
         plan.steps = steps::draw(&mut draw, &plan);
+        plan.data_threads = draw.data_threads();
+        plan.links = draw.one_in(4).then(|| draw.link_speed());
         plan
     }
 }
 
-fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)> {
+pub(super) fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)> {
     let millis = |draw: &mut Draw, choices: &[u64]| draw.choose(choices).to_string();
     // A longer heartbeat interval gets a longer session timeout.
     let (heartbeat, session) = draw.choose(&[("500", "2000"), ("1000", "3000"), ("1500", "6000"), ("2000", "9000")]);
@@ -76,7 +82,7 @@ fn properties(draw: &mut Draw, has_bad_disk: bool) -> Vec<(&'static str, String)
 
 /// With a bad disk or in `page-cache` mode, a record on a single broker may be lost. All topics then have three
 /// replicas and `min.insync.replicas=2`.
-fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -> Vec<TopicPlan> {
+pub(super) fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -> Vec<TopicPlan> {
     let count = 2 + draw.below(3);
     (0..count)
         .map(|index| {
@@ -130,7 +136,7 @@ fn topics(draw: &mut Draw, brokers: u16, has_bad_disk: bool, page_cache: bool) -
         .collect()
 }
 
-fn producers(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<ProducerPlan> {
+pub(super) fn producers(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<ProducerPlan> {
     let mut producers = vec![];
     for topic in 0..topics.len() {
         // The durability guarantee covers `acks=all`, so every topic has such a producer.
@@ -152,7 +158,11 @@ fn producers(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<ProducerPlan> {
     producers
 }
 
-fn groups(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<GroupPlan> {
+pub(super) fn readers(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<ReaderPlan> {
+    (0..topics.len()).filter(|_| !draw.one_in(4)).map(|topic| ReaderPlan { topic }).collect()
+}
+
+pub(super) fn groups(draw: &mut Draw, topics: &[TopicPlan]) -> Vec<GroupPlan> {
     (0..1 + draw.below(2))
         .map(|_| {
             let mut read: BTreeSet<usize> = (0..topics.len()).filter(|_| draw.one_in(2)).collect();

@@ -1,6 +1,7 @@
 //! The plan of a long run: its cluster, workloads and fault schedule. It is generated from the seed before the run
 //! starts, as plain data that can be printed, replayed and shrunk.
 
+mod availability;
 mod display;
 mod draw;
 mod random;
@@ -9,6 +10,9 @@ mod transactions;
 
 use std::time::Duration;
 
+use crate::network::LinkSpeed;
+
+pub use availability::Availability;
 pub use transactions::TransactionPlan;
 
 /// Everything that a run does, and when. A plan stays valid if any step is removed.
@@ -18,6 +22,11 @@ pub struct Plan {
     pub brokers: u16,
     /// Brokers `1..=voters` are voters of the metadata quorum.
     pub voters: u16,
+    /// The number of voters without the broker role. Their ids follow those of the brokers.
+    pub controllers: u16,
+    pub data_threads: usize,
+    /// The speed of all links between nodes, if it is limited.
+    pub links: Option<LinkSpeed>,
     /// The number of data disks per broker, each with one log directory. With 0, partitions share the metadata disk.
     pub data_disks: usize,
     /// The only broker whose disks may lose or corrupt durable data. The guarantees tolerate at most one.
@@ -35,6 +44,7 @@ pub struct Plan {
     /// Whether one topic is repeatedly deleted and recreated.
     pub recreates: bool,
     pub transactions: Option<TransactionPlan>,
+    pub availability: Option<Availability>,
     /// Ordered by start time.
     pub steps: Vec<Step>,
 }
@@ -272,6 +282,8 @@ pub enum NetworkFault {
     Flaky(i32),
     /// Messages between this broker and the others take up to this long.
     Slow(i32, Duration),
+    /// The links between this broker and the listed ones have this speed.
+    Limited(i32, Vec<i32>, LinkSpeed),
 }
 
 impl NetworkFault {
@@ -291,6 +303,9 @@ impl NetworkFault {
             Self::ControllerIsolated => Self::ControllerIsolated,
             Self::Flaky(broker) => Self::Flaky(rename(*broker)),
             Self::Slow(broker, latency) => Self::Slow(rename(*broker), *latency),
+            Self::Limited(broker, others, speed) => {
+                Self::Limited(rename(*broker), others.iter().map(|other| rename(*other)).collect(), *speed)
+            }
         }
     }
 }
@@ -371,6 +386,12 @@ pub const DELETE_RETENTION: Duration = Duration::from_secs(6);
 pub const CLIENT_HOSTS: usize = 2;
 
 impl Plan {
+    /// The number of brokers and dedicated controllers.
+    #[must_use]
+    pub const fn nodes(&self) -> u16 {
+        self.brokers + self.controllers
+    }
+
     /// Whether acknowledged records may exist only in page caches. If so, only one machine may lose power at a time.
     #[must_use]
     pub fn has_page_cache(&self) -> bool {

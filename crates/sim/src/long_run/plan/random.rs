@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use vltava_host::random::Generator;
 
+use crate::network::LinkSpeed;
+
 /// Random choices from a seed.
 pub(super) struct Draw(Generator);
 
@@ -32,6 +34,15 @@ impl Draw {
     pub fn brokers(&mut self, brokers: u16, count: usize) -> Vec<i32> {
         let mut left: Vec<i32> = (1..=i32::from(brokers)).collect();
         (0..count.min(left.len())).map(|_| left.remove(self.below(left.len() as u64) as usize)).collect()
+    }
+
+    pub fn data_threads(&mut self) -> usize {
+        self.choose(&[1, 1, 1, 2, 4, 16])
+    }
+
+    pub fn link_speed(&mut self) -> LinkSpeed {
+        let round_trip = Duration::from_millis(self.choose(&[20, 60, 110, 200, 300, 300]));
+        LinkSpeed { round_trip, mbit_per_second: self.choose(&[2, 10, 100]) }
     }
 
     pub fn millis(&mut self, from: u64, to: u64) -> Duration {

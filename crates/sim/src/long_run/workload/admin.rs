@@ -93,10 +93,11 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
         AdminOp::Unregister { broker } => admin.unregister_broker(*broker).await,
         AdminOp::DescribeQuorum => {
             let response = admin.describe_quorum().await?;
-            let (voters, brokers) = (usize::from(context.plan.voters), usize::from(context.plan.brokers));
+            let plan = &context.plan;
+            let (voters, nodes) = (usize::from(plan.voters + plan.controllers), usize::from(plan.nodes()));
             let mut quorums = response.topics.iter().flat_map(|topic| &topic.partitions);
             match quorums
-                .any(|quorum| (quorum.current_voters.len(), quorum.observers.len()) == (voters, brokers - voters))
+                .any(|quorum| (quorum.current_voters.len(), quorum.observers.len()) == (voters, nodes - voters))
             {
                 true => Ok(()),
                 false => Err(ClientError::Incomplete.into()),

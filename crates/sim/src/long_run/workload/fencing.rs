@@ -99,12 +99,8 @@ impl Fencer {
             outcome: Outcome::Pending,
         };
         let number = self.context.history().begin_write(write.clone());
-        let mut builder = BatchBuilder::new().producer(id, ProducerEpoch(epoch), Sequence(sequence));
-        let (key, value) = (write.record_key.as_bytes(), write.value(number));
-        let headers = write.headers(number);
-        let headers: Vec<_> = headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
-        builder.append(vltava_host::clock::now(), Some(key), value.as_deref(), &headers);
-        (number, builder.build())
+        let builder = BatchBuilder::new().producer(id, ProducerEpoch(epoch), Sequence(sequence));
+        (number, write.batch(number, builder))
     }
 
     async fn send(&mut self, batch: &Bytes) -> Result<Offset, ClientError> {

@@ -6,6 +6,7 @@ mod audit;
 mod fencing;
 mod groups;
 mod pace;
+mod probes;
 mod producers;
 mod readers;
 mod recreation;
@@ -141,6 +142,7 @@ pub async fn run_host(context: Context, host: usize) -> turmoil::Result {
         transactions::spawn(&context, plan, host);
     }
     if host == 0 {
+        probes::spawn(&context);
         task::spawn(admin::serve(context.clone()));
         context.wait_for(Stage::Auditing).await;
         audit::run(&context).await;

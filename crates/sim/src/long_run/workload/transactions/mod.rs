@@ -36,6 +36,21 @@ pub fn spawn(context: &Context, plan: &TransactionPlan, host: usize) {
     }
 }
 
+/// Commits one record under a new transactional id, which needs a new producer id.
+pub async fn commit_as_new_producer(context: &Context) -> anyhow::Result<()> {
+    context.history().transactional_writers += 1;
+    let transaction = context.history().transactions.begin();
+    let version = [TransactionVersion::V1, TransactionVersion::V2][transaction % 2];
+    let transact = async {
+        let mut producer = producer(context, &format!("probe-{transaction}"), version).await?;
+        producer.send(record(context, transaction, None)).await?;
+        commit(context, &mut producer, transaction).await
+    };
+    let outcome = transact.await;
+    context.history().transactional_writers -= 1;
+    Ok(outcome?)
+}
+
 async fn producer(
     context: &Context,
     id: &str,

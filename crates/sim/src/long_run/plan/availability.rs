@@ -1,0 +1,236 @@
+//! Plans with one fault, during which the cluster must stay available.
+
+use std::time::Duration;
+
+use super::random::Draw;
+use super::{Action, Fault, NetworkFault, Plan, Step, Target, TransactionPlan, draw};
+use crate::network::LinkSpeed;
+
+/// The time before the fault, in which clients create the internal topics.
+const WARM_UP: Duration = Duration::from_secs(10);
+
+/// The longest pause when one node or link is slow or cut.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
+
+/// The longest pause when only the quorum is away, on a fast network. It is less than a session and an election.
+const NO_QUORUM_LIMIT: Duration = Duration::from_secs(2);
+
+/// A slow network adds this many round trips to that limit, for the steps of a new producer's first transaction.
+const TRANSACTION_ROUND_TRIPS: u32 = 10;
+
+const SLOWEST_LINK: LinkSpeed = LinkSpeed { round_trip: Duration::from_millis(300), mbit_per_second: 2 };
+
+/// A hundred times the maximum delay of a healthy disk.
+const SLOW_DISK: Duration = Duration::from_millis(400);
+
+/// The maximum delay of a disk whose syncs take three seconds on average.
+const STALLING_DISK: Duration = Duration::from_secs(4);
+
+/// Availability is promised for the defaults of these properties.
+const TIMEOUTS: [&str; 4] = [
+    "broker.heartbeat.interval.ms",
+    "broker.session.timeout.ms",
+    "controller.quorum.election.timeout.ms",
+    "replica.lag.time.max.ms",
+];
+
+/// What must work from the first fault until healing. Every partition of the first topic must take writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Availability {
+    /// The longest time without a success.
+    pub limit: Duration,
+    /// Whether new clients must also fetch, commit offsets and commit transactions.
+    pub includes_new_clients: bool,
+    /// Whether partition 0 must get another leader within the limit.
+    pub moves_leader: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Case {
+    Quorum(QuorumFault),
+    Node(Role, NodeFault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum QuorumFault {
+    Down,
+    CutFromBrokers,
+    Split,
+    StallingDisks,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Controller,
+    Leader,
+    Follower,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NodeFault {
+    Down,
+    Paused,
+    Isolated,
+    CutFromBrokers,
+    CutFromControllers,
+    OneLinkCut,
+    SlowLinks,
+    SlowDisk,
+    StallingDisk,
+}
+
+/// Seeds take the cases in turn. CI runs the first eight, and expects the first two to detect disabled rules.
+const CASES: [Case; 29] = [
+    Case::Quorum(QuorumFault::Down),
+    Case::Node(Role::Leader, NodeFault::CutFromControllers),
+    Case::Node(Role::Leader, NodeFault::CutFromBrokers),
+    Case::Quorum(QuorumFault::CutFromBrokers),
+    Case::Node(Role::Controller, NodeFault::SlowLinks),
+    Case::Node(Role::Leader, NodeFault::Paused),
+    Case::Node(Role::Leader, NodeFault::SlowDisk),
+    Case::Quorum(QuorumFault::StallingDisks),
+    Case::Quorum(QuorumFault::Split),
+    Case::Node(Role::Controller, NodeFault::Down),
+    Case::Node(Role::Controller, NodeFault::Paused),
+    Case::Node(Role::Controller, NodeFault::Isolated),
+    Case::Node(Role::Controller, NodeFault::CutFromBrokers),
+    Case::Node(Role::Controller, NodeFault::CutFromControllers),
+    Case::Node(Role::Controller, NodeFault::OneLinkCut),
+    Case::Node(Role::Controller, NodeFault::SlowDisk),
+    Case::Node(Role::Controller, NodeFault::StallingDisk),
+    Case::Node(Role::Leader, NodeFault::Down),
+    Case::Node(Role::Leader, NodeFault::Isolated),
+    Case::Node(Role::Leader, NodeFault::OneLinkCut),
+    Case::Node(Role::Leader, NodeFault::SlowLinks),
+    Case::Node(Role::Follower, NodeFault::Down),
+    Case::Node(Role::Follower, NodeFault::Paused),
+    Case::Node(Role::Follower, NodeFault::Isolated),
+    Case::Node(Role::Follower, NodeFault::CutFromBrokers),
+    Case::Node(Role::Follower, NodeFault::CutFromControllers),
+    Case::Node(Role::Follower, NodeFault::OneLinkCut),
+    Case::Node(Role::Follower, NodeFault::SlowLinks),
+    Case::Node(Role::Follower, NodeFault::SlowDisk),
+];
+
+impl Plan {
+    /// Generates the availability plan for a seed.
+    #[must_use]
+    pub fn draw_availability(seed: u64) -> Self {
+        let mut draw = Draw::new(seed ^ 0x6176_6169_6c61);
+        let case = CASES[seed as usize % CASES.len()];
+        let is_quorum_away = matches!(case, Case::Quorum(_));
+        let (voters, controllers) = if case.needs_dedicated_controllers() || draw.one_in(3) { (0, 3) } else { (3, 0) };
+        let brokers = draw.choose(&[3, 3, 4]);
+        let links = draw.one_in(2).then(|| draw.link_speed());
+        // The longer one exceeds `replica.lag.time.max.ms`.
+        let fault_duration = Duration::from_secs(draw.choose(&[20, 20, 45]));
+        let mut topics = draw::topics(&mut draw, brokers, true, false);
+        topics.truncate(2);
+        // Every broker leads a partition.
+        topics[0].partitions = i32::from(brokers);
+        let mut properties = draw::properties(&mut draw, true);
+        properties.retain(|(name, _)| !TIMEOUTS.contains(name));
+        let round_trip = links.map_or(Duration::ZERO, |links| links.round_trip);
+        let availability = Availability {
+            limit: if is_quorum_away { NO_QUORUM_LIMIT + round_trip * TRANSACTION_ROUND_TRIPS } else { FAILOVER_LIMIT },
+            includes_new_clients: is_quorum_away,
+            moves_leader: case == Case::Node(Role::Leader, NodeFault::SlowDisk),
+        };
+        let mut plan = Self {
+            seed,
+            brokers,
+            voters,
+            controllers,
+            data_threads: draw.data_threads(),
+            links,
+            data_disks: draw.choose(&[0, 0, 2]),
+            bad_disk: None,
+            tick: Duration::from_millis(10),
+            duration: WARM_UP + fault_duration,
+            properties,
+            producers: draw::producers(&mut draw, &topics),
+            readers: draw::readers(&mut draw, &topics),
+            groups: draw::groups(&mut draw, &topics),
+            topics,
+            recreates: false,
+            transactions: TransactionPlan::draw(seed | u64::from(is_quorum_away)),
+            availability: Some(availability),
+            steps: vec![],
+        };
+        let (faults, target) = match case {
+            Case::Quorum(fault) => (fault.draw(&mut draw, &plan), Target::Named),
+            Case::Node(role, fault) => (vec![fault.draw(&mut draw, &plan, role)], role.target(&plan)),
+        };
+        let step = |fault| Step { at: WARM_UP, action: Action::Fault(fault, target.clone(), fault_duration) };
+        plan.steps = faults.into_iter().map(step).collect();
+        plan
+    }
+
+    /// The ids of the brokers, and of the dedicated controllers.
+    fn node_ids(&self) -> (Vec<i32>, Vec<i32>) {
+        (1..=i32::from(self.nodes())).partition(|id| *id <= i32::from(self.brokers))
+    }
+}
+
+impl Case {
+    const fn needs_dedicated_controllers(self) -> bool {
+        use NodeFault::{CutFromBrokers, CutFromControllers, StallingDisk};
+        matches!(self, Self::Quorum(_) | Self::Node(_, CutFromBrokers | CutFromControllers | StallingDisk))
+    }
+}
+
+impl Role {
+    fn target(self, plan: &Plan) -> Target {
+        let topic = plan.topics[0].name.clone();
+        match self {
+            Self::Controller => Target::Controller,
+            Self::Leader => Target::Leader { topic, partition: 0 },
+            Self::Follower => Target::Follower { topic, partition: 0 },
+        }
+    }
+}
+
+impl QuorumFault {
+    fn draw(self, draw: &mut Draw, plan: &Plan) -> Vec<Fault> {
+        let (brokers, controllers) = plan.node_ids();
+        let spared = draw.one_in(2).then(|| draw.choose(&controllers));
+        let majority = controllers.iter().copied().filter(|id| Some(*id) != spared);
+        match self {
+            Self::Down => vec![down(draw, majority.collect())],
+            Self::CutFromBrokers => vec![Fault::Network(NetworkFault::Halves(controllers, brokers))],
+            Self::Split => majority.map(|id| Fault::Network(NetworkFault::Isolated(id))).collect(),
+            Self::StallingDisks => majority.map(|id| Fault::SlowDisk(id, STALLING_DISK)).collect(),
+        }
+    }
+}
+
+impl NodeFault {
+    fn draw(self, draw: &mut Draw, plan: &Plan, role: Role) -> Fault {
+        let (mut brokers, mut controllers) = plan.node_ids();
+        // The nemesis swaps this node with the one that has the role, which is of the same kind.
+        let node =
+            if role == Role::Controller && plan.controllers > 0 { &mut controllers } else { &mut brokers }.remove(0);
+        let others = [brokers.as_slice(), &controllers].concat();
+        let one_other = vec![draw.choose(&others)];
+        let cut_from = |others| Fault::Network(NetworkFault::Halves(vec![node], others));
+        match self {
+            Self::Down => down(draw, vec![node]),
+            Self::Paused => Fault::Pause(node),
+            Self::Isolated => Fault::Network(draw.choose(&[NetworkFault::Isolated(node), NetworkFault::Mute(node)])),
+            Self::CutFromBrokers => cut_from(brokers),
+            Self::CutFromControllers => cut_from(controllers),
+            Self::OneLinkCut => cut_from(one_other),
+            Self::SlowLinks => {
+                let others = if draw.one_in(4) { one_other } else { others };
+                Fault::Network(NetworkFault::Limited(node, others, SLOWEST_LINK))
+            }
+            Self::SlowDisk => Fault::SlowDisk(node, SLOW_DISK),
+            Self::StallingDisk => Fault::SlowDisk(node, STALLING_DISK),
+        }
+    }
+}
+
+fn down(draw: &mut Draw, nodes: Vec<i32>) -> Fault {
+    if draw.one_in(2) { Fault::Kill(nodes) } else { Fault::PowerLoss(nodes) }
+}
