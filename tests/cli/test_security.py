@@ -111,6 +111,11 @@ def test_quotas(both, entity):
     assert both(describe) == ""
 
 
+def test_quotas_of_addresses(both):
+    both("kafka-configs --alter --ip 192.0.2.7 --add-config connection_creation_rate=20")
+    assert "connection_creation_rate=20.0" in both("kafka-configs --describe --entity-type ips")
+
+
 def test_default_quotas(both):
     for entity in ("--user-defaults", "--entity-type clients --entity-default"):
         assert "default config" in both(f"kafka-configs --alter {entity} --add-config producer_byte_rate=9000000")
@@ -131,7 +136,7 @@ def test_scram_credentials(both):
 def test_refused_quotas_and_credentials(both):
     for line in ("--user u --add-config frob=1", "--user u --add-config producer_byte_rate=soon",
                  "--user u --add-config producer_byte_rate=0", "--user u --add-config controller_mutation_rate=1",
-                 "--user u --delete-config producer_byte_rate", "--ip 10.0.0.1 --add-config connection_creation_rate=1",
+                 "--user u --delete-config producer_byte_rate", "--ip 10.0.0.1 --add-config connection_creation_rate=0",
                  "--client c --add-config SCRAM-SHA-256=[password=p]", "--user u --add-config SCRAM-SHA-256=[p]",
                  "--user-defaults --add-config SCRAM-SHA-256=[password=p]",
                  "--user u --add-config SCRAM-SHA-256=[password=]",

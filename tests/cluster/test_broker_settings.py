@@ -46,7 +46,7 @@ def test_changes_that_would_not_apply_or_would_do_harm_are_refused(make_cluster)
     broker = make_cluster(1).broker(1)
     for setting, reason in [
         (f"listeners=PLAINTEXT://{broker.address}", "restart the broker"),
-        ("max.connection.creation.rate=9", "no effect"),
+        ("transaction.partition.verification.enable=false", "no effect"),
         ("ssl.client.auth=required", "restart the broker"),
         ("listener.name.plaintext.max.connections=5", "no effect"),
         ("unclean.leader.election.enable=true", "not to one broker"),

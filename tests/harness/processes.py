@@ -181,6 +181,12 @@ class Broker:
         except OSError as error:
             return 0, str(error)
 
+    def metric(self, prefix: str) -> float:
+        """The sum of the samples whose lines begin with `prefix`."""
+        status, text = self.get("/metrics", timeout=60)
+        assert status == 200, text
+        return sum(float(line.split()[-1]) for line in text.splitlines() if line.startswith(prefix))
+
     def resident_bytes(self) -> int:
         """The memory that the process holds."""
         for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():

@@ -6,7 +6,7 @@
 mod eviction;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -54,6 +54,7 @@ pub(super) struct Usage {
     pub read_buffer: AtomicUsize,
     /// Unwritten responses, without their file regions.
     pub responses: AtomicUsize,
+    pub is_writing: AtomicBool,
 }
 
 /// Keeps a connection measured. It must be dropped before the socket closes.
@@ -161,7 +162,7 @@ impl Connection {
         if self.is_tls {
             // Behind a full socket, TLS holds what it has read ahead, or a part of a file and its ciphertext.
             bytes += usize::from(received >= MIN_SOCKET_BYTES) * TLS_BUFFER_BYTES / 2;
-            bytes += usize::from(unsent >= MIN_SOCKET_BYTES / 2) * TLS_BUFFER_BYTES * 2;
+            bytes += usize::from(self.usage.is_writing.load(Relaxed)) * TLS_BUFFER_BYTES * 2;
         }
         let progress = (self.usage.transferred.load(Relaxed), unsent);
         if std::mem::replace(&mut self.progress, progress) != progress || bytes == 0 {

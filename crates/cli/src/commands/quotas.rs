@@ -116,6 +116,7 @@ fn row(entity: &QuotaEntity, key: &str, limit: Option<f64>) -> Vec<Value> {
     let name = |kind| json!(entity.get(kind).map(|name| name.as_deref().unwrap_or("<default>")));
     // Whole numbers are shown without a fraction.
     let limit = limit.map(|limit| limit.to_string().parse::<u64>().map_or(json!(limit), Value::from));
+    let key = name("ip").as_str().map_or_else(|| key.to_owned(), |address| format!("{key} of {address}"));
     vec![name(USER), name(CLIENT_ID), json!(key), json!(limit)]
 }
 

@@ -40,8 +40,8 @@ const OPTIONS: &[OptionSpec] = &[
     value("broker", "broker id", "The broker."),
     flag("broker-defaults", "The default of all brokers."),
     value("broker-logger", "broker id", "The broker whose loggers to describe or alter."),
-    flag("ip-defaults", "Vltava's brokers have no quotas for IP addresses."),
-    value("ip", "ip", "Vltava's brokers have no quotas for IP addresses."),
+    flag("ip-defaults", "The default for all IP addresses."),
+    value("ip", "ip", "The IP address."),
     value("group", "group", "The group."),
     value("client-metrics", "name", "The subscription."),
 ];

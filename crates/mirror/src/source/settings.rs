@@ -83,7 +83,7 @@ impl Source {
                 let names: Vec<_> =
                     entry.entity.iter().map(|part| part.entity_name.as_deref().unwrap_or("<default>")).collect();
                 warnings.push(format!(
-                    "quota {} of {} is not copied: Vltava does not have it",
+                    "quota {} of {} is not copied: mirrors copy only byte rates and request percentages",
                     quota.key,
                     names.join("/")
                 ));

@@ -233,11 +233,14 @@ async fn write_all<W: FileSink>(
     backlog: &Backlog,
     idle: Option<Duration>,
 ) -> Result<bool, WriteError> {
-    tokio::select! {
+    backlog.usage.is_writing.store(true, Ordering::Relaxed);
+    let written = tokio::select! {
         biased;
         is_written = write_and_flush(stream, ready, backlog, idle) => Ok(is_written),
         () = backlog.overdue() => Err(WriteError::SlowReader),
-    }
+    };
+    backlog.usage.is_writing.store(false, Ordering::Relaxed);
+    written
 }
 
 async fn write_and_flush<W: FileSink>(
