@@ -138,6 +138,22 @@ def test_a_learners_log_replaces_that_of_a_dedicated_controller(make_cluster, is
     wait_voters(best, {controller.node_id})
 
 
+@pytest.mark.long
+def test_recoveries_from_the_same_backup_keep_the_records_between_them(make_cluster, tmp_path):
+    cluster = make_cluster(2, separate_controller=True)
+    written, (controller,) = filled(cluster), cluster.controllers
+    cluster.destroy()
+    backup = shutil.copytree(controller.data / METADATA, tmp_path / METADATA)
+    for _ in range(3):
+        controller.wipe()
+        offline(controller, "recover", "--from", str(backup))
+        for broker in cluster.brokers:
+            offline(broker, "rejoin")
+        assert_serves(cluster, written)
+        written |= write(cluster)
+        cluster.destroy()
+
+
 def test_interrupted_and_repeated_recoveries_of_a_damaged_log(make_cluster):
     cluster = make_cluster(1)
     written, (node,) = filled(cluster), cluster.brokers

@@ -9,7 +9,7 @@ use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, MetadataOffset, Partition
 
 use crate::features::CONTROLLER_VERSION;
 use crate::remote::{Claim, RemoteRecord};
-use crate::{ClusterImage, ElectionState, MetadataRecord, PartitionRecord};
+use crate::{ClusterImage, ElectionState, MetadataRecord, PartitionChange, PartitionRecord};
 
 /// The broker config with which a recovery pauses retention and compaction, whose settings may be out of date.
 pub const CLEANUP_PAUSED_UNTIL: &str = "vltava.log.cleanup.paused.until.ms";
@@ -19,6 +19,12 @@ const EPOCH_MARGIN: i64 = 1_000_000;
 
 /// A recovery adds this to the next producer id, and continues the metadata offsets at a multiple of it.
 const ID_MARGIN: i64 = 1 << 40;
+
+/// Leader epochs grow by a random part of this too, so that two recoveries from the same log use different ones.
+const EPOCH_SPREAD: u64 = 100_000;
+
+/// The same for producer ids.
+const ID_SPREAD: u64 = 1 << 38;
 
 /// What a recovery knows besides the surviving image.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +63,8 @@ impl Recovery {
     /// The image that follows `surviving`, with its offset and term.
     pub fn image(&self, surviving: &ClusterImage) -> Result<ClusterImage, Exhausted> {
         let margins = 1 + self.unrecorded_recoveries(surviving);
-        let offset = raise_id(count(surviving.offset) * ID_MARGIN, margins)?;
+        let recorded = count(surviving.offset).max(surviving.last_broker_epoch.0 / ID_MARGIN);
+        let offset = raise_id(recorded * ID_MARGIN, margins)?;
         let term = raise_epoch(surviving.term, margins)?.into();
         let mut image = ClusterImage { offset: MetadataOffset(offset), term, ..ClusterImage::default() };
         for mut record in surviving.to_records() {
@@ -79,7 +86,7 @@ impl Recovery {
             image.replay(&record);
         }
         image.replay(&MetadataRecord::BrokerEpochs { last: BrokerEpoch(offset) });
-        let next = ProducerId(raise_id(surviving.next_producer_id.0, margins)?);
+        let next = ProducerId(raise_id(surviving.next_producer_id.0.saturating_add(self.part_of(ID_SPREAD)), margins)?);
         image.replay(&MetadataRecord::ProducerIds { broker_id: BrokerId::NONE, broker_epoch: BrokerEpoch::NONE, next });
         if !self.voters.is_empty() && CONTROLLER_VERSION.level(surviving) >= 1 {
             image.replay(&MetadataRecord::Voters { voters: self.voters.iter().copied().collect() });
@@ -88,6 +95,10 @@ impl Recovery {
             image.replay_all(&unverified_elections(&image));
         }
         Ok(image)
+    }
+
+    const fn part_of(&self, spread: u64) -> i64 {
+        (self.nonce % spread).cast_signed()
     }
 
     /// The surviving log may be a copy from before an earlier recovery, whose epochs the partition logs have used.
@@ -110,10 +121,33 @@ impl Recovery {
         partition.isr.clear();
         partition.eligible_leader_replicas.clear();
         partition.leader_recovering = false;
-        partition.leader_epoch = LeaderEpoch(raise_epoch(partition.leader_epoch.0.into(), margins)?);
+        let leader_epoch = i64::from(partition.leader_epoch.0) + self.part_of(EPOCH_SPREAD);
+        partition.leader_epoch = LeaderEpoch(raise_epoch(leader_epoch, margins)?);
         partition.partition_epoch = PartitionEpoch(raise_epoch(partition.partition_epoch.0.into(), margins)?);
         Ok(())
     }
+}
+
+/// Whether a broker took part in a recovery that `image` does not know of. The broker's last epoch was `last`, and the
+/// image has `registered` for it.
+pub(crate) fn is_forgotten(image: &ClusterImage, registered: BrokerEpoch, last: BrokerEpoch) -> bool {
+    let [registered, last, current] = [registered, last, image.last_broker_epoch].map(|epoch| epoch.0 / ID_MARGIN);
+    registered < current && current <= last && raise_epoch(0, last + 1).is_ok()
+}
+
+/// Skips the leader epochs of the forgotten recoveries up to broker epoch `last`.
+pub(crate) fn skip_forgotten(image: &ClusterImage, last: BrokerEpoch) -> Vec<MetadataRecord> {
+    let [last, current] = [last, image.last_broker_epoch].map(|epoch| epoch.0 / ID_MARGIN);
+    let mut records = vec![MetadataRecord::BrokerEpochs { last: BrokerEpoch((last + 1) * ID_MARGIN) }];
+    for (id, partition) in image.partitions() {
+        let Ok(epoch) = raise_epoch(partition.leader_epoch.0.into(), last + 1 - current) else { continue };
+        let state = ElectionState { unverified_epoch: LeaderEpoch(epoch), ..ElectionState::of(image, id) };
+        let TopicPartition { topic_id, partition } = id;
+        let change = PartitionChange { topic_id, partition, bump_leader_epoch: true, ..PartitionChange::default() };
+        records
+            .extend([MetadataRecord::ElectionState { partition: id, state }, MetadataRecord::PartitionChange(change)]);
+    }
+    records
 }
 
 /// No survivor is known to have every committed record, so a replica must not discard an earlier one unnoticed (ADR 20).

@@ -10,8 +10,10 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, MetadataOffset, TopicPartit
 
 use super::draft::{Draft, error};
 use super::{Controller, ControllerError, Decision, RegisterBroker};
+use crate::elections::ElectionState;
 use crate::image::{BrokerImage, ClusterImage};
 use crate::record::{BrokerRegistration, MetadataRecord};
+use crate::recovery;
 
 impl Controller {
     /// Registers a node. A new incarnation gets a broker epoch above all earlier ones and starts fenced. A repeated
@@ -42,7 +44,14 @@ impl Controller {
 
         // If the previous incarnation is still unfenced here, it is known to be dead or its session has expired.
         set_fenced(&mut draft, request.broker_id);
-        let broker_epoch = BrokerEpoch(image.last_broker_epoch.0.max(image.offset.0) + 1);
+        if existing
+            .is_some_and(|existing| recovery::is_forgotten(image, existing.broker_epoch, request.last_broker_epoch))
+        {
+            for record in recovery::skip_forgotten(&draft.image, request.last_broker_epoch) {
+                draft.push(record);
+            }
+        }
+        let broker_epoch = BrokerEpoch(draft.image.last_broker_epoch.0.max(image.offset.0) + 1);
         draft.push(MetadataRecord::RegisterBroker(registration(request, broker_epoch)));
         match existing {
             Some(existing) if has_lost_all_directories(existing, request) => {
@@ -78,6 +87,13 @@ impl Controller {
             return Err(error(ErrorCode::InvalidRegistration, "The broker id must not be negative."));
         }
         let Some(existing) = image.broker(request.broker_id) else { return Ok(()) };
+        if recovery::is_forgotten(image, existing.broker_epoch, request.last_broker_epoch)
+            && !ElectionState::is_recorded(image)
+        {
+            let message = "This broker took part in a recovery that the metadata log lacks. Stop all nodes, and run \
+                           `vltava quorum recover` again on the recovered node.";
+            return Err(error(ErrorCode::InvalidRegistration, message));
+        }
         // The controller's own process holds the lock on its data directory, so its previous incarnation is dead.
         let is_local = self.config.local_node == Some((request.broker_id, request.incarnation_id));
         if existing.incarnation_id == request.incarnation_id || existing.fenced || is_local {
@@ -213,6 +229,14 @@ fn handle_unclean_shutdown(draft: &mut Draft<'_>, broker_id: BrokerId, is_damage
         update.on_unclean_shutdown(broker_id);
         update.state.damaged.extend(is_damaged.then_some(broker_id));
         draft.apply(update);
+    }
+    // Its other logs may belong to a history that an unverified election has abandoned.
+    for partition in hosted(draft, broker_id, |partition| is_damaged && !partition.is_leader_candidate(broker_id)) {
+        let mut update = draft.update(partition);
+        if update.state.unverified_epoch.value() > 0 {
+            update.state.damaged.push(broker_id);
+            draft.apply(update);
+        }
     }
 }
 
