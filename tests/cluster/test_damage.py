@@ -162,10 +162,42 @@ def test_histories_stay_apart_if_a_restored_voter_and_a_lagging_one_fork_the_met
         writer.write()
         cluster.destroy()
 
+    assert rejoin(cluster, writer, current) == RECORDS_PER_ROUND * PARTITIONS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_controller_paused", [False, True])
+def test_histories_stay_apart_if_the_lagging_voter_was_paused_in_the_isr(cluster, tmp_path, is_controller_paused):
+    create_topic(cluster, TOPIC, PARTITIONS)
+    writer = Writer(cluster)
+    writer.write()
+    controller = cluster.broker(cluster.controller())
+    lagging = controller if is_controller_paused else cluster.others(controller)[0]
+    restored, current = cluster.others(lagging)
+    lagging.pause()
+    damage.snapshot(restored, tmp_path / "snapshot")
+    cluster.brokers.remove(lagging)
+    try:
+        writer.write()
+    finally:
+        cluster.brokers.insert(lagging.node_id - 1, lagging)
+    restored.kill()
+    current.kill()
+    damage.roll_back(restored.data, tmp_path / "snapshot")
+    lagging.resume()
+    restored.start()
+    writer.write()
+    # The paused node's sockets may have received some records of the forgotten history.
+    assert 0 < rejoin(cluster, writer, current) <= RECORDS_PER_ROUND * PARTITIONS
+
+
+def rejoin(cluster, writer, current):
+    """Returns how many acknowledged records are set aside instead of served."""
     offline(current, "rejoin")
     cluster.start().wait_in_sync(TOPIC)
     wait_for("equal logs", lambda: all(logs_are_equal(cluster, partition) for partition in range(PARTITIONS)))
     log = read_all(cluster.bootstrap, TOPIC, PARTITIONS, timeout=60)
     kept = b"".join(path.read_bytes() for path in current.data.glob(f"{TOPIC}-*-stray/*.log"))
     displaced = [value for value, at in writer.acknowledged.items() if log.get(at) != value]
-    assert len(displaced) == RECORDS_PER_ROUND * PARTITIONS and all(value in kept for value in displaced)
+    assert all(value in kept for value in displaced)
+    return len(displaced)

@@ -239,6 +239,7 @@ impl ActiveController {
                 work = next_work(are_requests_next, &mut self.events, &mut ticks, &mut self.requests, batch) => work,
             };
             are_requests_next = !matches!(work, Some(Work::Requests));
+            self.observe_quorum();
             let outcome = match work {
                 None => return Resignation::Stopped,
                 Some(Work::Event(event)) => self.on_event(term, &image, event).await,
@@ -316,7 +317,14 @@ impl ActiveController {
         let Leadership { batch, quorum_observed_at, .. } = &mut self.leadership;
         let is_routine = |waiting: &Request| matches!(&waiting.request, ControllerRequest::Heartbeat(heartbeat) if heartbeat.is_routine());
         if !batch.iter().all(is_routine) || quorum_observed_at.is_none_or(|at| at.elapsed() >= OBSERVATION_INTERVAL) {
-            *quorum_observed_at = Some(Instant::now());
+            let now = *quorum_observed_at.insert(Instant::now());
+            let confirmed_at = metrics::majority_silence(&self.raft).and_then(|silence| now.checked_sub(silence));
+            let mut logs = self.identity.voter_logs.lock();
+            confirmed_at.into_iter().for_each(|at| logs.on_quorum_contact(at));
+            if logs.has_unheard_voter(now) {
+                self.controller.on_voter_unheard();
+            }
+            drop(logs);
             self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
         }
     }
@@ -341,7 +349,6 @@ impl ActiveController {
     /// need not wait for a commit that may take as long as a session.
     async fn decide(&mut self, term: u64, image: &ClusterImage) -> Result<(), Resignation> {
         let now_ms = self.now_ms();
-        self.observe_quorum();
         let mut batch = std::mem::take(&mut self.leadership.batch);
         batch.sort_by_key(|waiting| !matches!(waiting.request, ControllerRequest::Heartbeat(_)));
         let mut scratch = image.clone();

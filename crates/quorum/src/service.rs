@@ -60,7 +60,7 @@ impl RaftHandler for Service {
         if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
             self.leader_contact.record_contact(envelope.sender_id);
             self.election_delay.lock().on_leader_contact(vote, Instant::now());
-            self.identity.voter_logs.lock().on_leader_contact();
+            self.identity.voter_logs.lock().on_leader_contact(Instant::now());
         }
         Ok(wire::appended_to_wire(&response))
     }

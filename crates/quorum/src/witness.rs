@@ -10,6 +10,7 @@
 //!
 //! A voter knows nothing of the time when it was down. After a restart it therefore waits a few seconds for all voters
 //! to answer. If one returns later with committed entries that the leader lacks, [`crate::history`] protects them.
+//! Until all have answered after an outage, the controller assumes such entries, and skips the epochs that they may hold.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,9 @@ const RESPONSE_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a restarted candidate waits for the remaining voters once the first has answered.
 const START_WAIT: Duration = Duration::from_secs(5);
 
+/// A node that had no contact with a quorum for this long may have missed both commits and a rollback.
+const OUTAGE: Duration = Duration::from_secs(3);
+
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// For each other voter's directory, a committed entry that both it and this node have held on disk.
@@ -50,16 +54,37 @@ pub(crate) struct VoterLogs {
     /// The last entry of each voter, and when it was reported.
     responses: BTreeMap<u64, (Option<LogId>, Instant)>,
     reported_at: Option<Instant>,
+    /// When this node last followed a leader, or led a majority.
+    contact_at: Option<Instant>,
+    /// Some voter has not answered since this node restarted or had an outage.
+    has_unheard_voter: bool,
 }
 
 impl VoterLogs {
     pub const fn new(committed_at_start: Option<LogId>) -> Self {
-        Self { committed_at_start, first_response_at: None, responses: BTreeMap::new(), reported_at: None }
+        Self {
+            committed_at_start,
+            first_response_at: None,
+            responses: BTreeMap::new(),
+            reported_at: None,
+            contact_at: None,
+            has_unheard_voter: committed_at_start.is_some(),
+        }
     }
 
     /// A leader has reached this node, so a later election is an ordinary failover.
-    pub const fn on_leader_contact(&mut self) {
+    pub fn on_leader_contact(&mut self, now: Instant) {
         self.committed_at_start = None;
+        self.on_quorum_contact(now);
+    }
+
+    pub fn on_quorum_contact(&mut self, at: Instant) {
+        self.has_unheard_voter = self.has_unheard_voter(at);
+        self.contact_at = self.contact_at.max(Some(at));
+    }
+
+    pub fn has_unheard_voter(&self, now: Instant) -> bool {
+        self.has_unheard_voter || self.contact_at.is_some_and(|at| at + OUTAGE < now)
     }
 
     fn record(&mut self, voter: u64, last: Option<LogId>, now: Instant) {
@@ -104,12 +129,28 @@ pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candi
 
 /// Keeps the record up to date. Sends nothing while the metadata is idle and all voters have caught up.
 pub(crate) async fn run(identity: Arc<Identity>, mut images: watch::Receiver<Arc<ClusterImage>>) {
+    let mut is_current = false;
     loop {
         sleep(INTERVAL).await;
-        if update(&identity).await && images.changed().await.is_err() {
-            return;
+        let Ok(has_changed) = images.has_changed() else { return };
+        images.mark_unchanged();
+        if has_changed || !is_current {
+            is_current = update(&identity).await;
+        }
+        let has_unheard_voter = identity.voter_logs.lock().has_unheard_voter;
+        if has_unheard_voter && identity.may_start_election() && is_no_voter_ahead(&identity).await {
+            identity.voter_logs.lock().has_unheard_voter = false;
         }
     }
+}
+
+/// Whether all voters answer, and none has committed more than this node.
+async fn is_no_voter_ahead(identity: &Identity) -> bool {
+    let ask = |(voter, directory_id)| durable_commit(identity, voter, directory_id);
+    let requests: Vec<_> = other_voters(identity).into_iter().map(ask).collect();
+    let commits = join_all(requests).await;
+    let own = identity.log_store.state().committed;
+    commits.iter().all(|commit| commit.is_some() && *commit <= own)
 }
 
 /// Asks the voters that are not known to hold this node's last committed entry. Returns whether all now are.

@@ -81,9 +81,12 @@ impl<'a> Draft<'a> {
     }
 
     /// How many leader epochs to skip, if an absent replica may have used them in a history that the quorum has lost.
-    pub(super) fn fork_margin(&self, replicas: &[BrokerId]) -> Option<i32> {
-        let is_any_unheard = replicas.iter().any(|replica| !self.has_reported_offline_logs(*replica));
-        Some(self.sessions.fork_margin).filter(|margin| *margin > 0 && is_any_unheard)
+    pub(super) fn fork_margin(&self, replicas: &[BrokerId], is_new_isr: bool) -> Option<i32> {
+        let is_absent = |replica: &BrokerId| {
+            (is_new_isr && !self.has_reported_offline_logs(*replica))
+                || (self.sessions.may_be_forked && !self.image.is_live(*replica))
+        };
+        Some(self.sessions.fork_margin).filter(|margin| *margin > 0 && replicas.iter().any(is_absent))
     }
 
     /// Whether the broker is in controlled shutdown. It may not know yet that its leaderships have moved.

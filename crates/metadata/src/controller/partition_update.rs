@@ -111,14 +111,14 @@ impl PartitionUpdate {
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
         self.update_elr(draft.min_insync_replicas(partition.topic_id, &self.target));
         self.target.leader = self.eligible_leader(draft);
-        if self.target.isr.is_empty()
-            && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft))
-        {
+        let is_new_isr = self.target.isr.is_empty();
+        if is_new_isr && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft)) {
             self.start_isr(leader, draft);
         }
+        let has_skipped = self.skip_forgotten_epochs(draft, is_new_isr);
         self.remember_last_leader();
         let election_record = self.election_record(&draft.image);
-        election_record.into_iter().chain(self.into_change().map(MetadataRecord::PartitionChange)).collect()
+        election_record.into_iter().chain(self.into_change(has_skipped).map(MetadataRecord::PartitionChange)).collect()
     }
 
     /// Completes a reassignment once enough target replicas are in the ISR and no removing replica is.
@@ -214,12 +214,22 @@ impl PartitionUpdate {
         let target = &mut self.target;
         target.leader = Some(leader);
         target.isr.push(leader);
-        if let Some(margin) = draft.fork_margin(&target.replicas) {
-            self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
-        }
         let can_commit = draft.min_insync_replicas(self.partition.topic_id, target) == 1;
         target.eligible_leader_replicas.retain(|replica| *replica != leader && !can_commit);
         target.last_known_eligible_replicas.retain(|replica| *replica != leader && !can_commit);
+    }
+
+    /// Before the partition continues without a replica, skips the epochs that a forgotten history may have given to it.
+    /// Returns whether it did.
+    fn skip_forgotten_epochs(&mut self, draft: &Draft<'_>, is_new_isr: bool) -> bool {
+        let (before, target) = (&self.before, &self.target);
+        let has_changed = is_new_isr || target.leader != before.leader || target.isr.len() < before.isr.len();
+        let margin = draft.fork_margin(&target.replicas, is_new_isr);
+        // The upper half is left to ordinary elections.
+        let has_room = target.leader_epoch.value() < i32::MAX / 2;
+        let Some(margin) = margin.filter(|_| has_changed && has_room && target.leader.is_some()) else { return false };
+        self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
+        true
     }
 
     /// Drops what the new ISR has made obsolete. Returns the election state as a record if it has changed.
@@ -246,7 +256,7 @@ impl PartitionUpdate {
         self.target.last_known_leader = last_leader.filter(|leader| is_leaderless && !self.lost.contains(leader));
     }
 
-    fn into_change(self) -> Option<PartitionChange> {
+    fn into_change(self, has_skipped_epochs: bool) -> Option<PartitionChange> {
         fn changed<T: Clone + PartialEq>(before: &T, target: &T) -> Option<T> {
             (before != target).then(|| target.clone())
         }
@@ -271,7 +281,7 @@ impl PartitionUpdate {
             removing_replicas: changed(&before.removing_replicas, &target.removing_replicas),
             leader: changed(&before.leader, &target.leader),
             leader_recovering: changed(&before.leader_recovering, &target.leader_recovering),
-            bump_leader_epoch: before.leader != target.leader || loses_a_replica,
+            bump_leader_epoch: before.leader != target.leader || loses_a_replica || has_skipped_epochs,
         })
     }
 }

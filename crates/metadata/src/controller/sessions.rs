@@ -68,11 +68,13 @@ pub(super) struct Sessions {
     now_ms: i64,
     /// How many leader epochs or blocks of producer ids to skip. 0 unless a voter is missing.
     pub(super) fork_margin: i32,
+    /// The quorum was down and has returned without a voter, so even an ISR may be out of date.
+    pub(super) may_be_forked: bool,
 }
 
 impl Sessions {
     pub(super) fn clear(&mut self, now_ms: i64) {
-        *self = Self { sessions: BTreeMap::new(), since_ms: now_ms, now_ms, fork_margin: 0 };
+        *self = Self { since_ms: now_ms, now_ms, ..Self::default() };
     }
 
     pub(super) fn set_now(&mut self, now_ms: i64) {

@@ -112,10 +112,17 @@ impl VoterChange {
 }
 
 impl Controller {
+    /// Records that a voter has not been heard from since the quorum was last down. That holds until
+    /// [`Controller::observe_quorum`] finds all voters live.
+    pub const fn on_voter_unheard(&mut self) {
+        self.sessions.may_be_forked = true;
+    }
+
     /// Sets the members on which the next requests are decided.
     pub fn observe_quorum(&mut self, members: BTreeMap<BrokerId, QuorumMember>) {
         let mut voters = members.values().filter(|member| member.is_voter).zip(1..);
-        let missing = voters.find(|(voter, _)| !voter.is_live && !voter.is_caught_up);
+        let missing = voters.find(|(voter, _)| !voter.is_live && (!voter.is_caught_up || self.sessions.may_be_forked));
+        self.sessions.may_be_forked &= missing.is_some();
         self.sessions.fork_margin = missing.map_or(0, |(_, rank)| rank * FORK_MARGIN);
         self.quorum = members;
     }
