@@ -14,7 +14,7 @@ pub(crate) struct FollowerLinks {
     streams: Mutex<BTreeMap<BrokerId, Arc<()>>>,
     /// Each with the time at which writes last waited for it.
     suspects: Mutex<BTreeMap<BrokerId, (SuspectFollower, i64)>>,
-    /// Spares acknowledgements the lock.
+    /// Spares each frame the lock and the clock.
     has_suspects: AtomicBool,
 }
 
@@ -24,11 +24,11 @@ impl FollowerLinks {
         Arc::clone(self.streams.lock().entry(follower).or_default())
     }
 
-    pub fn on_acknowledged(&self, follower: BrokerId, now_ms: i64) {
+    pub fn on_frame(&self, follower: BrokerId, now_ms: impl FnOnce() -> i64) {
         if self.has_suspects.load(Ordering::Relaxed)
             && let Some((suspect, _)) = self.suspects.lock().get_mut(&follower)
         {
-            suspect.on_heard(now_ms);
+            suspect.on_heard(now_ms());
         }
     }
 

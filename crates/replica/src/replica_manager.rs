@@ -451,8 +451,7 @@ impl ReplicaManager {
 
 impl ReplicaHandler for ReplicaManager {
     async fn follow(&self, hello: Hello, frames: FollowerFrames, updates: mpsc::Sender<LeaderFrame>) {
-        let _open = self.context.follower_links.on_stream_opened(hello.follower);
-        self.peer_requests.serve_follower(hello, frames, updates).await;
+        self.peer_requests.serve_follower(&self.context, hello, frames, updates).await;
     }
 }
 

@@ -94,8 +94,9 @@ pub(crate) fn serve<'a>(
     partition: &'a (dyn Fn(TopicPartition) -> Option<Arc<Partition>> + Sync),
     throttle: Throttle<'a>,
     high_watermark_delay: Duration,
+    on_frame: &'a (dyn Fn() + Sync),
 ) -> BoxFuture<'a, ()> {
-    Box::pin(exchange(hello, frames, memory, partition, throttle, high_watermark_delay))
+    Box::pin(exchange(hello, frames, memory, partition, throttle, high_watermark_delay, on_frame))
 }
 
 async fn exchange(
@@ -105,6 +106,7 @@ async fn exchange(
     partition: &(dyn Fn(TopicPartition) -> Option<Arc<Partition>> + Sync),
     throttle: Throttle<'_>,
     high_watermark_delay: Duration,
+    on_frame: &(dyn Fn() + Sync),
 ) {
     let stream = FollowerStream::new(hello.follower, hello.credit_bytes);
     let replies = frames.replies();
@@ -112,6 +114,7 @@ async fn exchange(
         loop {
             match frames.next_with_flow().await {
                 Some(Ok((frame, flow))) => {
+                    on_frame();
                     if let Some(flow) = flow {
                         stream.on_flow(flow);
                     }

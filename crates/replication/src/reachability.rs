@@ -1,7 +1,7 @@
 //! Tells a follower that is cut off from one that is only slow.
 //!
 //! A late acknowledgement proves nothing: the link may be narrow, or every disk busy. A leader therefore probes the
-//! follower, and any acknowledgement for any partition outweighs a failed probe.
+//! follower, and any frame of any of its streams outweighs a failed probe.
 
 /// How long a probe may take. It covers a connection with TLS and SASL at 300 ms a round trip.
 pub const FOLLOWER_PROBE_TIMEOUT_MS: i64 = 2_500;
@@ -26,7 +26,7 @@ pub enum Reachability {
 /// What a broker has learned about a follower since writes began to wait for it. Times are monotonic milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct SuspectFollower {
-    /// The last acknowledgement or answer to a probe.
+    /// The last frame or answer to a probe.
     heard_ms: i64,
     had_stream_ms: i64,
     probed_ms: i64,

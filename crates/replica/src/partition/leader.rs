@@ -268,8 +268,6 @@ impl Partition {
         dirty: &Arc<DirtySet>,
     ) -> Result<(), ErrorCode> {
         let Acknowledge { id, log_end_offset, durable_offset, log_start_offset } = *acknowledge;
-        let now_ms = self.context.now_ms();
-        self.context.follower_links.on_acknowledged(follower, now_ms);
         let mut guard = self.state.lock();
         let state = &mut *guard;
         if state.streams.get(&follower).is_some_and(|stream| !stream.is(dirty, id)) {
@@ -281,8 +279,9 @@ impl Partition {
         let low_watermark = leader.low_watermark(own_log_start);
         leader.on_follower_log_start(follower, log_start_offset).map_err(FollowerError::code)?;
         let has_low_watermark_moved = leader.low_watermark(own_log_start) != low_watermark;
-        let actions =
-            leader.on_acknowledged(follower, log_end_offset, durable_offset, now_ms).map_err(FollowerError::code)?;
+        let actions = leader
+            .on_acknowledged(follower, log_end_offset, durable_offset, self.context.now_ms())
+            .map_err(FollowerError::code)?;
         self.execute_leader_actions(&mut guard, actions);
         if has_low_watermark_moved {
             self.wake_waiters(&guard);

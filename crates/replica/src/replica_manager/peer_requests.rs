@@ -17,7 +17,7 @@ use vltava_types::{BrokerId, ErrorCode};
 use super::dynamic_config::DynamicConfig;
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
-use crate::partition::Partition;
+use crate::partition::{Partition, PartitionContext};
 use crate::quota::Quota;
 use crate::replica_stream::{self, Rates, Throttle};
 
@@ -43,7 +43,13 @@ impl PeerRequests {
     }
 
     /// Serves one follower's replica stream until it ends.
-    pub async fn serve_follower(&self, hello: Hello, frames: FollowerFrames, updates: mpsc::Sender<LeaderFrame>) {
+    pub async fn serve_follower(
+        &self,
+        context: &PartitionContext,
+        hello: Hello,
+        frames: FollowerFrames,
+        updates: mpsc::Sender<LeaderFrame>,
+    ) {
         if !self.is_recipient(hello.leader, &hello.cluster_id) {
             tracing::warn!(?hello, "rejected a replica stream that is addressed to another broker");
             return;
@@ -58,7 +64,9 @@ impl PeerRequests {
         let has_follower_reads = self.broker.config.replication.replica_selector == ReplicaSelector::RackAware;
         let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
         let memory = self.broker.stream_memory.share();
-        replica_stream::serve(&hello, frames, memory, &|id| self.partitions.get(id), throttle, delay).await;
+        let _open = context.follower_links.on_stream_opened(hello.follower);
+        let on_frame = || context.follower_links.on_frame(hello.follower, || context.now_ms());
+        replica_stream::serve(&hello, frames, memory, &|id| self.partitions.get(id), throttle, delay, &on_frame).await;
         // This ends the response.
         drop(updates);
     }

@@ -1,0 +1,181 @@
+"""Brokers that reach the controller, but are cut from the other replicas or have a slow disk."""
+
+import json
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from conftest import create_topic
+from harness import wire
+from harness.history import RunningProducer, check, read_all
+from harness.links import Links, linked_cluster
+from harness.processes import Cluster, binary, wait_for
+from harness.slow_disk import SlowDisks
+from harness.small_disk import SmallDisk
+
+TOPIC = "orders"
+#: Longer than any detection takes.
+QUIET_SECONDS = 10
+
+
+class Scene:
+    """Three brokers with one partition, and a dedicated controller that rebalances leaders every second."""
+
+    def __init__(self, cluster: Cluster, links: Links, disks: SlowDisks):
+        self.cluster, self.links, self.disks = cluster, links, disks
+        create_topic(cluster.start(), TOPIC)
+        self.leader = cluster.leader(TOPIC).node_id
+        self.followers = sorted({1, 2, 3} - {self.leader})
+        self.producer = RunningProducer(cluster.bootstrap, TOPIC, per_second=50)
+
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Afterwards, the log must have every acknowledged record once."""
+        self.producer.start()
+        try:
+            self.wait_for_write()
+            yield
+        finally:
+            self.links.heal()
+            for node_id in (1, 2, 3):
+                self.disks.delay(node_id, 0)
+            self.producer.stop()
+        check(self.producer, read_all(self.cluster.bootstrap, TOPIC, 1), [])
+
+    def wait_for_write(self) -> None:
+        now = time.monotonic()
+        wait_for("an acknowledged write", lambda: self.producer.produced_after(now, 0))
+
+    def seconds_until_writes_avoid(self, node_id: int) -> float:
+        began = time.monotonic()
+        others = {1, 2, 3} - {node_id}
+        observer = self.cluster.broker(min(others))
+        wait_for(f"an ISR without broker {node_id}",
+                 lambda: set(self.cluster.topic_as_known_by(observer, TOPIC).get(0, {}).get("isr", [])) == others, 60)
+        self.wait_for_write()
+        return time.monotonic() - began
+
+    def metric(self, name: str) -> dict[int, int]:
+        """The values other than 0, by broker."""
+        pages = {broker.node_id: broker.get("/metrics", 30)[1] for broker in self.cluster.running()}
+        values = {node_id: int(re.findall(rf"^vltava_{name} (\d+)", page, re.M)[0]) for node_id, page in pages.items()}
+        return {node_id: value for node_id, value in values.items() if value}
+
+    def assert_no_reaction(self) -> None:
+        time.sleep(QUIET_SECONDS)
+        assert self.metric("leader_handovers_total") == {}
+        assert not any("removing a follower" in broker.log_text() for broker in self.cluster.brokers)
+
+
+@pytest.fixture
+def scene(tmp_path, request) -> Iterator[Scene]:
+    # Neither lag nor a busy machine may remove a replica here.
+    settings = {"replica_lag_time_max_ms": "600000", "broker_session_timeout_ms": "5000",
+                "leader_imbalance_check_interval_seconds": "1", "offsets_topic_num_partitions": "1",
+                **getattr(request, "param", {})}
+    # In memory, the healthy disks are fast whatever else the machine writes.
+    memory = SmallDisk(tmp_path / "nodes", 2048)
+    request.addfinalizer(memory.unmount)
+    with linked_cluster(memory.path, controllers=1, **settings) as (cluster, links):
+        yield Scene(cluster, links, SlowDisks(tmp_path, cluster.brokers))
+        if getattr(request.node, "failed_in_call", False):
+            cluster.print_logs()
+
+
+def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
+    with scene.writing():
+        scene.links.cut(scene.leader, scene.followers)
+        report(f"writes resumed after {scene.seconds_until_writes_avoid(scene.leader):.1f} s")
+        doctor = [binary(), "doctor", "--bootstrap-server", scene.cluster.bootstrap, "--output", "json"]
+
+        def advice() -> list[str]:
+            findings = json.loads(subprocess.run(doctor, capture_output=True, check=False).stdout)
+            return [finding["fix"] for finding in findings if finding["problem"].startswith("under-replicated")]
+
+        assert f"check broker {scene.leader} for" in wait_for("the doctor's finding", advice)[0]
+    scene.cluster.wait_in_sync(TOPIC)
+    assert scene.metric("leader_handovers_total") == {scene.leader: 1}
+
+
+def test_writes_avoid_a_leader_with_a_slow_disk(scene, report):
+    with scene.writing():
+        scene.disks.delay(scene.leader, 500)
+        report(f"writes avoided the disk after {scene.seconds_until_writes_avoid(scene.leader):.1f} s")
+        assert scene.metric("slow_log_dirs") == {scene.leader: 1}
+        assert scene.metric("leader_handovers_total") == {scene.leader: 1}
+        # The slow replica rejoins when it is needed.
+        scene.cluster.broker(scene.followers[0]).kill()
+        scene.seconds_until_writes_avoid(scene.followers[0])
+
+
+@pytest.mark.long
+def test_a_slow_follower_stays_out_until_its_disk_recovers(scene, report):
+    slow = scene.followers[0]
+    with scene.writing():
+        scene.disks.delay(slow, 500)
+        report(f"writes avoided the disk after {scene.seconds_until_writes_avoid(slow):.1f} s")
+        time.sleep(2 * QUIET_SECONDS)
+        assert scene.cluster.broker(scene.leader).log_text().count("isr changed") == 1
+        scene.disks.delay(slow, 0)
+        scene.cluster.wait_in_sync(TOPIC)
+        assert scene.metric("slow_log_dirs") == {}
+
+
+@pytest.mark.long
+def test_a_follower_that_is_cut_from_its_leader_leaves_the_isr(scene, report):
+    with scene.writing():
+        scene.links.cut(scene.leader, scene.followers[0])
+        report(f"writes resumed after {scene.seconds_until_writes_avoid(scene.followers[0]):.1f} s")
+    scene.cluster.wait_in_sync(TOPIC)
+    assert scene.metric("leader_handovers_total") == {}
+
+
+@pytest.mark.long
+def test_an_idle_partition_is_left_alone(scene):
+    scene.links.cut(scene.leader, scene.followers)
+    scene.assert_no_reaction()
+
+
+@pytest.mark.long
+def test_distant_brokers_and_equally_slow_disks_are_left_alone(scene):
+    with scene.writing():
+        scene.links.delay(scene.followers[0], round_trip_ms=300)
+        scene.assert_no_reaction()
+        scene.links.delay(scene.links.nodes, round_trip_ms=300)
+        for node_id in (1, 2, 3):
+            scene.disks.delay(node_id, 500)
+        scene.assert_no_reaction()
+
+
+@pytest.mark.long
+def test_a_batch_that_takes_seconds_on_narrow_links_is_left_alone(scene):
+    for follower in scene.followers:
+        scene.links.limit(scene.leader, follower, mbit_per_second=1)
+    with scene.cluster.broker(scene.leader).connect(60) as connection:
+        assert wire.produce(connection, TOPIC, 0, wire.record_batch([bytes(900_000)]), timeout_ms=50_000)[0] == "NONE"
+    scene.assert_no_reaction()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scene", [{"broker_session_timeout_ms": "30000"}], indirect=True)
+def test_dead_followers_get_no_leadership_before_they_are_fenced(scene):
+    with scene.writing():
+        for follower in scene.followers:
+            scene.links.cut(follower, [scene.leader, scene.cluster.controllers[0].node_id])
+        scene.assert_no_reaction()
+
+
+@pytest.mark.long
+def test_a_slow_leader_serves_while_the_quorum_is_away(scene):
+    with scene.writing():
+        scene.cluster.controllers[0].kill()
+        scene.disks.delay(scene.leader, 500)
+        wait_for("a failed handover", lambda: "did not decide" in scene.cluster.broker(scene.leader).log_text())
+        time.sleep(QUIET_SECONDS)
+        scene.wait_for_write()
+        scene.cluster.controllers[0].start()
+        scene.seconds_until_writes_avoid(scene.leader)

@@ -1,0 +1,23 @@
+"""Nodes whose syncs can be slowed down while they run. Needs a C compiler."""
+
+import subprocess
+from pathlib import Path
+
+from .processes import Broker
+
+
+class SlowDisks:
+    """Create it before the nodes start."""
+
+    def __init__(self, directory: Path, nodes: list[Broker]):
+        library = directory / "slow_disk.so"
+        subprocess.run(["cc", "-Wall", "-shared", "-fPIC", "-o", library, Path(__file__).with_suffix(".c")], check=True)
+        self.files = {node.node_id: directory / f"disk-delay-{node.node_id}" for node in nodes}
+        for node in nodes:
+            preload = ("env", f"LD_PRELOAD={library}", f"SLOW_DISK_FILE={self.files[node.node_id]}")
+            node.home = node.home._replace(enter=(*node.home.enter, *preload))
+            # io_uring bypasses the C library.
+            node.settings["vltava.io.uring.enable"] = "false"
+
+    def delay(self, node_id: int, sync_ms: int) -> None:
+        self.files[node_id].write_bytes(bytes(sync_ms))
