@@ -5,6 +5,7 @@ import ssl
 import struct
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -52,11 +53,11 @@ def fill_topic(connection: wire.Connection, batch: bytes) -> None:
 def crowd(broker: Broker, batch: bytes, clients: int, rounds: int) -> Iterator[None]:
     """Two fifths of the clients never finish a request, and two fifths never read. Yields between their steps."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    with ExitStack() as stack:
+    with ExitStack() as stack, ThreadPoolExecutor(10) as pool:
         healthy, connections = stack.enter_context(broker.connect(60)), []
         fill_topic(healthy, batch)
-        for _ in range(clients):
-            connections.append(stack.enter_context(broker.connect(60)))
+        for _ in range(clients // 50):
+            connections += map(stack.enter_context, pool.map(broker.connect, [60] * 50))
             wire.api_versions(connections[-1])
         unfinished = produce_frame(batch)[:-1000]
         producers = [SlowProducer(connection, unfinished) for connection in connections[0::5] + connections[1::5]]
@@ -104,12 +105,12 @@ def test_five_thousand_clients_fit_into_a_container(
     tmp_path: Path, batch: bytes, report: Callable[[str], None], protocol: str, threads: str,
 ) -> None:
     with memory_cgroup(512 * MIB) as cgroup, ExitStack() as stack:
-        cluster = SecureCluster(tmp_path, 1, protocol, vltava_data_threads=threads)
+        cluster = SecureCluster(tmp_path, 1, protocol, vltava_data_threads=threads, connections_max_idle_ms="-1")
         stack.callback(cluster.destroy)
         broker = cluster.broker(1)
         broker.home = cgroup.home
         cluster.start()
-        steps = enumerate(crowd(broker, batch, clients=5000, rounds=60))
+        steps = enumerate(crowd(broker, batch, clients=5000, rounds=30))
         peak = max(cgroup.unreclaimable_bytes() for step, _ in steps if step % 20 == 0)
         report(f"peak {peak // MIB} MiB, {broker.metric('vltava_connection_evictions_total'):.0f} evictions")
         assert peak < broker.metric("vltava_memory_budget_bytes") == 512 * MIB

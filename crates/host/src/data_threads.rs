@@ -9,7 +9,7 @@ mod watchdog;
 
 use std::cell::Cell;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -24,7 +24,7 @@ static THREADS: OnceLock<Vec<DataThread>> = OnceLock::new();
 
 struct DataThread {
     runtime: Runtime,
-    watchdog: Arc<Watchdog>,
+    watchdog: Watchdog,
 }
 
 thread_local! {
@@ -40,15 +40,14 @@ pub fn start(count: usize) -> io::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let count = if count == 0 { (cores - 1).clamp(1, MAX_DEFAULT_COUNT) } else { count };
     let build = |index| {
-        let mut builder = Builder::new_multi_thread();
-        let watchdog = Watchdog::install(&mut builder);
-        builder
+        let name = format!("data-{index}");
+        Builder::new_multi_thread()
             .worker_threads(1)
-            .thread_name(format!("data-{index}"))
+            .thread_name(&name)
             .on_thread_start(move || CURRENT.set(index))
             .enable_all()
             .build()
-            .map(|runtime| DataThread { runtime, watchdog })
+            .map(|runtime| DataThread { runtime, watchdog: Watchdog::new(name) })
     };
     let threads = (0..count).map(build).collect::<io::Result<_>>()?;
     THREADS.get_or_init(|| threads);
@@ -96,6 +95,5 @@ where
 /// it periodically.
 #[must_use]
 pub fn stalled_for() -> Duration {
-    let threads = THREADS.get().into_iter().flatten();
-    threads.map(|thread| thread.watchdog.check(&thread.runtime, Instant::now())).max().unwrap_or_default()
+    watchdog::check(THREADS.get().map_or(&[][..], Vec::as_slice), Instant::now())
 }

@@ -18,6 +18,10 @@ const FREE_LOGIN_BYTES: usize = 16 << 10;
 
 const FAST_BYTES_PER_SECOND: f64 = 256.0 * 1024.0;
 
+/// A crowd may begin its frames quickly and then stall. It leaves the queue for new connections after this long, so that
+/// later connections do not wait for all of it. Stalled holders are closed sooner.
+const NEW_POOL_TIMEOUT: Duration = Duration::from_secs(12);
+
 pub(crate) struct FramePools {
     /// A frame up to this length needs no reservation. A longer one reserves once this much of it has arrived.
     pub(super) free_bytes: usize,
@@ -64,7 +68,16 @@ impl FramePools {
         if let Some(share) = allowed.iter().find_map(|pool| pool.try_take(bytes)) {
             return share;
         }
-        let waits = select_all(allowed.iter().map(|pool| Box::pin(pool.wait_for(bytes))));
+        let wait = |index: usize| async move {
+            let share = allowed[index].wait_for(bytes);
+            if index != Speed::New as usize {
+                return share.await;
+            }
+            let share = tokio::time::timeout(NEW_POOL_TIMEOUT, share).await;
+            let Ok(share) = share else { return std::future::pending().await };
+            share
+        };
+        let waits = select_all((0..allowed.len()).map(wait).map(Box::pin));
         waits.await.0
     }
 

@@ -1,108 +1,119 @@
 //! Tells a blocked data thread from a busy one.
 //!
-//! A thread is blocked if it does not run a probe, completes no other work, and sleeps in the kernel at every check.
+//! A data thread is late if it has neither run a probe nor completed other work since the last check. Late threads are
+//! blocked only while none of them is runnable, because one that waits for a CPU may hold a lock that the others need.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
-/// A runnable thread that completes nothing for this long is in an endless loop, and counts as blocked from then on.
-const MAX_BUSY: Duration = Duration::from_secs(60);
+use super::DataThread;
+
+/// A thread that is late for this long counts as blocked from then on, even if it is in an endless loop.
+const MAX_LATE: Duration = Duration::from_secs(60);
 
 /// Watches a runtime with one worker.
-#[derive(Default)]
 pub(super) struct Watchdog {
-    /// The worker's thread, which changes in [`crate::task::block_in_place`].
-    #[cfg_attr(vltava_sim, allow(dead_code, reason = "the simulator starts no threads"))]
-    thread_id: AtomicU32,
-    is_probing: AtomicBool,
-    last: Mutex<Option<Progress>>,
+    /// All threads of the runtime have it. [`crate::task::block_in_place`] can make any of them the worker.
+    thread_name: String,
+    is_probing: Arc<AtomicBool>,
+    last: Mutex<Progress>,
 }
 
 struct Progress {
     /// Tokio updates it after every few dozen tasks.
     busy: Duration,
     at: Instant,
-    runnable_at: Instant,
+    blocked_since: Instant,
+}
+
+/// The longest time for which one of `threads` has been blocked.
+pub(super) fn check(threads: &[DataThread], now: Instant) -> Duration {
+    // Read first: a worker that becomes idle after this has run its probe.
+    let is_any_probing = threads.iter().any(|thread| thread.watchdog.is_probing.load(Relaxed));
+    let runnable = if is_any_probing { runnable_threads() } else { Vec::new() };
+    let late: Vec<_> = threads.iter().filter(|thread| thread.watchdog.probe(&thread.runtime, now)).collect();
+    let needs_cpu = late.iter().any(|thread| runnable.contains(&thread.watchdog.thread_name));
+    let blocked_for = |thread: &DataThread| {
+        let mut last = thread.watchdog.last();
+        if needs_cpu && now - last.at < MAX_LATE {
+            last.blocked_since = now;
+        }
+        now - last.blocked_since
+    };
+    late.into_iter().map(blocked_for).max().unwrap_or_default()
 }
 
 impl Watchdog {
-    pub(super) fn install(builder: &mut Builder) -> Arc<Self> {
-        let watchdog = Arc::new(Self::default());
-        let unparked = Arc::clone(&watchdog);
-        builder.on_thread_unpark(move || unparked.record_thread());
-        watchdog
+    pub(super) fn new(thread_name: String) -> Self {
+        let now = Instant::now();
+        let last = Mutex::new(Progress { busy: Duration::ZERO, at: now, blocked_since: now });
+        Self { thread_name, is_probing: Arc::default(), last }
     }
 
-    /// For how long the worker has been blocked.
-    pub(super) fn check(self: &Arc<Self>, runtime: &Runtime, now: Instant) -> Duration {
-        // Read first: a worker that goes to sleep after this has run the probe.
-        let is_runnable = self.is_probing.load(Relaxed) && self.is_runnable();
+    /// Sends a probe unless one is pending. Returns whether the worker is late.
+    fn probe(&self, runtime: &Runtime, now: Instant) -> bool {
         let busy = runtime.metrics().worker_total_busy_duration(0);
-        let has_answered = !self.is_probing.swap(true, Relaxed);
-        if has_answered {
-            let watchdog = Arc::clone(self);
-            runtime.spawn(async move {
-                watchdog.record_thread();
-                watchdog.is_probing.store(false, Relaxed);
-            });
+        let is_pending = self.is_probing.swap(true, Relaxed);
+        if !is_pending {
+            let is_probing = Arc::clone(&self.is_probing);
+            runtime.spawn(async move { is_probing.store(false, Relaxed) });
         }
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        last.take_if(|last| has_answered || last.busy != busy);
-        let last = last.get_or_insert(Progress { busy, at: now, runnable_at: now });
-        if is_runnable && now - last.at < MAX_BUSY {
-            last.runnable_at = now;
+        let mut last = self.last();
+        let is_late = is_pending && last.busy == busy;
+        if !is_late {
+            *last = Progress { busy, at: now, blocked_since: now };
         }
-        now - last.runnable_at
+        is_late
     }
 
-    fn record_thread(&self) {
-        #[cfg(not(vltava_sim))]
-        {
-            thread_local!(static ID: u32 = crate::os::thread_id().unwrap_or(0));
-            self.thread_id.store(ID.with(|id| *id), Relaxed);
-        }
+    fn last(&self) -> MutexGuard<'_, Progress> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    fn is_runnable(&self) -> bool {
-        #[cfg(not(vltava_sim))]
-        return crate::os::is_runnable(self.thread_id.load(Relaxed));
-        #[cfg(vltava_sim)]
-        return false;
-    }
+fn runnable_threads() -> Vec<String> {
+    #[cfg(not(vltava_sim))]
+    return crate::os::runnable_threads();
+    #[cfg(vltava_sim)]
+    return Vec::new();
 }
 
 #[cfg(all(test, target_os = "linux", not(vltava_sim), not(feature = "portable")))]
 mod tests {
-    use std::sync::mpsc::{Receiver, TryRecvError, channel};
+    use std::sync::mpsc::{Sender, TryRecvError, channel};
 
     use super::*;
 
-    /// The seconds of stall that are reported after 0, 10 and 70 s of `work`.
-    fn stalls(is_runnable: bool, work: fn(Receiver<()>)) -> [u64; 3] {
-        let mut builder = Builder::new_multi_thread();
-        let watchdog = Watchdog::install(&mut builder);
-        let runtime = builder.worker_threads(1).build().unwrap();
-        let (_running, stopped) = channel();
-        let (on_worker, (started, has_started)) = (Arc::clone(&watchdog), channel());
+    /// A thread that computes or sleeps until the sender is dropped.
+    fn occupied(name: &str, computes: bool) -> (DataThread, Sender<()>) {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).thread_name(name).build().expect("a runtime");
+        let ((running, stopped), (started, has_started)) = (channel(), channel());
         runtime.spawn(async move {
-            on_worker.record_thread();
-            started.send(()).unwrap();
-            work(stopped);
+            started.send(()).expect("the other thread runs");
+            while computes && stopped.try_recv() == Err(TryRecvError::Empty) {}
+            stopped.recv()
         });
-        has_started.recv().unwrap();
-        while (0..100).any(|_| watchdog.is_runnable() != is_runnable) {
-            std::thread::yield_now();
-        }
+        has_started.recv().expect("the other thread runs");
+        while (0..100).any(|_| runnable_threads().iter().any(|runnable| runnable == name) != computes) {}
+        (DataThread { runtime, watchdog: Watchdog::new(name.to_owned()) }, running)
+    }
+
+    /// The seconds of stall that are reported after 0, 10 and 70 s.
+    fn stalls(names: &[&str]) -> [u64; 3] {
+        let (threads, _running): (Vec<_>, Vec<_>) =
+            names.iter().map(|name| occupied(name, *name == "computes")).unzip();
         let start = Instant::now();
-        [0, 10, 70].map(|seconds| watchdog.check(&runtime, start + Duration::from_secs(seconds)).as_secs())
+        [0, 10, 70].map(|seconds| check(&threads, start + Duration::from_secs(seconds)).as_secs())
     }
 
     #[test]
     fn a_sleeping_worker_is_stalled_and_a_computing_one_only_after_a_minute() {
-        assert_eq!(stalls(false, |stopped| _ = stopped.recv()), [0, 10, 70]);
-        assert_eq!(stalls(true, |stopped| while stopped.try_recv() == Err(TryRecvError::Empty) {}), [0, 0, 60]);
+        assert_eq!(stalls(&["sleeps"]), [0, 10, 70]);
+        assert_eq!(stalls(&["computes"]), [0, 0, 60]);
+        assert_eq!(stalls(&["sleeps", "computes"]), [0, 0, 60]);
     }
 }

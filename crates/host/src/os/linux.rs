@@ -83,13 +83,12 @@ pub fn limit_socket(socket: RawFd, limit: Limit) {
     }
 }
 
-/// The calling thread's id in `/proc`.
-pub fn thread_id() -> Option<u32> {
-    std::fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
-}
-
-/// Whether a thread of this process is running or waits for a CPU.
-pub fn is_runnable(thread_id: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('R'))
+/// The names of this process's threads that are running or wait for a CPU.
+pub fn runnable_threads() -> Vec<String> {
+    let runnable = |thread: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        fields.starts_with('R').then(|| name.to_owned())
+    };
+    std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(runnable).collect()
 }

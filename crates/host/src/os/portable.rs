@@ -73,12 +73,7 @@ pub fn socket_memory(_socket: RawFd) -> (usize, usize) {
 /// Buffers that cannot be measured are left to the system.
 pub fn limit_socket(_socket: RawFd, _limit: Limit) {}
 
-/// Only [`is_runnable`] would need it.
-pub fn thread_id() -> Option<u32> {
-    None
-}
-
 /// No portable call reports a thread's state.
-pub fn is_runnable(_thread_id: u32) -> bool {
-    false
+pub fn runnable_threads() -> Vec<String> {
+    Vec::new()
 }

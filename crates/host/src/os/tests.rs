@@ -85,7 +85,7 @@ fn the_fallback_never_claims_to_have_synced_a_file_system() {
 fn the_fallback_knows_nothing_about_sockets_and_threads() {
     super::portable::limit_socket(-1, crate::net::buffers::Limit::DiscardOnClose);
     assert_eq!(super::portable::socket_memory(-1), (0, 0));
-    assert!(!super::portable::thread_id().is_some_and(super::portable::is_runnable));
+    assert!(super::portable::runnable_threads().is_empty());
 }
 
 fn unlinked_file(contents: &[u8]) -> File {

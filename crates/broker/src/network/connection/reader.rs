@@ -378,6 +378,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_new_connection_does_not_wait_for_a_whole_crowd_that_stalled() {
+        let pools = FramePools::new(400 << 10, 0);
+        let _crowd = [(); 100].map(|()| transfer(&pools, 99, 1));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(matches!(transfer(&pools, 100, 1).await.unwrap(), (true, ..=6)));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_stalled_frame_is_closed_only_when_another_needs_its_memory() {
         let pools = FramePools::new(1, 0);
         let stalled = transfer(&pools, 99, 1);
