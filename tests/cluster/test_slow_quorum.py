@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
-from harness import certificates, secure
+from harness import certificates, secure, wire
 from harness.links import linked_cluster
 from harness.processes import Broker, Cluster, wait_for
 
@@ -29,6 +29,15 @@ def leaders(cluster: Cluster) -> dict[int, int]:
 def wait_for_successor(cluster: Cluster, old: int) -> None:
     others = [node for node in cluster.nodes if node.node_id != old]
     wait_for("another controller", lambda: any(gauge(node, "active_controller") for node in others), 60)
+
+
+def commit_a_change(cluster: Cluster) -> None:
+    """Creates a topic automatically, which an election in between does not turn into an error."""
+    def is_created(connection: wire.Connection) -> bool:
+        return bool(wire.metadata(connection, ["later"], create=True)["topics"].get("later"))
+
+    wait_for("a new topic", lambda: cluster.ask(is_created), 60)
+    cluster.wait_in_sync("later")
 
 
 def secure_controller_listeners(cluster: Cluster, directory: Path) -> None:
@@ -62,7 +71,7 @@ def test_a_controller_that_is_cut_from_a_broker_hands_over_instead_of_fencing_it
         before, old = leaders(cluster), cluster.controller()
         links.cut(old, 2)
         wait_for_successor(cluster, old)
-        create_topic(cluster, "later", replicas=2)
+        commit_a_change(cluster)
         assert leaders(cluster) == before
 
 
@@ -72,7 +81,7 @@ def test_a_controller_that_is_too_far_away_to_commit_is_replaced(tmp_path: Path)
         old = cluster.start().controller()
         links.delay(old, round_trip_ms=600)
         wait_for_successor(cluster, old)
-        create_topic(cluster, "orders", replicas=1)
+        commit_a_change(cluster)
 
 
 @pytest.mark.long
@@ -83,7 +92,7 @@ def test_a_returning_quorum_fences_no_broker(tmp_path: Path) -> None:
         links.cut([node.node_id for node in cluster.controllers], links.nodes)
         time.sleep(2 * SESSION_SECONDS)
         links.heal()
-        create_topic(cluster, "later", replicas=2)
+        commit_a_change(cluster)
         assert leaders(cluster) == before
 
 

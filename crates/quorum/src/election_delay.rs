@@ -1,7 +1,7 @@
 //! Delays elections while heartbeats or disks are slow (ADR 24).
 //!
 //! OpenRaft's timers are fixed. A voter stretches them by neither requesting nor granting a pre-vote, which changes no
-//! term and no vote. A leadership transfer and the election after a leader's death use no pre-vote, and never wait.
+//! term and no vote. A leadership transfer and the first election after a leader's death use no pre-vote.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! The stream also lets a follower detect at once that the leader's process has died. If the stream is reset and a
 //! probe confirms the death, the follower does not wait for an election timeout. The remaining voter with the lowest id
-//! starts an election immediately. The others follow at staggered times if there is still no leader.
+//! starts an election immediately. The others ask for pre-votes at staggered times if there is still no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,6 +52,7 @@ pub(crate) async fn run(
     mut role_state: watch::Receiver<RoleState>,
     mut calls: mpsc::Receiver<SessionCall>,
 ) {
+    let mut found_dead = None;
     loop {
         let leader = other_leader(&identity, &raft);
         let Some((leader_id, vote, endpoint)) = leader else {
@@ -77,9 +78,11 @@ pub(crate) async fn run(
         };
         let ended_at = Instant::now();
         if let SessionEnd::Lost(incarnation_id) = end
+            && found_dead != Some(vote)
             && (incarnation_id.is_some() || is_recorded_address(&identity, leader_id, &endpoint))
             && is_dead(&endpoint, leader_id, incarnation_id, PROBE_TIMEOUT).await
         {
+            found_dead = Some(vote);
             // The probe took about one round trip.
             start_election(&identity, &raft, leader_id, vote, ended_at.elapsed()).await;
         }
@@ -182,15 +185,14 @@ async fn start_election(identity: &Identity, raft: &Raft, dead_leader: u64, vote
         membership.voter_ids().filter(|voter| *voter != dead_leader && *voter < identity.node_id).count()
     });
     let rank = u32::try_from(rank).expect("voters are few");
-    sleep((STAGGER + round_trip) * rank).await;
-    if metrics::role_state(raft).vote != vote {
-        // This node has since voted in another election.
-        return;
-    }
     tracing::info!(dead_leader, "the leader's process is dead; starting an election");
-    let request = TransferLeaderRequest::new(vote, identity.node_id, None);
-    if let Err(error) = raft.handle_transfer_leader(request).await {
-        tracing::debug!(%error, "raft has stopped");
+    // A transfer to another node only ends the lease. An error means that Raft has stopped.
+    let candidate = if rank == 0 { identity.node_id } else { dead_leader };
+    let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, candidate, None)).await;
+    sleep((STAGGER + round_trip) * rank).await;
+    if rank > 0 && metrics::role_state(raft).vote == vote {
+        // The first voter may still be writing its vote to a slow disk. A pre-vote cannot split that election.
+        let _ = raft.trigger().elect(true).await;
     }
 }
 
