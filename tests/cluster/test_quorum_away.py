@@ -2,6 +2,7 @@
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 from test_health import LOST, readiness
 
 from conftest import create_topic
@@ -70,3 +71,21 @@ def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(
         producer.produce("orders", b"a", on_delivery=lambda error, _: errors.append(error))
         producer.flush(60)
         assert errors == [None]
+
+
+def test_brokers_that_are_cut_off_together_serve_their_own_partitions_and_give_up_the_others(tmp_path):
+    with linked_cluster(tmp_path, brokers=4, controllers=1) as (cluster, links):
+        former = cluster.start().broker(1)
+        admin = AdminClient({"bootstrap.servers": former.address, "log_level": 0})
+        admin.create_topics([NewTopic("orders", 2, replica_assignment=[[1, 2], [1, 3]],
+                                      config={"min.insync.replicas": "1"})])["orders"].result(60)
+        cluster.wait_in_sync("orders")
+        producer, errors = Producer({"bootstrap.servers": former.address, "log_level": 0}), []
+        producer.list_topics("orders", 30)
+        links.cut([1, 2], [3, 4, 100])
+        producer.produce("orders", b"a", partition=1, on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        assert errors == [None]
+        assert readiness(former, f"ready\nwarning: {LOST}")[0] == 200
+        with former.connect() as connection:
+            wait_for("a write", lambda: wire.produce(connection, "orders", 0, wire.record_batch([b"b"]))[0] == "NONE")

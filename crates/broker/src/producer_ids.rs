@@ -1,6 +1,7 @@
 //! Producer ids for idempotent producers, taken from the controller in blocks (KIP-730).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, mpsc, watch};
@@ -28,6 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// This broker's unused ids. They are lost when the process ends, and never reissued.
 pub struct ProducerIds {
     unused: Mutex<mpsc::Receiver<ProducerId>>,
+    is_exhausted: AtomicBool,
 }
 
 impl ProducerIds {
@@ -53,7 +55,7 @@ impl ProducerIds {
                 () = refill => {}
             }
         });
-        Self { unused: Mutex::new(unused) }
+        Self { unused: Mutex::new(unused), is_exhausted: AtomicBool::new(false) }
     }
 
     /// Returns an id that is unique in the cluster's history. The only error is COORDINATOR_LOAD_IN_PROGRESS, as in
@@ -68,7 +70,11 @@ impl ProducerIds {
                 }
             }
         };
-        timeout(REQUEST_TIMEOUT, next).await.ok().flatten().ok_or(ErrorCode::CoordinatorLoadInProgress)
+        let next = timeout(REQUEST_TIMEOUT, next).await.ok().flatten();
+        if !self.is_exhausted.swap(next.is_none(), Ordering::Relaxed) && next.is_none() {
+            tracing::warn!("this broker has no producer ids left; new producers wait until the controller grants more");
+        }
+        next.ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 }
 

@@ -420,7 +420,7 @@ impl ReplicaManager {
     }
 
     /// Whether other brokers may lead this broker's partitions by now, regardless of its image: it is fenced, or it is
-    /// cut off from the controller and from most brokers while the other voters may still have a quorum.
+    /// cut off from the controller and from all brokers while the other voters may still have a quorum.
     #[must_use]
     pub fn may_be_replaced(&self) -> bool {
         self.context.may_be_replaced()
@@ -431,6 +431,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn isolated_for(&self) -> Option<Duration> {
         self.jobs.isolation.isolated_for()
+    }
+
+    /// How long ago the session expired, if a quorum and some brokers may be working beyond a network partition.
+    #[must_use]
+    pub fn split_for(&self) -> Option<Duration> {
+        self.jobs.isolation.split_for()
     }
 
     /// If the session has only just expired, waits until [`ReplicaManager::isolated_for`] reflects the first probes.

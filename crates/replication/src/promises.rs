@@ -81,13 +81,16 @@ impl HeldPromises {
         self.newest.has(id, epoch)
     }
 
-    /// Whether this broker and those that answer it are a majority of the live brokers.
+    /// Whether another live broker answers, or there is none.
     #[must_use]
-    pub fn has_majority(&self, now_ms: i64) -> bool {
-        self.others.as_ref().is_some_and(|others| {
-            let answering = others.iter().filter(|broker| self.valid(**broker, now_ms).is_some()).count();
-            others.len() <= 2 * answering
-        })
+    pub fn has_contact(&self, now_ms: i64) -> bool {
+        let answers = |broker: &BrokerId| self.is_answering(*broker, now_ms);
+        self.others.as_ref().is_some_and(|others| others.is_empty() || others.iter().any(answers))
+    }
+
+    #[must_use]
+    pub fn is_answering(&self, broker: BrokerId, now_ms: i64) -> bool {
+        self.valid(broker, now_ms).is_some()
     }
 
     /// Whether none of `successors` can have committed a record after `epoch`.
@@ -156,14 +159,12 @@ mod tests {
     }
 
     #[test]
-    fn half_of_the_brokers_is_no_majority() {
-        assert!(!HeldPromises::default().has_majority(0));
-        assert!(among(1).has_majority(0));
-        for (brokers, expected) in [(2, true), (3, true), (4, false)] {
-            let mut held = among(brokers);
-            assert!(!held.has_majority(0));
-            held.on_promised(BrokerId(2), image(10, Some(4)), 0);
-            assert_eq!(held.has_majority(0), expected, "two of {brokers}");
-        }
+    fn a_broker_is_cut_off_only_if_no_other_answers() {
+        assert!(!HeldPromises::default().has_contact(0));
+        assert!(among(1).has_contact(0));
+        let mut held = among(5);
+        assert!(!held.has_contact(0));
+        held.on_promised(BrokerId(2), image(10, Some(4)), 0);
+        assert!(held.has_contact(0) && !held.has_contact(PROMISE_MS));
     }
 }

@@ -29,11 +29,12 @@ pub async fn handle(
         let error_code = ErrorCode::UnsupportedVersion.code();
         return make!(ConsumerGroupHeartbeatResponse { error_code, error_message: Some(message.into()) });
     }
+    let group_id = request.group_id.clone();
     let outcome = context
         .broker
         .groups
         .filtered_consumer_group_heartbeat(caller(context), request, context.describable_topics())
         .await;
-    unless_replaced(context, outcome)
+    unless_replaced(context, &group_id, outcome)
         .unwrap_or_else(|error| make!(ConsumerGroupHeartbeatResponse { error_code: error.code() }))
 }

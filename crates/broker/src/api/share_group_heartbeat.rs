@@ -23,8 +23,9 @@ pub const ACCESS: Access<ShareGroupHeartbeatRequest> = Access::checked(
 pub async fn handle(context: &RequestContext<'_>, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
     let outcome = async {
         member(context, Some(&request.group_id), Some(&request.member_id))?;
+        let group_id = request.group_id.clone();
         let outcome = context.broker.groups.share_group_heartbeat(caller(context), request).await;
-        unless_replaced(context, outcome).map_err(|error| refuse(error, ""))
+        unless_replaced(context, &group_id, outcome).map_err(|error| refuse(error, ""))
     };
     let outcome = outcome.await;
     let (error_code, error_message) = error_fields(&outcome);

@@ -142,10 +142,10 @@ impl PartitionContext {
         self.isolated().is_some_and(|probed| probed.precludes_other_quorum(self.now_ms()))
     }
 
-    /// Whether the trouble is the quorum's and not this broker's, so that clients would find no better broker.
+    /// Whether this broker is neither known to be fenced nor cut off from all others.
     pub(crate) fn serves_without_session(&self) -> bool {
-        let has_majority = self.held_promises.read().has_majority(self.now_ms());
-        !self.is_known_fenced() && (has_majority || self.is_quorum_down())
+        let has_contact = self.held_promises.read().has_contact(self.now_ms());
+        !self.is_known_fenced() && (has_contact || self.is_quorum_down())
     }
 
     /// Whether clients should ask other brokers, because this one is fenced or cut off.

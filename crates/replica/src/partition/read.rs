@@ -244,7 +244,7 @@ impl Partition {
         let epochs = state.epochs_since(log, last_fetched_epoch);
         let position = fetch_position(&epochs, offsets, request.offset, last_fetched_epoch);
         // A successor may have more records, so the reader must neither reset its position nor wait here for them.
-        let is_at_stale_end = || end_offset <= request.offset && !self.context.serves_without_session();
+        let is_at_stale_end = || end_offset <= request.offset && !self.context.is_quorum_down();
         if !is_serving && (position != FetchPosition::Matches || is_at_stale_end()) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }

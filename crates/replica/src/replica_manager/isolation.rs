@@ -2,7 +2,7 @@
 //!
 //! The probes never confirm a leader. They decide whether clients are sent elsewhere, and which error they get.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -88,10 +88,21 @@ impl IsolationDetector {
 
     /// How long ago the session expired, if another node is unreachable.
     pub fn isolated_for(&self) -> Option<Duration> {
+        self.unreachable_for(|_| true)
+    }
+
+    /// How long ago the session expired, if an unreachable broker may know of later elections.
+    pub fn split_for(&self) -> Option<Duration> {
+        let silent = self.context.may_miss_elections().then(|| self.silent_brokers())?;
+        self.unreachable_for(|id| silent.contains_key(id))
+    }
+
+    fn unreachable_for(&self, counts: impl Fn(&BrokerId) -> bool) -> Option<Duration> {
         let oldest_ms = self.context.now_ms() - MAX_PROBE_AGE_MS;
         let is_unreachable = |result: &LivenessProbe| result.sign == Liveness::Unknown && oldest_ms <= result.at_ms;
         let view = self.context.isolated()?;
-        self.session_expired_for().filter(|_| view.sightings.values().any(is_unreachable))
+        self.session_expired_for()
+            .filter(|_| view.sightings.iter().any(|(id, result)| counts(id) && is_unreachable(result)))
     }
 
     pub async fn wait_for_first_probes(&self) {
@@ -108,10 +119,10 @@ impl IsolationDetector {
         u64::try_from(self.context.now_ms().saturating_sub(lease_end_ms)).ok().map(Duration::from_millis)
     }
 
-    /// Probes the voters. The other in-sync replicas matter only if the voters cannot form a quorum.
+    /// Probes the voters, and the brokers that give no promises.
     async fn probe_cluster(&self) {
         let voters = self.broker.controller.voters();
-        let mut nodes = if self.context.is_quorum_down() { self.in_sync_replicas() } else { BTreeMap::new() };
+        let mut nodes = self.silent_brokers();
         nodes.extend(voters.endpoints);
         let sightings = self.probe_nodes(nodes).await;
         let view = IsolatedBroker { broker_id: self.broker.id(), voter_sets: voters.sets, sightings };
@@ -126,12 +137,12 @@ impl IsolationDetector {
         }
     }
 
-    /// The brokers in the ISR of any partition that this broker leads.
-    fn in_sync_replicas(&self) -> BTreeMap<BrokerId, Endpoint> {
-        let image = self.applied.borrow().clone();
-        let led = image.partitions_led_by(self.broker.id());
-        let in_sync: BTreeSet<BrokerId> = led.flat_map(|(_, partition)| partition.isr.iter().copied()).collect();
-        in_sync.into_iter().filter_map(|id| Some((id, image.broker(id)?.peer.clone()))).collect()
+    /// The live brokers whose promise this one lacks.
+    fn silent_brokers(&self) -> BTreeMap<BrokerId, Endpoint> {
+        let (image, now_ms) = (self.applied.borrow().clone(), self.context.now_ms());
+        let held = self.context.held_promises.read();
+        let silent = image.live_brokers().filter(|broker| !held.is_answering(broker.broker_id, now_ms));
+        silent.map(|broker| (broker.broker_id, broker.peer.clone())).collect()
     }
 
     async fn probe_nodes(&self, nodes: BTreeMap<BrokerId, Endpoint>) -> BTreeMap<BrokerId, LivenessProbe> {

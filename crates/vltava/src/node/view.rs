@@ -7,6 +7,7 @@ use vltava_broker::Broker;
 use vltava_broker::lifecycle::BrokerState;
 use vltava_broker::security::Security;
 use vltava_metadata::ClusterImage;
+use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_quorum::Handle;
 use vltava_types::BrokerId;
 
@@ -127,6 +128,10 @@ impl NodeView {
             let lost = Unready::NoQuorum.to_string();
             if health.problem.as_ref() != Some(&lost) {
                 health.warnings.push(format!("{lost}. Stop no broker until the quorum is back"));
+            }
+            if CONTROLLER_VERSION.level(&self.quorum.images().borrow()) < 3 {
+                let limit = "below controller.version 3, replicated partitions take no writes without the quorum";
+                health.warnings.push(limit.to_owned());
             }
             // Advice from stale metadata could be wrong, and no election is possible anyway.
             return health;

@@ -4,6 +4,9 @@
 //! says. Every client does abandon a broker that is down. An isolated broker therefore closes a connection that sends
 //! Metadata or FindCoordinator, and at first rejects all new connections. Later a new connection gets one response of
 //! each kind, because its client may not know any other broker yet.
+//!
+//! A broker that still reaches some others treats the two requests alike, but rejects no connection, because it may
+//! have confirmed partitions.
 
 use std::mem;
 use std::time::Duration;
@@ -26,10 +29,12 @@ pub(super) struct Discovery {
 impl Discovery {
     pub(super) fn new(broker: &Broker) -> Self {
         let isolated_for = isolated_for(broker);
+        let stale_for = isolated_for.or_else(|| broker.replicas.split_for());
+        let may_ask = stale_for.is_some_and(|elapsed| REFUSAL_PERIOD <= elapsed);
         Self {
             is_refused: isolated_for.is_some_and(|elapsed| elapsed < REFUSAL_PERIOD),
-            may_ask_metadata: isolated_for.is_some(),
-            may_ask_coordinator: isolated_for.is_some(),
+            may_ask_metadata: may_ask,
+            may_ask_coordinator: may_ask,
         }
     }
 
@@ -43,7 +48,7 @@ impl Discovery {
         };
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
-        mem::take(may_ask) || isolated_for(broker).is_none()
+        mem::take(may_ask) || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_none()
     }
 }
 
