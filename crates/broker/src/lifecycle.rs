@@ -43,6 +43,12 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The heartbeat interval while the broker waits to be unfenced or to be allowed to shut down.
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A broker that was fenced for applying metadata late gets more time for this long, because each fencing adds to its work.
+const PATIENCE_PERIOD: Duration = Duration::from_secs(120);
+
+/// How long after the end of its lease such a broker asks to be fenced.
+const PATIENCE: Duration = Duration::from_secs(20);
+
 /// The lifecycle state of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
@@ -112,6 +118,7 @@ impl Lifecycle {
             heartbeats: 0,
             acknowledged_at: Instant::now(),
             pending_lease: None,
+            applied_late_at: None,
         };
         Self { settings, wants_shutdown, state, tasks: vec![task::spawn(task::critical("lifecycle", session.run()))] }
     }
@@ -229,6 +236,7 @@ struct Session<R> {
     /// A lease extension that takes effect once roles are assigned up to this metadata offset, and the new end of the
     /// lease.
     pending_lease: Option<(MetadataOffset, Instant)>,
+    applied_late_at: Option<Instant>,
 }
 
 /// Why the heartbeat loop ended.
@@ -445,6 +453,9 @@ impl<R: Replicas> Session<R> {
     fn on_assigned(&mut self, offset: MetadataOffset) {
         if let Some((_, end)) = self.pending_lease.take_if(|(decided, _)| *decided <= offset) {
             self.replicas.extend_lease(end);
+            if end <= self.acknowledged_at && !self.is_serving {
+                self.applied_late_at = Some(Instant::now());
+            }
         }
     }
 
@@ -454,7 +465,9 @@ impl<R: Replicas> Session<R> {
     /// This becomes true only with the first acknowledged heartbeat after the lease ends. A process that was paused, or
     /// has just found the new controller, may be about to catch up.
     fn is_stuck(&self) -> bool {
-        self.pending_lease.is_some_and(|(_, end)| end <= self.acknowledged_at)
+        let is_overloaded = self.applied_late_at.is_some_and(|at| at.elapsed() < PATIENCE_PERIOD);
+        let patience = if is_overloaded { PATIENCE } else { Duration::ZERO };
+        self.pending_lease.is_some_and(|(_, end)| end + patience <= self.acknowledged_at)
     }
 
     /// The replicas need no notification: they read the end of the lease themselves.

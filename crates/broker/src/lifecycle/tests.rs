@@ -313,6 +313,22 @@ async fn a_broker_that_cannot_apply_metadata_asks_to_be_fenced_until_it_can() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broker_that_was_only_slow_does_not_ask_to_be_fenced_again_at_once() {
+    use Answer::*;
+    let (image_sender, images) = watch::channel(image_at(5));
+    let disk = async {
+        sleep(Duration::from_millis(4075)).await;
+        image_sender.send_replace(image_at(6));
+        sleep(Duration::from_millis(200)).await;
+        // The broker is behind the controller again.
+        image_sender.send_replace(image_at(5));
+    };
+    let script = [&BEGINNING[..], &[Ahead; 7], &[Fenced, Fenced, Unfenced], &[Ahead; 12]].concat();
+    let (shown, ()) = tokio::join!(run_under(watch::channel(None).1, images, &script, 10_300, false), disk);
+    assert_eq!(shown.matches("stuck").count(), 2, "{shown}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn registers_again_with_its_previous_epoch_when_unknown() {
     use Answer::*;
     let script = [Error(ErrorCode::StaleBrokerEpoch), Epoch(9), Unfenced];
