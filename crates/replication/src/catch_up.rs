@@ -77,7 +77,8 @@ pub type StreamId = (BrokerId, u64);
 /// Decides which of a broker's streams gets the next grant.
 ///
 /// One window covers all leaders, for the broker's own link. Each leader has another, so that one behind a slow link
-/// does not fill the window that faster ones have earned.
+/// does not fill the window that faster ones have earned. One batch can exceed both, so a leader sees at most half of
+/// the shared window taken by much slower ones.
 #[derive(Debug, Default)]
 pub struct Budget {
     window: Window,
@@ -92,6 +93,8 @@ struct Leader {
     window: Window,
     /// The delay of a grant that waits behind no other.
     base_delay_ms: Option<u64>,
+    /// The delay of the last grant that carried records.
+    last_delay_ms: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +114,8 @@ struct OpenGrant {
     /// What was granted at that time, with this grant: to all leaders, and to its own.
     total_bytes: u64,
     leader_bytes: u64,
+    /// Whether only much slower leaders had other grants.
+    was_alone: bool,
     /// An overdue grant counts in no window.
     is_overdue: bool,
 }
@@ -135,15 +140,19 @@ impl Budget {
     /// Issues the next grant, if the windows allow one. Streams take turns.
     pub fn next_grant(&mut self, allows_throttled: bool, now_ms: u64) -> Option<(StreamId, Grant)> {
         self.release_overdue(now_ms);
-        if !self.window.is_open() {
+        let has_room = |leader: &Leader| leader.window.is_open() && self.charged_bytes(leader) < self.window.bytes;
+        let open: Vec<_> = self.leaders.iter().filter(|(_, leader)| has_room(leader)).map(|(id, _)| *id).collect();
+        if open.is_empty() {
             return None;
         }
-        let ready = self.streams.iter().filter(|(id, stream)| self.leaders[&id.0].window.is_open() && stream.is_open());
+        let ready = self.streams.iter().filter(|(id, stream)| open.contains(&id.0) && stream.is_open());
         let turns = ready.flat_map(|(id, stream)| {
             let wanted = Class::ALL.into_iter().filter(move |class| stream.demand[*class as usize] > 0);
             wanted.map(move |class| (stream.last_grant_ids[class as usize], *id, class))
         });
         let (_, id, class) = turns.filter(|(_, _, class)| allows_throttled || *class == Class::Unthrottled).min()?;
+        let charged_bytes = self.charged_bytes(&self.leaders[&id.0]);
+        let was_alone = self.window.granted_bytes == self.slower_bytes(&self.leaders[&id.0]);
 
         // Several grants share a window, so that the link stays busy and every stream soon has its turn.
         let shares = self.streams.len().max(4) as u64;
@@ -164,9 +173,9 @@ impl Budget {
         self.last_grant_id += 1;
         let grant = Grant { id: self.last_grant_id, class, bytes };
         stream.last_grant_ids[class as usize] = grant.id;
-        let (total_bytes, leader_bytes) =
-            (self.window.on_granted(bytes, now_ms), leader.window.on_granted(bytes, now_ms));
-        stream.grants.push(OpenGrant { grant, at_ms: now_ms, total_bytes, leader_bytes, is_overdue: false });
+        self.window.on_granted(bytes, now_ms);
+        let (total_bytes, leader_bytes) = (charged_bytes + bytes, leader.window.on_granted(bytes, now_ms));
+        stream.grants.push(OpenGrant { grant, at_ms: now_ms, total_bytes, leader_bytes, was_alone, is_overdue: false });
         Some((id, grant))
     }
 
@@ -181,13 +190,16 @@ impl Budget {
         if settlement.used_bytes > 0 {
             // A lone grant's delay is not caused by catch-up, so it replaces the minimum. Otherwise a longer route or a
             // busy disk would keep the window closed for good.
-            let was_alone = open.total_bytes == open.grant.bytes;
-            let known_ms = leader.base_delay_ms.filter(|_| !was_alone).unwrap_or(MAX_BASE_DELAY_MS);
+            let known_ms = leader.base_delay_ms.filter(|_| !open.was_alone).unwrap_or(MAX_BASE_DELAY_MS);
             let base_delay_ms = *leader.base_delay_ms.insert(known_ms.min(delay_ms));
             let target_ms = base_delay_ms + base_delay_ms / 2 + TARGET_QUEUE_MS;
             let bytes = settlement.used_bytes.clamp(MIN_GRANT_BYTES, open.grant.bytes);
-            self.window.adapt(bytes, open.total_bytes, delay_ms, target_ms);
             leader.window.adapt(bytes, open.leader_bytes, delay_ms, target_ms);
+            leader.last_delay_ms = Some(delay_ms);
+            let mut active = self.leaders.values().filter(|other| other.window.granted_bytes > 0);
+            if delay_ms <= target_ms || !active.any(|other| self.leaders[&id.0].is_much_slower_than(other)) {
+                self.window.adapt(bytes, open.total_bytes, delay_ms, target_ms);
+            }
         }
         Some(open.grant)
     }
@@ -197,6 +209,16 @@ impl Budget {
         for open in self.streams.remove(&id).unwrap_or_default().grants {
             self.release(id.0, &open);
         }
+    }
+
+    /// The bytes in the shared window that count against the next grant to `leader`.
+    fn charged_bytes(&self, leader: &Leader) -> u64 {
+        self.window.granted_bytes - self.slower_bytes(leader).saturating_sub(self.window.bytes / 2)
+    }
+
+    fn slower_bytes(&self, leader: &Leader) -> u64 {
+        let slower = self.leaders.values().filter(|other| other.is_much_slower_than(leader));
+        slower.map(|other| other.window.granted_bytes).sum()
     }
 
     fn release(&mut self, leader: BrokerId, open: &OpenGrant) {
@@ -215,6 +237,14 @@ impl Budget {
                 self.leaders.entry(*leader).or_default().window.granted_bytes -= open.grant.bytes;
             }
         }
+    }
+}
+
+impl Leader {
+    /// A queue on the follower's link delays all leaders alike, so such a difference arises elsewhere.
+    fn is_much_slower_than(&self, other: &Self) -> bool {
+        let delays = self.last_delay_ms.zip(other.last_delay_ms);
+        delays.is_some_and(|(own_ms, other_ms)| own_ms > 2 * other_ms + TARGET_QUEUE_MS)
     }
 }
 

@@ -72,6 +72,32 @@ fn window_follows_a_link_that_changes() {
 }
 
 #[test]
+fn a_leader_behind_a_slow_link_does_not_delay_another() {
+    const MBIT_PER_SECOND: [u64; 2] = [2, 100];
+    for batch_bytes in [[900_000, 64_000], [900_000, 900_000], [100_000, 1000], [1000, 1000]] {
+        let mut budget = Budget::default();
+        for (leader, bytes) in (0..).zip(batch_bytes) {
+            budget.on_demand((BrokerId(leader), 0), [bytes, 0], CREDIT_BYTES);
+        }
+        let (mut now_us, mut free_us, mut busy_us, mut arrivals) = (0, [0; 2], [0; 2], BTreeMap::new());
+        while now_us < 60_000_000 {
+            while let Some((id, grant)) = budget.next_grant(true, now_us / 1000) {
+                let link = usize::from(id.0 == BrokerId(1));
+                let transfer_us = grant.bytes * 8 / MBIT_PER_SECOND[link];
+                free_us[link] = now_us.max(free_us[link]) + transfer_us;
+                busy_us[link] += transfer_us;
+                arrivals.insert((free_us[link] + 1000, grant.id), (id, grant));
+            }
+            let ((at_us, _), (id, grant)) = arrivals.pop_first().unwrap();
+            now_us = at_us;
+            budget.on_settled(id, Settlement::new(grant.id, grant.bytes), now_us / 1000).unwrap();
+        }
+        let percent = busy_us.map(|busy_us| 100 * busy_us / now_us);
+        assert!(percent.iter().all(|percent| *percent >= 80), "{batch_bytes:?}: {percent:?}");
+    }
+}
+
+#[test]
 fn a_stuck_or_closed_stream_does_not_keep_the_window() {
     let Model { mut budget, .. } = Model::new(1, 1_000_000);
     let (stuck, grant) = budget.next_grant(true, 0).unwrap();
