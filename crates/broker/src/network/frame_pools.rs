@@ -81,6 +81,12 @@ impl FramePools {
         waits.await.0
     }
 
+    /// Moves a slow frame's share to the pool that is open to all. Returns whether it is there now.
+    pub(super) fn try_demote(&self, share: &mut Share) -> bool {
+        let pool = &self.by_speed[Speed::Slow as usize];
+        Arc::ptr_eq(&share.pool, pool) || pool.try_take(share.bytes()).map(|moved| *share = moved).is_some()
+    }
+
     fn with(free_bytes: usize, bytes: usize, spare_bytes: usize) -> Arc<Self> {
         let parts = [("frames", 2), ("frames_new", 4), ("frames_fast", 4)];
         let by_speed = parts.map(|(name, part)| Pool::new(name, bytes.div_ceil(part)));

@@ -28,6 +28,12 @@ const LENGTH_BYTES: usize = 4;
 /// A frame that receives less within [`READ_TIMEOUT`] has stalled.
 const MIN_PROGRESS_BYTES: usize = 1024;
 
+/// How often the progress of a frame with a reservation is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// If a check is later than this, the broker may not have been reading, so the client's speed is unknown.
+const MAX_CHECK_DELAY: Duration = Duration::from_millis(250);
+
 /// A frame without its length prefix. A large frame also holds its reservation in [`FramePools`].
 pub(super) struct Frame {
     pub(super) bytes: Bytes,
@@ -55,7 +61,9 @@ struct Transfer {
     /// Moved forward by the time that the frame waited for memory.
     begun: Instant,
     share: Option<Share>,
-    /// When the frame's progress is checked next, and the bytes that it must have by then.
+    /// The time of the last check, and the bytes that the frame had then.
+    checked: (Instant, usize),
+    /// The frame has stalled unless it has these bytes by this time.
     due: (Instant, usize),
 }
 
@@ -70,6 +78,11 @@ pub(super) enum ReadError {
     Truncated,
     #[error("a frame of {length} bytes stopped arriving, and others wait for its memory (queued.max.request.bytes)")]
     Stalled { length: usize },
+    #[error(
+        "a frame of {length} bytes slowed down in memory for fast connections, and others wait for it; \
+         raise queued.max.request.bytes or send smaller requests"
+    )]
+    Slowed { length: usize },
     #[error("cannot read: {0}")]
     Io(#[from] io::Error),
 }
@@ -114,7 +127,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             let mut space = (&mut self.buffer).limit(wanted + MAX_READ_AHEAD_BYTES);
             let read = self.stream.read_buf(&mut space);
             let read = match &self.transfer {
-                Some(Transfer { share: Some(_), due, .. }) => timeout_at(due.0, read).await,
+                Some(Transfer { share: Some(_), checked, .. }) => timeout_at(checked.0 + CHECK_INTERVAL, read).await,
                 None if self.extra_bytes > 0 && length.is_none() => timeout(GROWN_BUFFER_KEPT, read).await,
                 _ => Ok(read.await),
             };
@@ -169,7 +182,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             return LENGTH_BYTES + length;
         }
         let (received, now) = (self.buffer.len(), Instant::now());
-        let transfer = self.transfer.get_or_insert(Transfer { begun: now, share: None, due: (now, 0) });
+        let transfer =
+            self.transfer.get_or_insert(Transfer { begun: now, share: None, checked: (now, 0), due: (now, 0) });
         if received < self.pools.free_bytes {
             return self.pools.free_bytes;
         }
@@ -177,16 +191,27 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         transfer.share = Some(self.pools.reserve(length, speed).await);
         let admitted = Instant::now();
         transfer.begun += admitted - now;
+        transfer.checked = (admitted, received);
         transfer.due = (admitted + READ_TIMEOUT, received + MIN_PROGRESS_BYTES);
         LENGTH_BYTES + length
     }
 
     fn check_progress(&mut self, length: usize) -> Result<(), ReadError> {
-        if let Some(Transfer { share: Some(share), due, .. }) = &mut self.transfer {
-            if self.buffer.len() < due.1 && share.pool.revoke_if_starved() {
+        let Some(Transfer { share: Some(share), begun, checked, due, .. }) = &mut self.transfer else { return Ok(()) };
+        let (now, received) = (Instant::now(), self.buffer.len());
+        let is_slow = now <= checked.0 + CHECK_INTERVAL + MAX_CHECK_DELAY
+            && Speed::Fast.unless_slow(received - checked.1, CHECK_INTERVAL) == Speed::Slow;
+        // One retransmission must not cost a fast client its connection.
+        let is_slow_overall = Speed::Fast.unless_slow(received, now - *begun) == Speed::Slow;
+        if is_slow && !self.pools.try_demote(share) && is_slow_overall && share.pool.revoke_if_starved() {
+            return Err(ReadError::Slowed { length });
+        }
+        *checked = (now, received);
+        if now >= due.0 {
+            if received < due.1 && share.pool.revoke_if_starved() {
                 return Err(ReadError::Stalled { length });
             }
-            *due = (Instant::now() + READ_TIMEOUT, self.buffer.len() + MIN_PROGRESS_BYTES);
+            *due = (now + READ_TIMEOUT, received + MIN_PROGRESS_BYTES);
         }
         Ok(())
     }
@@ -254,7 +279,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
     use vltava_host::task::{self, JoinHandle};
 
-    use super::{Arc, FramePools, FrameReader, Instant};
+    use super::{Arc, FramePools, FrameReader, Instant, Speed};
 
     fn pools() -> Arc<FramePools> {
         FramePools::new(4 << 20, 4 << 20)
@@ -262,12 +287,23 @@ mod tests {
 
     /// Sends `sent` KiB of a frame of 100 KiB, with a pause after each. Returns the outcome and its time in seconds.
     fn transfer(pools: &Arc<FramePools>, sent: usize, pause_ms: u64) -> JoinHandle<(bool, u64)> {
+        transfer_after(None, pools, sent, pause_ms)
+    }
+
+    /// A [`transfer`] on a connection whose last large frame had this speed.
+    fn transfer_after(
+        speed: Option<Speed>,
+        pools: &Arc<FramePools>,
+        sent: usize,
+        pause_ms: u64,
+    ) -> JoinHandle<(bool, u64)> {
         let (mut client, stream) = tokio::io::duplex(1024);
         let length = BytesMut::from(&(100_i32 << 10).to_be_bytes()[..]);
         let mut reader = FrameReader::new(stream, length, 1 << 20, Arc::clone(pools), Arc::default());
+        reader.speed = speed;
         task::spawn(async move {
             for _ in 0..sent {
-                client.write_all(&[0; 1024]).await.expect("the reader reads");
+                let Ok(()) = client.write_all(&[0; 1024]).await else { return };
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             }
             std::future::pending::<()>().await;
@@ -375,6 +411,29 @@ mod tests {
         for frame in slow {
             assert!(frame.await.unwrap().0);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_that_slow_down_do_not_keep_the_memory_of_fast_ones() {
+        for speed in [None, Some(Speed::Fast)] {
+            let pools = FramePools::new(400 << 10, 0);
+            let slow = [(); 4].map(|()| transfer_after(Some(Speed::Fast), &pools, 100, 1000));
+            tokio::time::sleep(Duration::from_secs(40)).await;
+            assert!(slow.iter().all(|frame| !frame.is_finished()), "nothing waits yet");
+            assert!(matches!(transfer_after(speed, &pools, 100, 1).await.unwrap(), (true, ..=2)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frame_that_slows_down_moves_to_the_common_pool_when_that_has_room() {
+        let pools = FramePools::new(400 << 10, 0);
+        let common = pools.reserve(200 << 10, Speed::Slow).await;
+        let slow = transfer_after(Some(Speed::Fast), &pools, 100, 1000);
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        drop(common);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(pools.pools().map(|pool| pool.used()).collect::<Vec<_>>(), [100 << 10, 0, 0, 0]);
+        assert!(slow.await.unwrap().0);
     }
 
     #[tokio::test(start_paused = true)]
