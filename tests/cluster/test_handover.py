@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
 from harness import wire
@@ -49,6 +50,16 @@ class Scene:
     def wait_for_write(self) -> None:
         now = time.monotonic()
         wait_for("an acknowledged write", lambda: self.producer.produced_after(now, 0))
+
+    def write(self, value: bytes = b"a", acks: int = -1, topic: str = TOPIC) -> bool:
+        with self.cluster.leader(topic).connect(60) as connection:
+            batch = wire.record_batch([value])
+            return wire.produce(connection, topic, 0, batch, acks=acks, timeout_ms=20_000)[0] == "NONE"
+
+    def set_aside(self) -> bytes:
+        """The segments that the first leader has set aside."""
+        reasons = self.cluster.broker(self.leader).data.rglob("vltava-set-aside-reason")
+        return b"".join(segment.read_bytes() for reason in reasons for segment in reason.parent.glob("*.log"))
 
     def seconds_until_writes_avoid(self, node_id: int) -> float:
         began = time.monotonic()
@@ -99,8 +110,42 @@ def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
         assert f"check broker {scene.leader} for" in wait_for("the doctor's finding", advice)[0]
     scene.cluster.wait_in_sync(TOPIC)
     assert scene.metric("leader_handovers_total") == {scene.leader: 1}
+    assert not scene.set_aside(), "nobody got an acknowledgement for the truncated records"
 
 
+def test_records_acknowledged_by_a_cut_leader_alone_are_set_aside(scene):
+    wait_for("a committed write", scene.write)
+    scene.links.cut(scene.leader, scene.followers)
+    wait_for("an unreplicated write", lambda: scene.write(b"only on the leader", acks=1))
+    wait_for("a handover", lambda: scene.cluster.leader(TOPIC).node_id != scene.leader, 60)
+    wait_for("a write without the former leader", scene.write, 60)
+    scene.links.heal()
+    wait_for("the truncation", lambda: "set aside records" in scene.cluster.broker(scene.leader).log_text(), 60)
+    assert b"only on the leader" in scene.set_aside()
+
+
+@pytest.mark.long
+def test_a_topic_that_is_created_on_a_cut_leader_moves_before_its_first_write(scene):
+    scene.links.cut(1, [2, 3])
+    admin = AdminClient({"bootstrap.servers": scene.cluster.bootstrap})
+    admin.create_topics([NewTopic("new", 1, replica_assignment=[[1, 2, 3]])])["new"].result(30)
+    wait_for("a handover", lambda: scene.cluster.leader("new").node_id != 1, 60)
+    wait_for("a committed write", lambda: scene.write(topic="new"), 60)
+
+
+@pytest.mark.long
+def test_a_slow_follower_stays_out_between_rare_writes(scene):
+    slow, leader = scene.followers[0], scene.cluster.broker(scene.leader)
+    scene.disks.delay(slow, 3000)
+    wait_for("its removal", lambda: scene.write() and "isr changed" in leader.log_text(), 60)
+    time.sleep(4 * QUIET_SECONDS)
+    assert leader.log_text().count("isr changed") == 1
+    scene.disks.delay(slow, 0)
+    wait_for("its return without a write", lambda: slow in scene.cluster.topic(TOPIC)[0]["isr"], 60)
+
+
+# The healthy brokers must flush within 25 ms, which takes a quiet machine.
+@pytest.mark.long
 def test_writes_avoid_a_leader_with_a_slow_disk(scene, report):
     with scene.writing():
         scene.disks.delay(scene.leader, 500)
@@ -136,6 +181,7 @@ def test_a_follower_that_is_cut_from_its_leader_leaves_the_isr(scene, report):
 
 @pytest.mark.long
 def test_an_idle_partition_is_left_alone(scene):
+    wait_for("a committed write", scene.write)
     scene.links.cut(scene.leader, scene.followers)
     scene.assert_no_reaction()
 

@@ -34,7 +34,7 @@ mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicI32, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -102,6 +102,8 @@ pub struct Partition {
     state: PartitionLock<State>,
     /// Notifies all waiting produce requests whenever their outcome may have changed.
     acknowledged: Notify,
+    /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
+    handed_over_in: AtomicI32,
     traffic: Traffic,
 }
 
@@ -150,6 +152,10 @@ struct State {
     matched_in: Option<LeaderEpoch>,
     /// The last partition epoch in which this replica committed records alone.
     sole_copy_in: Option<PartitionEpoch>,
+    /// The last epoch in which this replica asked for a handover.
+    asked_for_handover_in: Option<LeaderEpoch>,
+    /// The end of the records that this replica has acknowledged with acks=1.
+    acknowledged_alone_below: Offset,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
@@ -229,6 +235,8 @@ impl Partition {
             refused_in: None,
             matched_in: None,
             sole_copy_in: None,
+            asked_for_handover_in: None,
+            acknowledged_alone_below: Offset(0),
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|weak_self| Self {
@@ -241,6 +249,7 @@ impl Partition {
             weak_self: Weak::clone(weak_self),
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
+            handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
             traffic: Traffic::default(),
         });
         if is_unflushed {

@@ -181,7 +181,7 @@ impl ReplicaManager {
         let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &assigned);
         let closer =
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
-        let handovers = Handovers::new(&broker);
+        let handovers = Handovers::new(&broker, &partitions);
         let jobs = Jobs {
             links: LinkMonitor::new(&broker, &context, &handovers),
             slow_disks: DiskMonitor::new(&broker, &log_dirs, &partitions, &handovers),

@@ -21,6 +21,9 @@ const MAX_BUSY: Duration = Duration::from_secs(6);
 /// An idle disk may have recovered.
 const MAX_AGE_MS: i64 = 10_000;
 
+/// A slow disk is probed after this time without a flush, so that its flush times never reach [`MAX_AGE_MS`].
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+
 /// The recent flushes of one log directory. Times are monotonic milliseconds, and `running` is the age of the oldest
 /// flush in progress.
 #[derive(Clone, Copy, Debug, Default)]
@@ -71,6 +74,12 @@ impl FlushTimes {
     #[must_use]
     pub const fn has_recovered(&self) -> bool {
         self.surplus == 0
+    }
+
+    /// Whether a disk that writes avoid needs a flush, to show whether it is still slow.
+    #[must_use]
+    pub fn is_probe_due(&self, now_ms: i64) -> bool {
+        self.since_last(now_ms) >= PROBE_AFTER
     }
 
     fn since_last(&self, now_ms: i64) -> Duration {

@@ -114,7 +114,13 @@ fn the_smaller_side_of_a_cut_gives_way() {
         let mut leader = written(ReplicationConfig { min_in_sync_replicas, ..CONFIG }, &[2, 3], acknowledged);
         assert_eq!(reaction(&mut leader, followers), expected, "{case:?}");
     }
-    assert_eq!(reaction(&mut idle(CONFIG, &[]), [Unreachable; 2]), "");
+    assert_eq!(reaction(&mut idle(CONFIG, &[2, 3]), [Unreachable; 2]), "");
+}
+
+#[test]
+fn without_writes_followers_that_never_subscribed_are_cut_only_if_probes_fail() {
+    let reactions = [Unreachable, Disconnected, Reachable].map(|both| reaction(&mut idle(CONFIG, &[]), [both; 2]));
+    assert_eq!(reactions, ["to 23 at 3000", "", ""]);
 }
 
 #[test]

@@ -86,6 +86,7 @@ impl Partition {
     ) -> Result<(), LeaderUpdateError> {
         let log = state.log.as_ref().ok_or(ReplicaOffline)?;
         let discard = state.discard_policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
+        let discard = state.keep_acknowledged_tail(action, discard);
         self.prepare_discard(state, discard)
     }
 
@@ -112,7 +113,7 @@ impl Partition {
         self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
         tracing::error!(
             partition = %self.name, from = %offsets.start, end = %offsets.end,
-            "set aside records that the leader lacks and that may have been committed; see `vltava set-aside list`"
+            "set aside records that the leader lacks and that may have been acknowledged; see `vltava set-aside list`"
         );
         Ok(())
     }
@@ -176,6 +177,25 @@ impl Partition {
 }
 
 impl State {
+    /// Extends `discard` to the tail that `action` removes, if this replica has acknowledged some of it with acks=1 and
+    /// has asked for the election that loses it.
+    pub(super) fn keep_acknowledged_tail(&self, action: FollowerAction, discard: Discard) -> Discard {
+        let (Some(asked_in), Some(log)) = (self.asked_for_handover_in, &self.log) else { return discard };
+        let from = match action {
+            FollowerAction::TruncateTo(offset) => offset.max(log.log_start_offset()),
+            FollowerAction::RestartAt(_) => self.role.offsets().high_watermark,
+            _ => return discard,
+        };
+        if self.acknowledged_alone_below <= from || Some(asked_in) < log.epochs().epoch_of(from) {
+            return discard;
+        }
+        match discard {
+            Discard::Allowed => Discard::AfterSettingAside(from..log.log_end_offset()),
+            Discard::AfterSettingAside(kept) => Discard::AfterSettingAside(kept.start.min(from)..log.log_end_offset()),
+            Discard::Refused => Discard::Refused,
+        }
+    }
+
     fn missing_below(&self) -> Offset {
         self.missing_from().and(self.log.as_ref()).map_or(Offset(0), Log::log_start_offset)
     }

@@ -142,6 +142,7 @@ impl Partition {
         }
         let Some(log) = &state.log else { return false };
         let discard = state.discard_policy.check_uncompared(high_watermark, log.log_end_offset(), log.epochs());
+        let discard = state.keep_acknowledged_tail(FollowerAction::RestartAt(Offset(0)), discard);
         let kept = self.prepare_discard(&mut state, discard);
         let is_reset = kept.is_ok() && self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
         if is_reset {
@@ -323,6 +324,7 @@ impl Partition {
                 log.advance_log_start_offset(log_start_offset).map(|_| ())
             }
         };
+        state.acknowledged_alone_below = state.acknowledged_alone_below.min(state.role.offsets().log_end_offset);
         outcome.inspect_err(|error| self.on_write_failed(error))?;
         // A truncation or reset also lowers the checkpointed log start offset.
         let log_start_offset = state.log.as_ref().ok_or(ReplicaOffline)?.log_start_offset();

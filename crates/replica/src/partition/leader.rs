@@ -183,7 +183,7 @@ impl Partition {
     }
 
     /// Waits until `appended` satisfies `acks`. [`Acks::Leader`] waits for the leader's own log, as its durability mode
-    /// requires, and [`Acks::All`] for the high watermark. The caller sets the timeout.
+    /// requires, and [`Acks::All`] for the high watermark. After a handover, both do. The caller sets the timeout.
     ///
     /// Fails with NOT_LEADER_OR_FOLLOWER if this replica has lost the leadership, or may have lost it without knowing.
     /// Fails with NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR is below `min.insync.replicas`, or too many of its
@@ -501,7 +501,7 @@ impl Partition {
             return ControlFlow::Break(Ok(()));
         }
         let end_offset = appended.last_offset.plus(1);
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if state.log.is_none() || self.is_unusable() {
             return ControlFlow::Break(Err(ErrorCode::KafkaStorageError));
         }
@@ -510,11 +510,15 @@ impl Partition {
             Role::Leader(leader) if state.leader_since_epoch <= appended.leader_epoch => leader,
             Role::Leader(_) | Role::Follower(_) => return ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
         };
-        if acks == Acks::Leader || mutation::is_off("acks-all") {
+        if (acks == Acks::Leader && !self.has_handed_over(leader.leader_epoch())) || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;
             let acknowledged = durability.acknowledged(offsets.log_end_offset, offsets.durable_offset);
-            return if end_offset <= acknowledged { ControlFlow::Break(Ok(())) } else { ControlFlow::Continue(()) };
+            if acknowledged < end_offset {
+                return ControlFlow::Continue(());
+            }
+            state.acknowledged_alone_below = state.acknowledged_alone_below.max(end_offset);
+            return ControlFlow::Break(Ok(()));
         }
         match leader.ack_state(end_offset) {
             AckState::Pending if self.too_few_alive(leader).is_some() => {

@@ -43,6 +43,7 @@ pub(super) struct DiskMonitor {
     state: Mutex<State>,
     slow_log_dirs: AtomicU64,
     calls: Tasks,
+    probes: Tasks,
 }
 
 #[derive(Default)]
@@ -93,6 +94,7 @@ impl DiskMonitor {
             state: Mutex::default(),
             slow_log_dirs: AtomicU64::new(0),
             calls: Tasks::default(),
+            probes: Tasks::default(),
         })
     }
 
@@ -121,8 +123,11 @@ impl DiskMonitor {
                 *verdict = Verdict::default();
                 continue;
             }
+            if verdict.is_slow {
+                timer.probe_if_due(disk.log_dir.path(), &self.probes);
+            }
             let times = timer.times();
-            let limit = times.faster_below(disk.flusher.stalled_for(), timer.now_ms());
+            let limit = times.faster_below(disk.flusher.stalled_for().max(timer.probing_for()), timer.now_ms());
             let faster = peers.iter().filter(|(id, peer)| {
                 let slack = if verdict.faster.contains_key(*id) { HYSTERESIS } else { 1 };
                 limit.is_some_and(|limit| peer.flushes_within(limit * slack))

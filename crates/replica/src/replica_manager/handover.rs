@@ -10,6 +10,7 @@ use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_replication::IsrProposal;
 use vltava_types::{ErrorCode, TopicPartition};
 
+use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
 use crate::isr;
 
@@ -18,12 +19,13 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Handovers {
     broker: Arc<LocalBroker>,
+    hosted: Arc<HostedPartitions>,
     completed: AtomicU64,
 }
 
 impl Handovers {
-    pub fn new(broker: &Arc<LocalBroker>) -> Arc<Self> {
-        Arc::new(Self { broker: Arc::clone(broker), completed: AtomicU64::new(0) })
+    pub fn new(broker: &Arc<LocalBroker>, hosted: &Arc<HostedPartitions>) -> Arc<Self> {
+        Arc::new(Self { broker: Arc::clone(broker), hosted: Arc::clone(hosted), completed: AtomicU64::new(0) })
     }
 
     pub fn are_enabled(&self) -> bool {
@@ -44,6 +46,9 @@ impl Handovers {
         };
         let image = self.broker.committed_image();
         for (id, _) in outcomes.iter().filter(|(_, outcome)| *outcome == Err(ErrorCode::NewLeaderElected)) {
+            if let (Some(partition), Some(request)) = (self.hosted.get(*id), partitions.get(id)) {
+                partition.on_handed_over(request.leader_epoch);
+            }
             self.completed.fetch_add(1, Ordering::Relaxed);
             let partition = format!("{}-{}", image.topic_name(id.topic_id).unwrap_or_default(), id.partition);
             tracing::warn!(%partition, "handed over the leadership: {reason}");

@@ -38,14 +38,15 @@ pub fn required_without_slow_replica(min_in_sync_replicas: usize) -> usize {
 }
 
 impl LeaderState {
-    /// The followers whose [`Reachability`] matters: all that lag, once writes wait for one in the ISR.
+    /// The followers whose [`Reachability`] matters: all that lag, once writes wait for one in the ISR, or one in the
+    /// ISR has not subscribed in this epoch. That one would leave the ISR without any write, and could then not take over.
     #[must_use]
     pub fn suspects(&self, now_ms: i64) -> BTreeSet<BrokerId> {
         let is_live = |id: &BrokerId| self.brokers.get(id).is_some_and(|status| !status.fenced);
         let followers = self.followers.keys().copied().filter(is_live);
         let lagging: BTreeSet<_> = followers.filter(|id| self.lag_ms(*id, now_ms) >= SUSPECT_AFTER_MS).collect();
-        let do_writes_wait = self.offsets.high_watermark < self.offsets.log_end_offset;
-        if do_writes_wait && !lagging.is_disjoint(&self.isr) { lagging } else { BTreeSet::new() }
+        let is_awaited = |id: &BrokerId| self.do_writes_wait() || self.follower_offsets(*id).is_none();
+        if lagging.intersection(&self.isr).any(is_awaited) { lagging } else { BTreeSet::new() }
     }
 
     /// The request for a handover, if this leader is cut off from most replicas and those can continue without it.
@@ -131,9 +132,12 @@ impl LeaderState {
         self.isr.iter().copied().filter(move |id| self.followers.get(id).is_none_or(is_healthy))
     }
 
+    fn do_writes_wait(&self) -> bool {
+        self.offsets.high_watermark < self.offsets.log_end_offset
+    }
+
     fn awaits_flushes(&self, now_ms: i64) -> bool {
-        let is_written = self.offsets.high_watermark < self.offsets.log_end_offset
-            || now_ms.saturating_sub(self.last_append_ms) < IDLE_AFTER_MS;
+        let is_written = self.do_writes_wait() || now_ms.saturating_sub(self.last_append_ms) < IDLE_AFTER_MS;
         is_written && self.config.durability == Durability::Flush
     }
 
@@ -141,7 +145,8 @@ impl LeaderState {
         let mut cut = self.suspects(now_ms);
         cut.retain(|id| match reachability(*id) {
             Reachability::Reachable => false,
-            Reachability::Disconnected => self.lag_ms(*id, now_ms) >= DISCONNECTED_AFTER_MS,
+            // A broker that creates many logs opens its stream late.
+            Reachability::Disconnected => self.do_writes_wait() && self.lag_ms(*id, now_ms) >= DISCONNECTED_AFTER_MS,
             Reachability::Unreachable => self.lag_ms(*id, now_ms) >= UNREACHABLE_AFTER_MS,
         });
         cut
