@@ -55,6 +55,18 @@ pub(super) struct Usage {
     /// Unwritten responses, without their file regions.
     pub responses: AtomicUsize,
     pub is_writing: AtomicBool,
+    /// The socket's limit on unsent bytes, or 0 if it has never had one.
+    unsent_limit: AtomicUsize,
+}
+
+impl Usage {
+    /// How much TLS may encrypt ahead of the socket.
+    pub fn tls_write_bytes(&self) -> usize {
+        match self.unsent_limit.load(Relaxed) {
+            0 => TLS_BUFFER_BYTES,
+            limit => limit.min(TLS_BUFFER_BYTES),
+        }
+    }
 }
 
 /// Keeps a connection measured. It must be dropped before the socket closes.
@@ -147,6 +159,7 @@ impl Connection {
     fn limit_unsent(&mut self, bytes: usize) {
         if std::mem::replace(&mut self.unsent_limit, bytes) != bytes {
             self.socket.limit(Limit::Unsent(bytes));
+            self.usage.unsent_limit.store(bytes, Relaxed);
         }
     }
 
@@ -162,7 +175,7 @@ impl Connection {
         if self.is_tls {
             // Behind a full socket, TLS holds what it has read ahead, or a part of a file and its ciphertext.
             bytes += usize::from(received >= MIN_SOCKET_BYTES) * TLS_BUFFER_BYTES / 2;
-            bytes += usize::from(self.usage.is_writing.load(Relaxed)) * TLS_BUFFER_BYTES * 2;
+            bytes += usize::from(self.usage.is_writing.load(Relaxed)) * self.usage.tls_write_bytes() * 2;
         }
         let progress = (self.usage.transferred.load(Relaxed), unsent);
         if std::mem::replace(&mut self.progress, progress) != progress || bytes == 0 {

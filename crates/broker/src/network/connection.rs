@@ -148,8 +148,9 @@ async fn exchange(
         }
         copied => {
             let (read_half, mut write_half) = tokio::io::split(copied);
+            let usage = responses.usage();
             let writer = async move {
-                let written = writer::write_responses(queued, EncryptedSink::new(&mut write_half), idle).await;
+                let written = writer::write_responses(queued, EncryptedSink::new(&mut write_half, &usage), idle).await;
                 if !matches!(written, Err(WriteError::SlowReader)) {
                     // Sends close_notify. The client may be gone already.
                     let _ = write_half.shutdown().await;

@@ -2,29 +2,33 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
+use smallvec::SmallVec;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, WriteHalf};
 use vltava_host::fs::{File, FileExt as _};
 use vltava_host::net::FileSink;
-use vltava_peer::transport::TLS_BUFFER_BYTES;
+
+use crate::network::buffers::Usage;
 
 pub(super) struct EncryptedSink<'a, S> {
     stream: &'a mut WriteHalf<S>,
-    /// Part of a file, at most [`TLS_BUFFER_BYTES`]. Freed by a flush, so that an idle connection holds none.
+    usage: &'a Usage,
+    /// Part of a file. Freed by a flush, so that an idle connection holds none.
     buffer: Vec<u8>,
 }
 
 impl<'a, S> EncryptedSink<'a, S> {
-    pub(super) const fn new(stream: &'a mut WriteHalf<S>) -> Self {
-        Self { stream, buffer: Vec::new() }
+    pub(super) const fn new(stream: &'a mut WriteHalf<S>, usage: &'a Usage) -> Self {
+        Self { stream, usage, buffer: Vec::new() }
     }
 }
 
 impl<S: AsyncWrite + Send> FileSink for EncryptedSink<'_, S> {
     /// Writes all that it has read, so that no byte is read twice. After a cancellation the connection must be closed.
     async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
-        let length = length.min(TLS_BUFFER_BYTES);
+        self.stream.flush().await?;
+        let length = length.min(self.usage.tls_write_bytes());
         if self.buffer.len() < length {
             self.buffer = vec![0; length];
         }
@@ -39,13 +43,24 @@ impl<S: AsyncWrite> AsyncWrite for EncryptedSink<'_, S> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
-    /// The slices share TLS records.
+    /// The slices share TLS records. Earlier records go to the socket first, so that a stalled client holds few.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        let mut left = self.usage.tls_write_bytes();
+        let mut allowed = SmallVec::<[IoSlice<'_>; 8]>::new();
+        for slice in slices {
+            let length = slice.len().min(left);
+            allowed.push(IoSlice::new(&slice[..length]));
+            left -= length;
+            if left == 0 {
+                break;
+            }
+        }
+        Pin::new(&mut self.stream).poll_write_vectored(context, &allowed)
     }
 
     fn is_write_vectored(&self) -> bool {
