@@ -30,6 +30,9 @@ fn availability_runs_detect_disabled_rules() {
         ("follower-promises", "0", "unavailable"),
         ("promise-wait", "1", "watermark-went-back"),
         ("leader-lease", "1", "watermark-went-back"),
+        ("leader-handover", "2", "unavailable"),
+        ("cut-follower", "2", "unavailable"),
+        ("slow-disk", "6", "unavailable"),
     ] {
         let mut simulator = Command::new(env!("CARGO_BIN_EXE_vltava-sim"));
         let output = simulator.args(["--availability", "--seed", seed, "--without", rule]).output().unwrap();

@@ -256,7 +256,9 @@ impl Run {
                     self.next_step += 1;
                     match &step.action {
                         Action::Fault(fault, target, duration) => {
-                            self.availability = AvailabilityChecker::start(&plan, self.invariants.newest(), now);
+                            if self.availability.is_none() {
+                                self.availability = AvailabilityChecker::start(&plan, self.invariants.newest(), now);
+                            }
                             self.on_transition(now);
                             self.with_world(now, |nemesis, world| nemesis.begin(world, fault, target, *duration));
                         }

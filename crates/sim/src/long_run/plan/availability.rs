@@ -18,6 +18,9 @@ const NO_QUORUM_LIMIT: Duration = Duration::from_secs(2);
 /// A slow network adds this many round trips to that limit, for the steps of a new producer's first transaction.
 const TRANSACTION_ROUND_TRIPS: u32 = 10;
 
+/// Just before a session can expire.
+const SECOND_CUT: Duration = Duration::from_millis(1_400);
+
 const SLOWEST_LINK: LinkSpeed = LinkSpeed { round_trip: Duration::from_millis(300), mbit_per_second: 2 };
 
 /// A hundred times the maximum delay of a healthy disk.
@@ -74,16 +77,19 @@ enum NodeFault {
     Isolated,
     CutFromBrokers,
     CutFromControllers,
+    /// From the controllers, and after [`SECOND_CUT`] from the brokers. It holds their promises, but cannot learn from them
+    /// that it was replaced.
+    IsolatedInTwoSteps,
     OneLinkCut,
     SlowLinks,
     SlowDisk,
     StallingDisk,
 }
 
-/// Seeds take the cases in turn. CI runs the first eight, and expects the first two to detect disabled rules.
+/// Seeds take the cases in turn. CI runs the first eight, and expects some of them to detect disabled rules.
 const CASES: [Case; 29] = [
     Case::Quorum(QuorumFault::Down),
-    Case::Node(Role::Leader, NodeFault::CutFromControllers),
+    Case::Node(Role::Leader, NodeFault::IsolatedInTwoSteps),
     Case::Node(Role::Leader, NodeFault::CutFromBrokers),
     Case::Quorum(QuorumFault::CutFromBrokers),
     Case::Node(Role::Controller, NodeFault::SlowLinks),
@@ -107,7 +113,7 @@ const CASES: [Case; 29] = [
     Case::Node(Role::Follower, NodeFault::Paused),
     Case::Node(Role::Follower, NodeFault::Isolated),
     Case::Node(Role::Follower, NodeFault::CutFromBrokers),
-    Case::Node(Role::Follower, NodeFault::CutFromControllers),
+    Case::Node(Role::Leader, NodeFault::CutFromControllers),
     Case::Node(Role::Follower, NodeFault::OneLinkCut),
     Case::Node(Role::Follower, NodeFault::SlowLinks),
     Case::Node(Role::Follower, NodeFault::SlowDisk),
@@ -122,7 +128,9 @@ impl Plan {
         let is_quorum_away = matches!(case, Case::Quorum(_));
         let (voters, controllers) = if case.needs_dedicated_controllers() || draw.one_in(3) { (0, 3) } else { (3, 0) };
         let brokers = draw.choose(&[3, 3, 4]);
-        let links = draw.one_in(2).then(|| draw.link_speed());
+        let has_second_cut = matches!(case, Case::Node(_, NodeFault::IsolatedInTwoSteps));
+        // Over slow links, an election would outlast the promises.
+        let links = draw.one_in(2).then(|| draw.link_speed()).filter(|_| !has_second_cut);
         // The longer one exceeds `replica.lag.time.max.ms`.
         let fault_duration = Duration::from_secs(draw.choose(&[20, 20, 45]));
         let mut topics = draw::topics(&mut draw, brokers, true, false);
@@ -164,6 +172,9 @@ impl Plan {
         };
         let step = |fault| Step { at: WARM_UP, action: Action::Fault(fault, target.clone(), fault_duration) };
         plan.steps = faults.into_iter().map(step).collect();
+        if has_second_cut {
+            plan.steps.push(Step { at: WARM_UP + SECOND_CUT, ..step(Fault::Network(NetworkFault::Isolated(1))) });
+        }
         plan
     }
 
@@ -175,8 +186,11 @@ impl Plan {
 
 impl Case {
     const fn needs_dedicated_controllers(self) -> bool {
-        use NodeFault::{CutFromBrokers, CutFromControllers, StallingDisk};
-        matches!(self, Self::Quorum(_) | Self::Node(_, CutFromBrokers | CutFromControllers | StallingDisk))
+        use NodeFault::{CutFromBrokers, CutFromControllers, IsolatedInTwoSteps, StallingDisk};
+        matches!(
+            self,
+            Self::Quorum(_) | Self::Node(_, CutFromBrokers | CutFromControllers | IsolatedInTwoSteps | StallingDisk)
+        )
     }
 }
 
@@ -219,7 +233,7 @@ impl NodeFault {
             Self::Paused => Fault::Pause(node),
             Self::Isolated => Fault::Network(draw.choose(&[NetworkFault::Isolated(node), NetworkFault::Mute(node)])),
             Self::CutFromBrokers => cut_from(brokers),
-            Self::CutFromControllers => cut_from(controllers),
+            Self::CutFromControllers | Self::IsolatedInTwoSteps => cut_from(controllers),
             Self::OneLinkCut => cut_from(one_other),
             Self::SlowLinks => {
                 let others = if draw.one_in(4) { one_other } else { others };
