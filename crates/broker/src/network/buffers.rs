@@ -22,7 +22,7 @@ use eviction::Holder;
 
 /// The next measurement comes before buffers that fill at this rate would reach the limit.
 const FILL_BYTES_PER_MS: usize = 1 << 20;
-const MIN_INTERVAL: Duration = Duration::from_millis(50);
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Linux's initial receive buffer. With less, it would drop segments that are within the window.
@@ -32,6 +32,12 @@ const MIN_SOCKET_BYTES: usize = 16 << 10;
 
 /// Linux's own limit for a send buffer.
 const MAX_SOCKET_BYTES: usize = 4 << 20;
+
+/// What TLS adds to an idle connection. At the most connections that a budget allows, this takes half of the limit.
+const TLS_SESSION_BYTES: usize = 8 << 10;
+
+/// The read-ahead beneath TLS, and one record both encrypted and decrypted.
+const TLS_READ_BYTES: usize = TLS_BUFFER_BYTES / 2 + (32 << 10);
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -135,14 +141,17 @@ impl ConnectionBuffers {
         let share = self.fair_share();
         let max_received = if self.used_bytes() > self.limit / 2 { share.max(MIN_RECEIVE_BYTES) } else { usize::MAX };
         let entries: Vec<Entry> = self.connections.lock().values().cloned().collect();
-        let measure = |connection: &mut Connection| {
+        let mut sessions = 0;
+        let mut measure = |connection: &mut Connection| {
+            sessions += usize::from(connection.is_tls);
             connection.limit_unsent(share);
             connection.measure(max_received, now)
         };
         let holders: Vec<Holder> =
-            entries.iter().map(|entry| entry.lock().as_mut().map(measure).unwrap_or_default()).collect();
-        self.used.store(holders.iter().map(|holder| holder.bytes).sum(), Relaxed);
-        let victims = eviction::choose(&holders, self.limit, are_records_exhausted);
+            entries.iter().map(|entry| entry.lock().as_mut().map(&mut measure).unwrap_or_default()).collect();
+        let session_bytes = (sessions * TLS_SESSION_BYTES).min(self.limit / 2);
+        self.used.store(session_bytes + holders.iter().map(|holder| holder.bytes).sum::<usize>(), Relaxed);
+        let victims = eviction::choose(&holders, self.limit - session_bytes, are_records_exhausted);
         for index in &victims {
             let mut entry = entries[*index].lock();
             if let Some(connection) = entry.take() {
@@ -171,17 +180,20 @@ impl Connection {
         }
         // The request pools cover what a response has beyond its records.
         let responses = self.usage.responses.load(Relaxed).min(MAX_SHARE);
-        let mut bytes = received + unsent + responses + self.usage.read_buffer.load(Relaxed);
+        let read_buffer = self.usage.read_buffer.load(Relaxed);
+        let mut bytes = received + unsent + responses + read_buffer;
         if self.is_tls {
-            // Behind a full socket, TLS holds what it has read ahead, or a part of a file and its ciphertext.
-            bytes += usize::from(received >= MIN_SOCKET_BYTES) * TLS_BUFFER_BYTES / 2;
+            // The rest of a waiting frame may be in the read-ahead, with nothing left in the socket.
+            bytes += usize::from(received >= MIN_SOCKET_BYTES || read_buffer > 0) * TLS_READ_BYTES;
+            // A part of a file, and its ciphertext.
             bytes += usize::from(self.usage.is_writing.load(Relaxed)) * self.usage.tls_write_bytes() * 2;
         }
         let progress = (self.usage.transferred.load(Relaxed), unsent);
         if std::mem::replace(&mut self.progress, progress) != progress || bytes == 0 {
             self.progressed_at = now;
         }
-        Holder { bytes, responses, stalled_for: now - self.progressed_at }
+        let waits_for_broker = received > 0 && unsent == 0;
+        Holder { bytes, responses, transferred: progress.0, waits_for_broker, stalled_for: now - self.progressed_at }
     }
 }
 

@@ -8,14 +8,30 @@ use crate::api::admission::READ_TIMEOUT;
 /// Closing a connection with less would gain nothing. It may only have a request queued behind a long poll.
 const MIN_BYTES: usize = 16 << 10;
 
+/// In a crowd, socket buffers absorb less than this, so the client has really been sending or reading.
+const ACTIVE_BYTES: usize = 1 << 20;
+
 /// One connection's buffers.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Holder {
     pub bytes: usize,
     /// The part of `bytes` that is unwritten responses.
     pub responses: usize,
+    /// Bytes read and written so far.
+    pub transferred: usize,
+    /// The client has taken all that was sent, and the broker has not. A stall is then not the client's.
+    pub waits_for_broker: bool,
     /// The time since it last transferred a byte.
     pub stalled_for: Duration,
+}
+
+impl Holder {
+    /// The highest is closed first. Active connections come last: in a burst nobody has stalled for long yet, and they have
+    /// the largest buffers.
+    fn rank(&self) -> (bool, Duration, usize) {
+        let is_active = self.transferred >= ACTIVE_BYTES && (self.waits_for_broker || self.stalled_for < READ_TIMEOUT);
+        (!is_active, self.stalled_for, self.bytes)
+    }
 }
 
 /// The indexes of the holders to close: the longest stalled, until the rest is within `limit`. While the memory for fetched
@@ -23,9 +39,9 @@ pub(super) struct Holder {
 pub(super) fn choose(holders: &[Holder], limit: usize, are_records_exhausted: bool) -> Vec<usize> {
     let mut total: usize = holders.iter().map(|holder| holder.bytes).sum();
     let mut victims: Vec<usize> = (0..holders.len()).filter(|index| holders[*index].bytes > MIN_BYTES).collect();
-    victims.sort_by_key(|index| Reverse((holders[*index].stalled_for, holders[*index].bytes)));
+    victims.sort_by_key(|index| Reverse(holders[*index].rank()));
     victims.retain(|index| {
-        let Holder { bytes, responses, stalled_for } = holders[*index];
+        let Holder { bytes, responses, stalled_for, .. } = holders[*index];
         let is_victim =
             total > limit || (are_records_exhausted && responses > MIN_BYTES && stalled_for >= READ_TIMEOUT);
         total -= if is_victim { bytes } else { 0 };
@@ -40,12 +56,28 @@ mod tests {
 
     #[test]
     fn the_longest_stalled_holders_go_first_and_only_when_memory_is_short() {
-        let holders = [(500, 400, 0), (100, 50, 6), (1, 0, 99), (100, 0, 9)].map(|(bytes, responses, seconds)| {
-            Holder { bytes: bytes << 10, responses: responses << 10, stalled_for: Duration::from_secs(seconds) }
-        });
+        let holders =
+            [(500, 400, 0), (100, 50, 6), (1, 0, 99), (100, 0, 9)].map(|(bytes, responses, seconds)| Holder {
+                bytes: bytes << 10,
+                responses: responses << 10,
+                transferred: 0,
+                waits_for_broker: false,
+                stalled_for: Duration::from_secs(seconds),
+            });
         assert!(choose(&holders, 701 << 10, false).is_empty());
         assert_eq!(choose(&holders, 700 << 10, false), [3]);
         assert_eq!(choose(&holders, 600 << 10, false), [3, 1]);
         assert_eq!(choose(&holders, 701 << 10, true), [1]);
+    }
+
+    #[test]
+    fn an_active_connection_outlasts_a_burst_of_new_ones_unless_it_stalls() {
+        let new = Holder { bytes: 100 << 10, ..Holder::default() };
+        let active = Holder { bytes: 900 << 10, transferred: ACTIVE_BYTES, stalled_for: READ_TIMEOUT / 2, ..new };
+        assert_eq!(choose(&[active, new, new], 900 << 10, false), [1, 2]);
+        assert_eq!(choose(&[active, new], 800 << 10, false), [1, 0]);
+        let stalled = Holder { stalled_for: READ_TIMEOUT, ..active };
+        assert_eq!(choose(&[stalled, new], 900 << 10, false), [0]);
+        assert_eq!(choose(&[Holder { waits_for_broker: true, ..stalled }, new], 900 << 10, false), [1]);
     }
 }
