@@ -24,6 +24,10 @@ SETTINGS: list[Intended] = [
         case=r"(ssl|sasl)\.[\w.]+\.(class|algorithm)=nonsense|connection\.failed\.authentication\.delay\.ms=.*",
     ),
     Intended(
+        reason="A frame may exceed its pool, so a limit below socket.request.max.bytes works.",
+        subject="setting", path="starts", kafka="False", vltava="True", case=r"queued\.max\.request\.bytes=1",
+    ),
+    Intended(
         reason="An empty security setting counts as unset.",
         subject="setting", path="starts", vltava="True",
         case=r"((ssl|sasl|delegation\.token|principal|connections\.max\.reauth)\.[\w.]+|.*\.policy\.class\.name)=",
