@@ -47,6 +47,11 @@ fn a_promoted_mirror_equals_its_source() {
 }
 
 #[test]
+fn new_producers_differ_from_copied_ones() {
+    check(reuse_producer_ids);
+}
+
+#[test]
 fn a_forced_promotion_keeps_what_it_reports() {
     check(lose_the_source);
 }
@@ -65,7 +70,7 @@ fn a_missed_tombstone_stops_the_partition() {
 #[test]
 fn disabling_any_rule_is_detected() {
     for (rule, test, symptom) in [
-        ("mirror-producer-ids", "a_promoted_mirror_equals_its_source", "taken for a copied one"),
+        ("mirror-producer-ids", "new_producers_differ_from_copied_ones", "taken for a copied one"),
         ("mirror-divergence", "nothing_is_copied_after_a_truncation", "has not stopped"),
         ("mirror-tombstones", "a_missed_tombstone_stops_the_partition", "has not stopped"),
     ] {
@@ -177,6 +182,23 @@ async fn migrate(seed: u64, faults: Rc<Faults>) -> turmoil::Result {
         assert!(Offset(6) <= offset, "a new producer was taken for a copied one");
     }
     Ok(write(TARGET, &mut random, Instant::now() + 5 * SECOND).await?)
+}
+
+/// Without restarts, both clusters assign the same producer ids.
+async fn reuse_producer_ids(_: u64, faults: Rc<Faults>) -> turmoil::Result {
+    let mut mirror = start().await?;
+    create("t", 1, 3, &[]).await?;
+    for broker in SOURCE.split(',').cycle().take(6) {
+        put(broker, "t", "old producer", Some("")).await?;
+    }
+    wait_until(&mut mirror, "copied all records", |status| status.high_watermark == 6).await;
+    promote(&mut mirror, false, &faults).await;
+    sleep(2 * SECOND).await;
+    for broker in TARGET.split(',').cycle().take(6) {
+        let offset = put(broker, "t", "new producer", Some("")).await?;
+        assert!(Offset(6) <= offset, "a new producer was taken for a copied one");
+    }
+    Ok(())
 }
 
 /// The whole source loses power under load. It returns after the promotion, for the comparison.
