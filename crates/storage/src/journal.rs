@@ -295,8 +295,8 @@ impl Journal {
 
     /// Syncs all journaled segments and removes the journal. If a crash undoes the removal, the replay changes nothing.
     pub(crate) fn close(&self) -> Result<(), StorageError> {
-        let _maintenance = self.maintenance.lock();
         self.abandon();
+        let _maintenance = self.maintenance.lock();
         let segments: Vec<_> = self.files.iter().flat_map(JournalFile::seal).collect();
         self.write_behind.budget.release_reserve()?;
         segments.iter().try_for_each(|segment| segment.write_tail())?;
@@ -310,7 +310,9 @@ impl Journal {
     }
 
     /// Stops the journal from creating files and writing segments, because the directory is about to be unlocked.
+    /// Waits for a file that is being created.
     pub(crate) fn abandon(&self) {
+        let _maintenance = self.maintenance.lock();
         self.is_closed.store(true, Ordering::Release);
         self.write_behind.stop();
     }
