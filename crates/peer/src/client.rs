@@ -35,7 +35,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// How long a data connection may receive nothing: a keep-alive interval, and a retransmission on a long route.
-const DATA_SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+const DATA_SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// A channel to another node. It connects when first used and reconnects when used after a failure; calls made
 /// meanwhile fail at once or wait for the attempt, within their deadline. Cheap to clone, and bound to the runtime that

@@ -41,6 +41,9 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Longer than a client tolerates silence. Otherwise the ping would hide from it that its own bytes no longer arrive.
+const DATA_PING_INTERVAL: Duration = Duration::from_secs(4);
+
 /// Accepted connections that wait for their server; more are refused.
 const MAX_PENDING_CONNECTIONS: usize = 128;
 
@@ -247,7 +250,7 @@ async fn run(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(1024)
         .max_frame_size(MAX_FRAME_BYTES)
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+        .http2_keepalive_interval(Some(if plane == Plane::Data { DATA_PING_INTERVAL } else { KEEP_ALIVE_INTERVAL }))
         .http2_keepalive_timeout(Some(if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT }))
         .serve_with_incoming(routes, incoming);
     let mut stopped = stopped;
