@@ -139,6 +139,8 @@ pub(crate) struct Leadership {
     /// Requests that were taken from the queue and are not decided yet.
     batch: Vec<Request>,
     quorum_observed_at: Option<Instant>,
+    /// When a majority had last responded, as of that observation.
+    majority_at: Option<Instant>,
     reachability: Reachability,
 }
 
@@ -314,13 +316,19 @@ impl ActiveController {
 
     /// Updates the controller's view of the members. That copies Raft's metrics, so routine heartbeats share one view.
     fn observe_quorum(&mut self) {
-        let Leadership { batch, quorum_observed_at, .. } = &mut self.leadership;
+        let Leadership { batch, quorum_observed_at, majority_at, .. } = &mut self.leadership;
         let is_routine = |waiting: &Request| matches!(&waiting.request, ControllerRequest::Heartbeat(heartbeat) if heartbeat.is_routine());
         if !batch.iter().all(is_routine) || quorum_observed_at.is_none_or(|at| at.elapsed() >= OBSERVATION_INTERVAL) {
             let now = *quorum_observed_at.insert(Instant::now());
             let confirmed_at = metrics::majority_silence(&self.raft).and_then(|silence| now.checked_sub(silence));
             let mut logs = self.identity.voter_logs.lock();
             confirmed_at.into_iter().for_each(|at| logs.on_quorum_contact(at));
+            // The others may have elected another leader meanwhile, which a rollback has made one of them forget.
+            if std::mem::replace(majority_at, confirmed_at)
+                .is_some_and(|at| at + MAJORITY_DELAY + OBSERVATION_INTERVAL < now)
+            {
+                logs.on_outage();
+            }
             if logs.has_unheard_voter(now) {
                 self.controller.on_voter_unheard();
             }

@@ -159,6 +159,10 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let own_last = request.last_log_id;
         let request = wire::vote_request_to_wire(self.envelope(), &request);
         let response = self.client().vote(request, CALL_DEADLINE).await.map_err(unreachable)?;
+        // This voter has followed no leader since its start.
+        if response.leader_id.is_none() && self.identity.log_store.state().committed.is_some() {
+            self.identity.voter_logs.lock().on_outage();
+        }
         self.leader_contact.record_silence(response.leader_id, Duration::from_millis(response.leader_silence_ms));
         Ok(self.check_voter(wire::voted_from_wire(response).map_err(unreachable)?, own_last))
     }

@@ -83,6 +83,11 @@ impl VoterLogs {
         self.contact_at = self.contact_at.max(Some(at));
     }
 
+    /// The quorum continues through a voter that may have been rolled back, however short the outage was.
+    pub const fn on_outage(&mut self) {
+        self.has_unheard_voter = true;
+    }
+
     pub fn has_unheard_voter(&self, now: Instant) -> bool {
         self.has_unheard_voter || self.contact_at.is_some_and(|at| at + OUTAGE < now)
     }
