@@ -69,7 +69,7 @@ class Writer:
 
     def attempt(self, partition, age_ms=0):
         leader = self.cluster.topic(TOPIC).get(partition, {}).get("leader", -1)
-        if leader < 0:
+        if leader not in [broker.node_id for broker in self.cluster.brokers]:
             return False
         value = b"record %d" % next(self.numbers)
         batch = wire.record_batch([value], timestamp=int(time.time() * 1000) - age_ms)
