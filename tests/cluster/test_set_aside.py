@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
@@ -95,6 +96,38 @@ def test_a_sole_replica_returns_by_itself_or_with_the_logged_command(make_cluste
     cluster.stop()
     assert_served(cluster.start(), DAMAGE)
     assert items(broker) == []
+
+
+def test_a_copy_with_two_topics_is_not_served_if_its_segment_lists_cannot_separate_them(make_cluster, tmp_path):
+    cluster = make_cluster(1)
+    (broker,) = cluster.brokers
+    create_topic(cluster, "old", replicas=1, segment_ms="1")
+    old, second = broker.data / "old-0", f"{1:020}.log"
+    command(broker, "produce", "old", "first")
+    (outdated,) = (Path(shutil.copy(path, tmp_path)) for path in old.glob("vltava-segments-*"))
+    command(broker, "produce", "old", "second")
+    topics = ["own-missing", "own-corrupt", "other-outdated"]
+    fill(cluster, topics)
+    cluster.stop()
+    for topic in topics:
+        directory = broker.data / f"{topic}-0"
+        if topic.startswith("own-"):
+            DAMAGE[topic.removeprefix("own-")](next(directory.glob("vltava-segments-*")))
+        shutil.copy(outdated if topic == "other-outdated" else old / outdated.name, directory)
+        shutil.copy(old / second, directory)
+    # As in a copy of a running broker.
+    (broker.data / ".kafka_cleanshutdown").unlink()
+
+    broker.start()
+    for topic in topics:
+        pattern = re.compile(rf"run `vltava set-aside (adopt \S*{topic}-0 [^`]*)`")
+        advice = wait_for("advice", lambda pattern=pattern: pattern.search(broker.log_text()))
+        (broker.data / f"{topic}-0" / second).unlink()
+        set_aside(*advice[1].split())
+    assert "also has files of another topic" in broker.log_text()
+    for _ in range(2):
+        cluster.stop()
+        assert_served(cluster.start(), topics)
 
 
 def test_topics_deleted_during_an_outage_raise_no_alert(make_cluster):

@@ -103,7 +103,7 @@ impl Log {
             drop_caches(directory)?;
         }
         let topic_id = partition_metadata::read(directory)?.unwrap_or_default();
-        segment_list::remove_other_topics(directory, topic_id, &options)?;
+        let is_mixed = !segment_list::remove_other_topics(directory, topic_id, &options)?;
         finish_interrupted_swaps(directory)?;
         let contents = Contents::read(directory)?;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
@@ -185,6 +185,7 @@ impl Log {
         let mut log = Self {
             directory: directory.to_owned(),
             topic_id,
+            is_mixed,
             config,
             segments: Arc::new(segments),
             active,

@@ -3,6 +3,8 @@
 //! A copy that is updated without deletions keeps the files of a deleted topic among those of its successor. Kafka's
 //! formats do not name their topic, but such a directory has two of these lists. Only then does recovery use one, so a
 //! list is never synced, and a missing or outdated one is simply written again.
+//!
+//! If the lists cannot tell the segments apart, the log is *mixed*. It keeps its lists, and the broker does not serve it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,9 +23,15 @@ use crate::{Log, LogOptions, SetAsideReason, StorageError, checked_file};
 const PREFIX: &str = "vltava-segments-";
 
 impl Log {
+    /// Whether the log may contain segments of a topic other than [`Log::topic_id`].
+    #[must_use]
+    pub const fn is_mixed(&self) -> bool {
+        self.is_mixed
+    }
+
     /// Call this after the segments have changed. The metadata log and future logs have no list.
     pub(crate) fn write_segment_list(&self) -> Result<(), StorageError> {
-        if self.recovery_points.is_none() || self.topic_id.is_zero() {
+        if self.recovery_points.is_none() || self.topic_id.is_zero() || self.is_mixed {
             return Ok(());
         }
         let path = path_of(&self.directory, self.topic_id);
@@ -40,37 +48,48 @@ pub(crate) fn owner(name: &str) -> Option<TopicId> {
     name.strip_prefix(PREFIX)?.parse().ok().map(TopicId)
 }
 
-/// If another topic has left files in the directory, sets its segments aside and removes the rest.
+/// The lists that other topics have left in the directory.
+pub(crate) fn of_other_topics(directory: &Path, topic_id: TopicId) -> Result<Vec<PathBuf>, StorageError> {
+    let mut lists = files_in(directory)?;
+    lists.retain(|path| owner(name_of(path)).is_some_and(|id| id != topic_id));
+    Ok(lists)
+}
+
+/// If another topic has left files in the directory, sets its segments aside and removes the rest. Returns false, and
+/// changes nothing, if the log is mixed.
 pub(crate) fn remove_other_topics(
     directory: &Path,
     topic_id: TopicId,
     options: &LogOptions,
-) -> Result<(), StorageError> {
-    let files = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let files: Vec<PathBuf> = files.at(directory)?;
-    let others: Vec<_> = files.iter().filter(|path| owner(name_of(path)).is_some_and(|id| id != topic_id)).collect();
-    if others.is_empty() || topic_id.is_zero() {
-        return Ok(());
+) -> Result<bool, StorageError> {
+    let others = of_other_topics(directory, topic_id)?;
+    if others.is_empty() {
+        return Ok(true);
     }
-    let exists = |offset: &Offset| files.contains(&file_path(directory, *offset, LOG_SUFFIX));
-    // Without a list of its own, the topic id may be what is wrong.
-    if let Some(mut own) = read(&path_of(directory, topic_id)).filter(|own| own.last().is_some_and(exists)) {
-        // An older release or a power loss may have left the list behind the log.
-        let last_foreign = others.iter().filter_map(|path| read(path)).flatten().max();
-        while let Some(&last) = own.last().filter(|last| exists(last))
-            && let Some(end) = none_if_corrupt(Segment::open(directory, last)?.end_below(Offset(i64::MAX)).map(Some))?
-            && last < end
-            && end < options.recovery_point
-        {
-            own.insert(end);
-        }
-        let segments = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
-        let offsets = segments.filter_map(|(stem, _)| stem.parse().ok().map(Offset));
-        // The other topic's list omits what it had deleted, but it had no segment after its last one.
-        own.extend(offsets.filter(|offset| last_foreign.is_some_and(|last| last < *offset)));
-        remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
+    let files = files_in(directory)?;
+    let logs = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
+    let segments: BTreeSet<_> = logs.filter_map(|(stem, _)| stem.parse().ok().map(Offset)).collect();
+    let mut own = read(&path_of(directory, topic_id)).unwrap_or_default();
+    // An older release or a power loss may have left the list behind the log.
+    while let Some(&last) = own.last().filter(|last| segments.contains(last))
+        && let Some(end) = none_if_corrupt(Segment::open(directory, last)?.end_below(Offset(i64::MAX)).map(Some))?
+        && last < end
+        && end < options.recovery_point
+    {
+        own.insert(end);
     }
-    others.into_iter().try_for_each(|path| remove_if_present(path))
+    // The other topic's list omits what it had deleted. After its last segment, either list may be the outdated one.
+    let last_foreign = others.iter().filter_map(|path| read(path)).flatten().max();
+    let is_explained = segments.difference(&own).all(|offset| Some(*offset) <= last_foreign);
+    if !is_explained || own.last().is_none_or(|last| !segments.contains(last)) {
+        return Ok(false);
+    }
+    remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
+    others.iter().try_for_each(|path| remove_if_present(path)).map(|()| true)
+}
+
+fn files_in(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()).at(directory)
 }
 
 /// Also removes the derived files whose topic is unknown, which recovery then rebuilds. Durable on return.

@@ -11,7 +11,7 @@ use vltava_types::{LeaderEpoch, TopicId};
 
 use super::{Entry, LoadedLog, LogDir};
 use crate::error::{AtPath, none_if_corrupt};
-use crate::{LogConfig, PartitionName, StorageError, checked_file, partition_metadata};
+use crate::{LogConfig, PartitionName, StorageError, checked_file, partition_metadata, segment_list};
 
 /// In a partition's directory: the topic id that an operator asks for.
 const REQUEST_FILE: &str = "vltava-adopt";
@@ -29,6 +29,11 @@ impl LogDir {
     /// The id in the log's `partition.metadata`. Zero if that file is missing or malformed.
     pub fn topic_id_of(&self, partition: &PartitionName) -> Result<TopicId, StorageError> {
         Ok(none_if_corrupt(partition_metadata::read(&self.path.join(partition.to_string())))?.unwrap_or_default())
+    }
+
+    /// Whether a topic other than `topic_id` has left files in the log's directory.
+    pub fn has_other_topic(&self, partition: &PartitionName, topic_id: TopicId) -> Result<bool, StorageError> {
+        Ok(!segment_list::of_other_topics(&self.path.join(partition.to_string()), topic_id)?.is_empty())
     }
 
     /// See [`request_adoption`].
@@ -56,8 +61,12 @@ impl LogDir {
             let reason = format!("the log has leader epoch {}, but the partition only {leader_epoch}", latest.epoch);
             return Err(StorageError::Foreign { path, reason });
         }
+        for list in segment_list::of_other_topics(&path, topic_id)? {
+            fs::remove_if_present(&list).at(&list)?;
+        }
         partition_metadata::write(&path, topic_id)?;
-        loaded.log.topic_id = topic_id;
+        (loaded.log.topic_id, loaded.log.is_mixed) = (topic_id, false);
+        loaded.log.write_segment_list()?;
         fs::remove_if_present(&path.join(REQUEST_FILE)).at(&path)?;
         Ok(loaded)
     }

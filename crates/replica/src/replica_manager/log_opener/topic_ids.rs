@@ -1,4 +1,4 @@
-//! Handles the logs whose topic id matches no assigned replica.
+//! Handles the logs whose topic id matches no assigned replica, or that are mixed with another topic's segments.
 //!
 //! Such a log may have the name of a replica that has no other log. Unless its id belongs to an earlier topic, the
 //! replica's log then counts as lost (see `absent`). The directory stays in place until an empty log may replace it.
@@ -43,7 +43,12 @@ impl LogOpener {
                 self.remover.remove_queued(name);
             } else {
                 let directory = other.log.directory().to_owned();
-                let reason = format!("partition.metadata does not have the topic's id {}", replica.id.topic_id);
+                let reason = if other.log.topic_id() == replica.id.topic_id {
+                    "the directory also has files of another topic, as after a copy without deletions. Copy it again into an \
+                     empty directory, or move that topic's segments away before you adopt it".to_owned()
+                } else {
+                    format!("partition.metadata does not have the topic's id {}", replica.id.topic_id)
+                };
                 let error = StorageError::Foreign { path: directory.clone(), reason };
                 tracing::error!(partition = %name, %error, "log cannot be opened");
                 let failure = LoadFailure { partition: name.clone(), directory, error };
@@ -82,9 +87,10 @@ impl LogOpener {
         let (name, topic_id) = (&replica.name, replica.id.topic_id);
         let log_dir =
             self.unreadable_in(replica).filter(|_| replica.may_have_existed && replica.is_leader_candidate)?;
-        let found = log_dir.topic_id_of(name).ok().filter(|found| *found != topic_id)?;
-        let is_own =
-            (found.is_zero() && self.recorder.was_hosted(topic_id)) || log_dir.is_adoption_requested(name, topic_id);
+        let is_mixed = log_dir.has_other_topic(name, topic_id).ok()?;
+        let found = log_dir.topic_id_of(name).ok().filter(|found| *found != topic_id || is_mixed)?;
+        let is_own = (found.is_zero() && !is_mixed && self.recorder.was_hosted(topic_id))
+            || log_dir.is_adoption_requested(name, topic_id);
         let command = format!("vltava set-aside adopt {}", log_dir.path().join(name.to_string()).display());
         let copy = format!("`{command} --topic NAME` copies its records to another topic");
         match replica.sole_in {
