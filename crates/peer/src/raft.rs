@@ -20,9 +20,9 @@ use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
 pub use messages::append_entries_response::{Conflict, Outcome, PartialSuccess, Success};
 pub use messages::{
-    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Entry, EntryDigest, Envelope, JoinRequest,
-    JoinResponse, LogId, MemberStatus, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest,
-    TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, DurableCommitResponse, Entry, EntryDigest, Envelope,
+    JoinRequest, JoinResponse, LogId, MemberStatus, SnapshotHeader, SnapshotResponse, StatusResponse,
+    TransferLeaderRequest, TransferLeaderResponse, Vote, VoteRequest, VoteResponse,
 };
 
 /// The longest snapshot a node accepts, in bytes: far above an image of a million partitions.
@@ -58,9 +58,9 @@ pub trait RaftHandler: Send + Sync + 'static {
 
     fn describe(&self) -> impl Future<Output = DescribeResponse> + Send;
 
-    /// The last committed entry that this node has on disk, if known.
-    fn durable_commit(&self, _envelope: &Envelope) -> Result<Option<LogId>, CallError> {
-        Ok(None)
+    /// The last committed entry that this node has on disk, and the last entry of its log.
+    fn durable_commit(&self, _envelope: &Envelope) -> Result<DurableCommitResponse, CallError> {
+        Ok(DurableCommitResponse::default())
     }
 
     /// Succeeds if this node can call the first member on the path, and each member the next one.
@@ -160,9 +160,13 @@ impl RaftClient {
     }
 
     /// See [`RaftHandler::durable_commit`].
-    pub async fn durable_commit(&self, envelope: Envelope, deadline: Duration) -> Result<Option<LogId>, CallError> {
+    pub async fn durable_commit(
+        &self,
+        envelope: Envelope,
+        deadline: Duration,
+    ) -> Result<DurableCommitResponse, CallError> {
         let mut client = self.client.clone();
-        Ok(unary(deadline, envelope, |request| async move { client.durable_commit(request).await }).await?.log_id)
+        unary(deadline, envelope, |request| async move { client.durable_commit(request).await }).await
     }
 
     /// See [`RaftHandler::relay`].
@@ -257,11 +261,8 @@ impl<H: RaftHandler> messages::raft_server::Raft for Service<H> {
         Ok(Response::new(self.handler.describe().await))
     }
 
-    async fn durable_commit(
-        &self,
-        request: Request<Envelope>,
-    ) -> Result<Response<messages::DurableCommitResponse>, Status> {
-        answer(self.handler.durable_commit(request.get_ref()).map(|log_id| messages::DurableCommitResponse { log_id }))
+    async fn durable_commit(&self, request: Request<Envelope>) -> Result<Response<DurableCommitResponse>, Status> {
+        answer(self.handler.durable_commit(request.get_ref()))
     }
 
     async fn relay(

@@ -68,11 +68,16 @@ impl EntryDigest {
     /// Whether a leader's log may contain this entry. `entry` is the leader's entry at the same index. An entry that
     /// the leader has purged cannot be compared, and is assumed to match.
     pub fn is_contained(self, entry: Option<&Entry>, purged: Option<LogId>) -> bool {
-        let is_contained = match entry.map(Self::of) {
+        let is_purged = entry.is_none() && purged.is_some_and(|purged| self.log_id.index < purged.index);
+        is_purged || self.matches(entry, purged) || mutation::is_off("committed-entries")
+    }
+
+    /// Like [`EntryDigest::is_contained`], but false if the entry cannot be compared.
+    pub fn matches(self, entry: Option<&Entry>, purged: Option<LogId>) -> bool {
+        match entry.map(Self::of) {
             Some(own) => own.log_id == self.log_id && (self.crc.is_none() || own.crc == self.crc),
-            None => purged.is_some_and(|purged| self.log_id == purged || self.log_id.index < purged.index),
-        };
-        is_contained || mutation::is_off("committed-entries")
+            None => purged == Some(self.log_id),
+        }
     }
 }
 
@@ -162,6 +167,15 @@ mod tests {
         assert!(point.is_contained(None, Some(log_id(2, 7))));
         assert!(point.is_contained(None, Some(log_id(2, 8))));
         assert!(EntryDigest { crc: None, ..point }.is_contained(Some(&entry(2, 7, "any")), None));
+    }
+
+    #[test]
+    fn a_longer_log_does_not_prove_a_common_history() {
+        let last = EntryDigest::of(&entry(2, 7, "ours"));
+        assert!(last.matches(Some(&entry(2, 7, "ours")), None));
+        assert!(last.matches(None, Some(log_id(2, 7))));
+        assert!(!last.matches(Some(&entry(3, 7, "theirs")), None));
+        assert!(!last.matches(None, Some(log_id(3, 8))));
     }
 
     #[test]

@@ -199,6 +199,12 @@ impl LogStore {
         digest.is_contained(shared.entries.get(&digest.log_id.index), shared.state.purged)
     }
 
+    /// Whether this log is known to contain another node's entry.
+    pub fn matches(&self, digest: EntryDigest) -> bool {
+        let shared = self.shared.lock();
+        digest.matches(shared.entries.get(&digest.log_id.index), shared.state.purged)
+    }
+
     /// If the entries in memory exceed `max` bytes, the last index to purge so that at most `kept` bytes remain.
     pub fn oversized(&self, max: usize, kept: usize) -> Option<u64> {
         let shared = self.shared.lock();

@@ -12,9 +12,9 @@ use vltava_metadata::{Endpoint, codec};
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerCall, ControllerHandler, ControllerReply};
 use vltava_peer::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, Envelope, JoinRequest, JoinResponse, LogId,
-    RaftHandler, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, DescribeResponse, DurableCommitResponse, Envelope, JoinRequest,
+    JoinResponse, RaftHandler, SnapshotHeader, SnapshotResponse, StatusResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use vltava_types::BrokerId;
 
@@ -127,9 +127,13 @@ impl RaftHandler for Service {
         }
     }
 
-    fn durable_commit(&self, envelope: &Envelope) -> Result<Option<LogId>, CallError> {
+    fn durable_commit(&self, envelope: &Envelope) -> Result<DurableCommitResponse, CallError> {
         self.identity.check(Some(envelope))?;
-        Ok(self.identity.log_store.durable_commit().as_ref().map(wire::log_id_to_wire))
+        let (store, summary) = (&self.identity.log_store, self.identity.log_store.summary());
+        Ok(DurableCommitResponse {
+            log_id: store.durable_commit().as_ref().map(wire::log_id_to_wire),
+            last: summary.last.or(summary.committed).map(wire::digest_to_wire),
+        })
     }
 
     async fn relay(&self, envelope: Envelope, path: Vec<u64>) -> Result<(), CallError> {

@@ -10,7 +10,8 @@
 //!
 //! A voter knows nothing of the time when it was down. After a restart it therefore waits a few seconds for all voters
 //! to answer. If one returns later with committed entries that the leader lacks, [`crate::history`] protects them.
-//! Until all have answered after an outage, the controller assumes such entries, and skips the epochs that they may hold.
+//! Until all have shown a matching log after an outage, the controller assumes such entries, and skips the epochs that they
+//! may hold.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_metadata::ClusterImage;
+use vltava_peer::raft::DurableCommitResponse;
 use vltava_types::{DirectoryId, mutation};
 
 use crate::identity::Identity;
@@ -143,19 +145,20 @@ pub(crate) async fn run(identity: Arc<Identity>, mut images: watch::Receiver<Arc
             is_current = update(&identity).await;
         }
         let has_unheard_voter = identity.voter_logs.lock().has_unheard_voter;
-        if has_unheard_voter && identity.may_start_election() && is_no_voter_ahead(&identity).await {
+        if has_unheard_voter && identity.may_start_election() && do_all_share_history(&identity).await {
             identity.voter_logs.lock().has_unheard_voter = false;
         }
     }
 }
 
-/// Whether all voters answer, and none has committed more than this node.
-async fn is_no_voter_ahead(identity: &Identity) -> bool {
-    let ask = |(voter, directory_id)| durable_commit(identity, voter, directory_id);
+/// Whether all voters answer, and each one's log is a prefix of this node's.
+async fn do_all_share_history(identity: &Identity) -> bool {
+    let ask = |(voter, directory_id)| ask_voter(identity, voter, directory_id);
     let requests: Vec<_> = other_voters(identity).into_iter().map(ask).collect();
-    let commits = join_all(requests).await;
-    let own = identity.log_store.state().committed;
-    commits.iter().all(|commit| commit.is_some() && *commit <= own)
+    join_all(requests).await.into_iter().all(|response| {
+        let last = response.and_then(|response| wire::digest_from_wire(response.last).ok()?);
+        last.is_some_and(|last| identity.log_store.matches(last))
+    })
 }
 
 /// Asks the voters that are not known to hold this node's last committed entry. Returns whether all now are.
@@ -180,11 +183,13 @@ pub(crate) async fn update(identity: &Identity) -> bool {
     is_current
 }
 
-/// `None` from a node that is down, and from an earlier release.
 async fn durable_commit(identity: &Identity, voter: u64, directory_id: DirectoryId) -> Option<LogId> {
-    let client = identity.peers.known(voter)?;
-    let reported = client.durable_commit(identity.envelope(voter, directory_id), DEADLINE).await.ok()?;
-    wire::log_id_from_wire(reported.as_ref()).ok()?
+    wire::log_id_from_wire(ask_voter(identity, voter, directory_id).await?.log_id.as_ref()).ok()?
+}
+
+/// `None` from a node that is down, and from an earlier release.
+async fn ask_voter(identity: &Identity, voter: u64, directory_id: DirectoryId) -> Option<DurableCommitResponse> {
+    identity.peers.known(voter)?.durable_commit(identity.envelope(voter, directory_id), DEADLINE).await.ok()
 }
 
 fn other_voters(identity: &Identity) -> BTreeMap<u64, DirectoryId> {
