@@ -3,11 +3,14 @@
 import re
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
+from harness import wire
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Broker, Cluster, Home, wait_for
@@ -50,13 +53,18 @@ def skew_days(broker: Broker) -> list[int]:
     return [round(int(value) / DAY) for value in values]
 
 
+def with_clock_offset(offset: Path) -> Home:
+    """A host whose clock is shifted by the contents of this file."""
+    offset.write_text("+0")
+    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
+    return Home("127.0.0.1", ("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={offset}",
+                              "FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"))
+
+
 @pytest.mark.parametrize("days", [8, -8])
 def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset = tmp_path / "clock-offset"
-    offset.write_text("+0")
-    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
-    faked = Home("127.0.0.1", ("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={offset}",
-                               "FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"))
+    faked = with_clock_offset(offset)
     cluster = make_cluster(homes=[faked, Home("127.0.0.1"), Home("127.0.0.1")], log_retention_check_interval_ms="100",
                            offsets_retention_check_interval_ms="100", offsets_topic_num_partitions="3")
     wrong = cluster.broker(1)
@@ -94,3 +102,27 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     wait_for("the broker", lambda: wrong.node_id in cluster.topic("live").get(0, {}).get("isr", []))
     create_topic(cluster, "disputed", 3, replicas=1, message_timestamp_type="LogAppendTime")
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "disputed"))
+
+
+def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_path, request):
+    offset = tmp_path / "clock-offset"
+    cluster = Cluster(tmp_path, 2, homes=[with_clock_offset(offset), Home("127.0.0.1")], offsets_topic_num_partitions="1")
+    request.addfinalizer(cluster.destroy)
+    voter, other = cluster.brokers
+    for broker in cluster.brokers:
+        broker.settings["controller.quorum.voters"] = broker.settings["controller.quorum.voters"].split(",")[0]
+    admin = AdminClient({"bootstrap.servers": cluster.start().bootstrap, **EAGER})
+    for kind in ("CreateTime", "LogAppendTime"):
+        topic = NewTopic(kind, 3, replica_assignment=[[1]] * 3, config={"message.timestamp.type": kind})
+        admin.create_topics([topic])[kind].result(30)
+        produce(cluster, kind)
+    other.stop()
+    voter.stop()
+
+    offset.write_text("-8d")
+    voter.start()
+    produce(cluster, "CreateTime", age=8 * DAY)
+    with voter.connect(30) as connection:
+        assert wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))[0] == "NOT_LEADER_OR_FOLLOWER"
+    other.start()
+    assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "LogAppendTime"))

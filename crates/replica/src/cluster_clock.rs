@@ -33,7 +33,7 @@ pub struct ClusterTime {
     pub now: TimestampMs,
     /// For timestamps: `now`, or a later clock that no majority contradicts. A late timestamp only delays a deletion.
     pub latest: TimestampMs,
-    /// No other clock has been read yet, although this broker cannot serve without another node.
+    /// No other clock has been read yet, although the cluster has other nodes.
     pub awaits_reading: bool,
     /// For deletions by age. Never later than the local clock, which sets the modification times of files.
     pub deletion_time: TimestampMs,
@@ -52,7 +52,6 @@ pub(crate) struct OtherClocks {
     pub valid_until_ms: i64,
     /// Without a reading, nothing may be deleted by age.
     pub are_required: bool,
-    pub has_other_voter: bool,
 }
 
 impl ClusterClock {
@@ -107,7 +106,7 @@ impl OtherClocks {
             return ClusterTime {
                 now,
                 latest: latest.max(now),
-                awaits_reading: self.offsets_ms.is_empty() && self.are_required && self.has_other_voter,
+                awaits_reading: self.offsets_ms.is_empty() && self.are_required,
                 deletion_time: if self.are_required { NOTHING_EXPIRED } else { now },
                 skew_ms: 0,
                 is_confirmed: !self.are_required,
@@ -131,8 +130,7 @@ mod tests {
     /// Takes clocks in seconds, and returns the time for timestamps, the time for deletions and the skew.
     fn check(local: i64, others: &[i64], elapsed: i64) -> [i64; 3] {
         let offsets_ms = others.iter().map(|seconds| seconds * 1000).collect();
-        let others =
-            OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true, has_other_voter: true };
+        let others = OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true };
         let time = others.check(TimestampMs(local * 1000), elapsed * 1000);
         [time.latest.value(), time.deletion_time.value(), time.skew_ms].map(|ms| ms / 1000)
     }
@@ -155,9 +153,9 @@ mod tests {
     #[test]
     fn a_clock_that_falls_behind_without_a_recent_reading_sets_no_timestamp() {
         assert_eq!(check(100, &[500, 500], 61), [561, 0, 0]);
-        for has_other_voter in [false, true] {
-            let unread = OtherClocks { are_required: true, has_other_voter, ..OtherClocks::default() };
-            assert_eq!(unread.check(TimestampMs(7), 1).awaits_reading, has_other_voter);
+        for are_required in [false, true] {
+            let unread = OtherClocks { are_required, ..OtherClocks::default() };
+            assert_eq!(unread.check(TimestampMs(7), 1).awaits_reading, are_required);
         }
     }
 

@@ -134,7 +134,6 @@ impl ClockMonitor {
         self.clock.set(OtherClocks {
             offsets_ms: self.offsets_ms.clone(),
             valid_until_ms,
-            has_other_voter: !is_sole_voter,
             are_required: !is_alone && !are_all_older_releases,
         });
     }
@@ -156,6 +155,9 @@ impl ClockMonitor {
             State::Skewed => tracing::warn!(
                 ahead_ms = time.skew_ms,
                 "this broker's clock differs from the other nodes'; data expires by the earlier time. Synchronize the clocks"
+            ),
+            State::Unconfirmed if time.awaits_reading => tracing::warn!(
+                "no other node has reported its clock; nothing expires until one does, and LogAppendTime topics reject writes"
             ),
             State::Unconfirmed => {
                 tracing::warn!("no other node has reported its clock; nothing expires until one does")
