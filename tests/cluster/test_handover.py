@@ -113,12 +113,16 @@ def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
     assert not scene.set_aside(), "nobody got an acknowledgement for the truncated records"
 
 
-def test_records_acknowledged_by_a_cut_leader_alone_are_set_aside(scene):
+@pytest.mark.parametrize("restarts", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_records_acknowledged_by_a_cut_leader_alone_are_set_aside(scene, restarts):
     wait_for("a committed write", scene.write)
     scene.links.cut(scene.leader, scene.followers)
     wait_for("an unreplicated write", lambda: scene.write(b"only on the leader", acks=1))
     wait_for("a handover", lambda: scene.cluster.leader(TOPIC).node_id != scene.leader, 60)
     wait_for("a write without the former leader", scene.write, 60)
+    if restarts:
+        scene.cluster.broker(scene.leader).kill()
+        scene.cluster.broker(scene.leader).start()
     scene.links.heal()
     wait_for("the truncation", lambda: "set aside records" in scene.cluster.broker(scene.leader).log_text(), 60)
     assert b"only on the leader" in scene.set_aside()

@@ -213,7 +213,7 @@ wire_struct! {
         last_known_eligible_replicas = Some(vec![]),
     }
 }
-wire_struct! { ElectionState { unverified_epoch, missing_below, overruled, damaged, sole_copy } }
+wire_struct! { ElectionState { unverified_epoch, missing_below, overruled, damaged, sole_copy, handover_epoch } }
 wire_enum! {
     ConfigResource {
         0 => Topic { 0: topic_id },

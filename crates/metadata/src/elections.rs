@@ -20,6 +20,8 @@ pub struct ElectionState {
     pub damaged: Vec<BrokerId>,
     /// The replica that has committed records which no other replica has.
     pub sole_copy: Option<BrokerId>,
+    /// The last epoch that began with a handover. Its leader may lack earlier records that were acknowledged with acks=1.
+    pub handover_epoch: LeaderEpoch,
 }
 
 impl ElectionState {

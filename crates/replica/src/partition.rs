@@ -152,9 +152,7 @@ struct State {
     matched_in: Option<LeaderEpoch>,
     /// The last partition epoch in which this replica committed records alone.
     sole_copy_in: Option<PartitionEpoch>,
-    /// The last epoch in which this replica asked for a handover.
-    asked_for_handover_in: Option<LeaderEpoch>,
-    /// The end of the records that this replica has acknowledged with acks=1.
+    /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
@@ -235,8 +233,7 @@ impl Partition {
             refused_in: None,
             matched_in: None,
             sole_copy_in: None,
-            asked_for_handover_in: None,
-            acknowledged_alone_below: Offset(0),
+            acknowledged_alone_below: offsets.log_end_offset,
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|weak_self| Self {

@@ -22,6 +22,8 @@ pub struct DiscardPolicy {
     pub may_refuse: bool,
     /// The log has lost an election, and has not matched a leader's since.
     pub is_overruled: bool,
+    /// A handover may have left out records of an earlier epoch that were acknowledged with acks=1.
+    pub handover_epoch: LeaderEpoch,
 }
 
 /// What must happen before a [`FollowerAction`] removes records.
@@ -106,6 +108,7 @@ mod tests {
         missing_below: Offset(0),
         may_refuse: true,
         is_overruled: false,
+        handover_epoch: LeaderEpoch(0),
     };
 
     /// The log has offsets 10 to 29 of epoch 3, and its high watermark is 20.

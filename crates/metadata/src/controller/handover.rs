@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_types::{BrokerId, ErrorCode, PartitionEpoch, TopicPartition};
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, TopicPartition};
 
 use super::AlterPartition;
 use super::draft::Draft;
@@ -87,6 +87,7 @@ impl Handovers {
             return ErrorCode::EligibleLeadersNotAvailable;
         };
         update.target.leader = Some(successor);
+        update.state.handover_epoch = LeaderEpoch(proposal.leader_epoch.value() + 1);
         draft.apply(update);
         former_leaders.push(leader);
         let partition_epoch = PartitionEpoch(proposal.partition_epoch.value() + 1);

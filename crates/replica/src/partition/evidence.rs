@@ -177,16 +177,18 @@ impl Partition {
 }
 
 impl State {
-    /// Extends `discard` to the tail that `action` removes, if this replica has acknowledged some of it with acks=1 and
-    /// has asked for the election that loses it.
+    /// Extends `discard` to the tail that `action` removes, if this replica may have acknowledged some of it with acks=1
+    /// before a handover.
     pub(super) fn keep_acknowledged_tail(&self, action: FollowerAction, discard: Discard) -> Discard {
-        let (Some(asked_in), Some(log)) = (self.asked_for_handover_in, &self.log) else { return discard };
+        let Some(log) = &self.log else { return discard };
         let from = match action {
             FollowerAction::TruncateTo(offset) => offset.max(log.log_start_offset()),
             FollowerAction::RestartAt(_) => self.role.offsets().high_watermark,
             _ => return discard,
         };
-        if self.acknowledged_alone_below <= from || Some(asked_in) < log.epochs().epoch_of(from) {
+        let precedes_handover =
+            log.epochs().epoch_of(from).is_some_and(|epoch| epoch < self.discard_policy.handover_epoch);
+        if self.acknowledged_alone_below <= from || !precedes_handover {
             return discard;
         }
         match discard {

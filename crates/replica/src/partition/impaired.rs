@@ -29,11 +29,11 @@ impl Partition {
         self.shrink_isr("it is cut off from this leader", |leader, now_ms| {
             leader.remove_cut_followers(reachability, now_ms)
         });
-        self.ask_for_handover(|leader, now_ms| leader.handover_if_cut_off(reachability, now_ms))
+        self.ask_leader(|leader, now_ms| leader.handover_if_cut_off(reachability, now_ms))?
     }
 
     pub(crate) fn handover_if_slow(&self, faster: &BTreeSet<BrokerId>) -> Option<IsrProposal> {
-        self.ask_for_handover(|leader, now_ms| leader.handover_if_slow(faster, now_ms))
+        self.ask_leader(|leader, now_ms| leader.handover_if_slow(faster, now_ms))?
     }
 
     pub(crate) fn on_slow_follower(&self, follower: BrokerId) {
@@ -47,14 +47,6 @@ impl Partition {
 
     pub(super) fn has_handed_over(&self, leader_epoch: LeaderEpoch) -> bool {
         self.handed_over_in.load(Ordering::Relaxed) == leader_epoch.value()
-    }
-
-    fn ask_for_handover(&self, decide: impl FnOnce(&LeaderState, i64) -> Option<IsrProposal>) -> Option<IsrProposal> {
-        let mut state = self.state.try_lock()?;
-        let Role::Leader(leader) = &state.role else { return None };
-        let request = decide(leader, self.context.now_ms())?;
-        state.asked_for_handover_in = Some(request.leader_epoch);
-        Some(request)
     }
 
     fn ask_leader<T>(&self, ask: impl FnOnce(&LeaderState, i64) -> T) -> Option<T> {

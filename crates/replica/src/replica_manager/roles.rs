@@ -233,6 +233,7 @@ fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: BrokerId) -
     let mut policy = DiscardPolicy::default();
     policy.unverified_epoch = state.unverified_epoch;
     policy.missing_below = state.missing_below;
+    policy.handover_epoch = state.handover_epoch;
     policy.may_refuse = ElectionState::is_recorded(image);
     policy.is_overruled = state.overruled.contains(&replica);
     policy
