@@ -1,5 +1,6 @@
 """Consumers that ask for much and read nothing: they hold up nobody, and cost the broker little (issue 3)."""
 
+import os
 import socket
 import struct
 import time
@@ -109,6 +110,10 @@ def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report
     readers = [SlowReader(broker, offset) for offset in range(320, 0, -20)]
     assert len(readers) == READERS
     for count, reader in enumerate(readers):
+        if not is_checked:
+            # Outside the page cache, a reader's second response passes through memory too.
+            with segments[0].open("rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         reader.ask()
         wait_for("a first answer", lambda: fetches_begun(broker) > begun_before + count)
     # Until nothing moves any more.

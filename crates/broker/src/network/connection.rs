@@ -50,7 +50,7 @@ use crate::network::stream::Stream;
 use crate::quotas::Meter;
 use crate::shares::sessions::ConnectionGuard;
 
-/// A connection starts no further request while more response bytes than this are unwritten.
+/// A connection starts no further request while more response bytes than this are unwritten or in memory.
 const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 
 /// How long a closing connection may spend writing its outstanding responses.

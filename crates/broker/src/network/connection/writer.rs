@@ -125,9 +125,11 @@ impl ResponseQueue {
         leases.push(lease);
     }
 
-    /// Waits until at most `bytes` of responses are unwritten.
+    /// Waits until at most `bytes` of responses are unwritten, and at most as many are in memory. A buffer that is
+    /// almost written still holds all its memory.
     pub(super) async fn wait_until_below(&self, bytes: usize) {
-        while self.backlog.bytes.load(Ordering::Relaxed) > bytes {
+        let (unwritten, in_memory) = (&self.backlog.bytes, &self.backlog.usage.responses);
+        while unwritten.load(Ordering::Relaxed) > bytes || in_memory.load(Ordering::Relaxed) > bytes {
             self.backlog.shrank.notified().await;
         }
     }

@@ -2,6 +2,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use tokio::io::AsyncReadExt as _;
 use vltava_host::net::{self, FileSink};
 use vltava_host::task;
@@ -101,6 +102,18 @@ async fn file_regions_are_sent_in_order_by_sendfile_or_copy() {
     assert!(exchange(responses(region.clone()), to, from).await == expected(&records));
     let (to, from) = tokio::io::duplex(5000);
     assert!(exchange(responses(region), to, from).await == expected(&records));
+}
+
+#[tokio::test]
+async fn an_almost_written_buffer_delays_the_next_request() {
+    let (to, mut from) = tokio::io::duplex(10);
+    let (queue, queued) = response_queue(10);
+    let _writer = task::spawn(write_responses(queued, to, None));
+    queue.send(Answer::Frame(Bytes::from(vec![0; 1000]))).await;
+    from.read_exact(&mut [0; 950]).await.expect("the response has started");
+    assert!(queue.wait_until_below(100).now_or_never().is_none());
+    from.read_exact(&mut [0; 50]).await.expect("the response is complete");
+    queue.wait_until_below(100).await;
 }
 
 #[tokio::test]
