@@ -109,6 +109,8 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_p
     cluster = Cluster(tmp_path, 2, homes=[with_clock_offset(offset), Home("127.0.0.1")], offsets_topic_num_partitions="1")
     request.addfinalizer(cluster.destroy)
     voter, other = cluster.brokers
+    other.settings["process.roles"] = "broker"
+    other.settings["listeners"] = other.settings["listeners"].split(",")[0]
     for broker in cluster.brokers:
         broker.settings["controller.quorum.voters"] = broker.settings["controller.quorum.voters"].split(",")[0]
     admin = AdminClient({"bootstrap.servers": cluster.start().bootstrap, **EAGER})
