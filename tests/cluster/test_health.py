@@ -137,6 +137,8 @@ def test_the_advice_for_missing_logs_works(cluster, tmp_path):
         create(cluster, name, replicas)
     second.stop()
     wait_for("the ISR to shrink", lambda: cluster.topic("pair")[0]["isr"] == [1])
+    # Without a record that the other replica lacks, the controller would elect it unasked.
+    write_to_new_topic(first, "pair")
     first.stop()
     second.start()
     assert readiness(second, "no leader for pair-0: the controller waits for the replica on broker 1")[0] == 503
