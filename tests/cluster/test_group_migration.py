@@ -102,6 +102,8 @@ def test_a_mixed_group_survives_a_coordinator_crash_and_reports_its_lag(make_clu
     group = Group(cluster.bootstrap)
     try:
         group.start({"group.protocol": "consumer"})
+        # If the classic member came first, the upgrade could fail its JoinGroup, as in Kafka.
+        group.settle(ConsumerGroupType.CONSUMER)
         group.start({"group.protocol": "classic", "heartbeat.interval.ms": 100})
         group.settle(ConsumerGroupType.CONSUMER)
         owners = dict(group.owners)
