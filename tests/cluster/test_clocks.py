@@ -76,7 +76,9 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     for group in groups:
         ask_coordinator(group.commit, offsets=[TopicPartition("live", 0, 1)], asynchronous=False)
 
-    offset.write_text(f"{days:+}d")
+    # The broker must never read a partly written file.
+    offset.with_suffix(".new").write_text(f"{days:+}d")
+    offset.with_suffix(".new").replace(offset)
     wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
     assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
     await_retention(cluster)

@@ -92,7 +92,7 @@ def test_acknowledged_appends_reach_their_segments_when_another_process_fills_th
 def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path):
     with file_system(tmp_path / "disk.img", 256, []) as disk:
         cluster = Cluster(tmp_path / "cluster", 3, vltava_durability="page-cache")
-        blocked, other = cluster.broker(1), cluster.broker(2)
+        blocked = cluster.broker(1)
         blocked.settings |= {"log.dirs": str(disk / "data"), "metadata.log.dir": str(tmp_path / "metadata")}
         try:
             create_topic(cluster.start(), TOPIC, 3)
@@ -102,7 +102,7 @@ def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path)
                 wait_for("a first record", lambda: wire.produce(connection, TOPIC, led, batch)[0] == "NONE")
                 with frozen(disk):
                     connection.send(0, 3, wire.produce_body(TOPIC, led, batch))
-                    wait_for("another leader", lambda: cluster.topic_as_known_by(other, TOPIC)[led]["leader"] > 1)
+                    cluster.wait_replaced(blocked, TOPIC, led)
             cluster.wait_in_sync(TOPIC)
         finally:
             cluster.destroy()

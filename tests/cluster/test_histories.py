@@ -39,6 +39,8 @@ def start_as_leader(cluster, broker):
 
 
 def served(cluster):
+    # A broker whose controlled shutdown has timed out is still named as the leader.
+    cluster.leader("t")
     return {offset: value for (_, offset), value in read_all(cluster.bootstrap, "t", 1, timeout=60).items()}
 
 

@@ -64,8 +64,7 @@ def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(
         producer = Producer({"bootstrap.servers": former.address, "log_level": 0, **EAGER})
         producer.list_topics("orders", 30)
         links.cut(former.node_id, cluster.controllers[0].node_id)
-        other = cluster.others(former)[0]
-        wait_for("an election", lambda: cluster.topic_as_known_by(other, "orders")[0]["leader"] != former.node_id, 60)
+        cluster.wait_replaced(former, "orders", timeout=60)
         assert readiness(former, "not ready")[0] == 503
         errors = []
         producer.produce("orders", b"a", on_delivery=lambda error, _: errors.append(error))

@@ -9,7 +9,7 @@ import threading
 import time
 from collections import defaultdict
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 #: Clients that look for a new leader as quickly as they can be told to.
 EAGER = {
@@ -160,6 +160,19 @@ class RunningConsumer:
         assert not self.thread.is_alive(), "the consumer does not close"
 
 
+def end_offset(consumer: Consumer, partition: TopicPartition, timeout: float = 30.0) -> int:
+    """Waits until a new leader knows its high watermark (KIP-207). The Java client does so itself, unlike librdkafka."""
+    pending = (KafkaError.OFFSET_NOT_AVAILABLE, KafkaError.LEADER_NOT_AVAILABLE, KafkaError.NOT_LEADER_FOR_PARTITION)
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            return consumer.get_watermark_offsets(partition, timeout)[1]
+        except KafkaException as error:
+            if error.args[0].code() not in pending or deadline < time.monotonic():
+                raise
+        time.sleep(0.05)
+
+
 def read_all(bootstrap: str, topic: str, partitions: int, timeout: float = 120.0,
              **settings) -> dict[tuple[int, int], bytes]:
     """The whole topic, read by assignment from the beginning to its present end."""
@@ -167,7 +180,7 @@ def read_all(bootstrap: str, topic: str, partitions: int, timeout: float = 120.0
                          **settings})
     ends = {}
     for partition in range(partitions):
-        _, ends[partition] = consumer.get_watermark_offsets(TopicPartition(topic, partition), 30)
+        ends[partition] = end_offset(consumer, TopicPartition(topic, partition))
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(partitions)])
     seen: dict[tuple[int, int], bytes] = {}
     positions = {partition: 0 for partition in range(partitions)}

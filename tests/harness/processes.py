@@ -333,6 +333,14 @@ class Cluster:
 
         return wait_for(f"a running leader of {topic}-{partition}", found)
 
+    def wait_replaced(self, leader: Broker, topic: str, partition: int = 0, timeout: float = 30.0) -> None:
+        """Until another broker names a new leader. It may close connections while its own heartbeats are late."""
+        def is_replaced():
+            state = self.topic_as_known_by(self.others(leader)[0], topic).get(partition, {})
+            return state.get("leader", -1) not in (-1, leader.node_id)
+
+        wait_for(f"another leader of {topic}-{partition}", is_replaced, timeout)
+
     def controller(self) -> int:
         """The node that leads the metadata quorum."""
         def found():

@@ -28,7 +28,7 @@ def elect_uncleanly(topic):
     stale.start()
     wait_for("an unclean election", lambda: cluster.topic(topic.name).get(0, {}).get("leader") == stale.node_id, 90)
     assert topic.offset(LATEST) == len(topic.written)
-    assert "lacks uploaded records" in stale.log_text()
+    wait_for("the log line", lambda: "lacks uploaded records" in stale.log_text())
     topic.write(100)
     cluster.start().wait_in_sync(topic.name)
 
