@@ -460,7 +460,12 @@ async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, need
     let mut left = BytesLeft { records: limits.max_bytes, copied: broker.unsent_records.share() };
     let mut is_empty = true;
     for target in targets {
+        if let Some(partition) = &target.partition {
+            partition.wait_for_short_queue().await;
+        }
         if needs_reading(target) {
+            // Other requests may have used up memory during the wait.
+            left.copied = left.copied.min(broker.unsent_records.share());
             target.read(broker, limits, left, is_empty).await;
         }
         let found = target.record_bytes();

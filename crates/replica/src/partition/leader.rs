@@ -103,6 +103,7 @@ impl Partition {
         options: &AppendOptions,
         ids: Option<&mut IdCollector>,
     ) -> Result<ValidatedBatch, AppendError> {
+        self.wait_for_short_queue().await;
         let rules =
             self.validation_rules(options, records.len()).inspect_err(|error| self.on_append_rejected(error))?;
         Ok(self.context.validator.validate(records, rules, ids).await?)
@@ -197,6 +198,7 @@ impl Partition {
                 return outcome;
             }
             changed.await;
+            self.wait_for_short_queue().await;
         }
     }
 

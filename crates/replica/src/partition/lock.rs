@@ -1,20 +1,17 @@
 //! The lock of a partition, whose holder may be waiting for a disk.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 use vltava_host::task::block_in_place;
 
 /// Longer than an append holds the lock.
 const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);
 
-/// A queue of this many threads can take longer than [`MAX_WORKER_WAIT`] by itself. Each further request would then add a
-/// thread and its stack, and make the queue slower still.
-const LONG_QUEUE: usize = 32;
-
-/// A worker's wait behind a long queue. Longer than a holder usually waits for a CPU.
-const LONG_QUEUE_WAIT: Duration = Duration::from_millis(250);
+/// Behind this many waiting threads, requests wait as tasks. Each would otherwise add a thread and its stack.
+const LONG_QUEUE: usize = 8;
 
 /// A mutex that blocks a worker of the runtime only briefly. After that, another thread takes over the worker's other
 /// tasks.
@@ -22,48 +19,78 @@ pub(super) struct PartitionLock<T> {
     value: Mutex<T>,
     /// The waiting threads that are no longer workers.
     queued: AtomicUsize,
-    /// Counts acquisitions, and so identifies the holder.
-    turn: AtomicU64,
-    /// The turn at which the last failed long wait began. If it still lasts, another long wait is pointless.
-    slow_turn: AtomicU64,
+    dequeued: Notify,
+    /// Orders the waiting tasks. Only its holder waits for `dequeued`.
+    first_task: tokio::sync::Mutex<()>,
 }
 
 impl<T> PartitionLock<T> {
-    pub const fn new(value: T) -> Self {
+    pub fn new(value: T) -> Self {
         Self {
             value: Mutex::new(value),
             queued: AtomicUsize::new(0),
-            turn: AtomicU64::new(0),
-            slow_turn: AtomicU64::new(0),
+            dequeued: Notify::new(),
+            first_task: tokio::sync::Mutex::new(()),
         }
     }
 
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.begin_turn(self.value.try_lock_for(MAX_WORKER_WAIT).unwrap_or_else(|| self.lock_contended()))
+        self.value.try_lock_for(MAX_WORKER_WAIT).unwrap_or_else(|| self.lock_contended())
     }
 
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-        self.value.try_lock().map(|guard| self.begin_turn(guard))
+        self.value.try_lock()
     }
 
-    fn begin_turn<'a>(&self, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
-        // Only the holder writes it.
-        self.turn.store(self.turn.load(Relaxed) + 1, Relaxed);
-        guard
+    pub async fn wait_for_short_queue(&self) {
+        let is_long = || self.queued.load(Relaxed) >= LONG_QUEUE;
+        if is_long() {
+            // Boxed, so that the rare wait does not enlarge every request.
+            let wait = Box::pin(async {
+                let _first = self.first_task.lock().await;
+                while is_long() {
+                    self.dequeued.notified().await;
+                }
+            });
+            wait.await;
+        }
     }
 
     #[cold]
     fn lock_contended(&self) -> MutexGuard<'_, T> {
-        let turn = self.turn.load(Relaxed);
-        if self.queued.load(Relaxed) >= LONG_QUEUE && self.slow_turn.load(Relaxed) != turn {
-            if let Some(guard) = self.value.try_lock_for(LONG_QUEUE_WAIT) {
-                return guard;
-            }
-            self.slow_turn.fetch_max(turn, Relaxed);
-        }
         self.queued.fetch_add(1, Relaxed);
         let guard = block_in_place(|| self.value.lock());
         self.queued.fetch_sub(1, Relaxed);
+        self.dequeued.notify_one();
         guard
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use super::*;
+
+    #[test]
+    fn requests_behind_a_slow_holder_take_few_threads_and_block_no_worker() {
+        const REQUESTS: usize = 200;
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().expect("a runtime");
+        let (lock, (started, starts)) = (Arc::new(PartitionLock::new(0)), mpsc::channel());
+        let request = |_| {
+            let (lock, started) = (Arc::clone(&lock), started.clone());
+            runtime.spawn(async move {
+                started.send(()).expect("the test waits");
+                lock.wait_for_short_queue().await;
+                *lock.lock() += 1;
+            })
+        };
+        let holder = lock.lock();
+        let requests: Vec<_> = (0..REQUESTS).map(request).collect();
+        assert_eq!(starts.iter().take(REQUESTS).count(), REQUESTS);
+        assert_eq!(lock.queued.load(Relaxed), LONG_QUEUE);
+        drop(holder);
+        runtime.block_on(futures::future::try_join_all(requests)).expect("no request panics");
+        assert_eq!(*lock.lock(), REQUESTS);
     }
 }

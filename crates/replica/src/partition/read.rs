@@ -116,6 +116,11 @@ pub struct FetchResult {
 }
 
 impl Partition {
+    /// Call this before a client's request takes the partition lock, so that a crowd does not get a thread each.
+    pub async fn wait_for_short_queue(&self) {
+        self.state.wait_for_short_queue().await;
+    }
+
     /// [`Partition::fetch`] without the aborted transactions.
     pub fn read(&self, request: &ReadRequest) -> Result<ReadResult, ErrorCode> {
         Ok(self.fetch(request)?.read)
