@@ -192,8 +192,7 @@ impl Connection {
         if std::mem::replace(&mut self.progress, progress) != progress || bytes == 0 {
             self.progressed_at = now;
         }
-        let waits_for_broker = received > 0 && unsent == 0;
-        Holder { bytes, responses, transferred: progress.0, waits_for_broker, stalled_for: now - self.progressed_at }
+        Holder { bytes, responses, transferred: progress.0, stalled_for: now - self.progressed_at }
     }
 }
 

@@ -19,18 +19,16 @@ pub(super) struct Holder {
     pub responses: usize,
     /// Bytes read and written so far.
     pub transferred: usize,
-    /// The client has taken all that was sent, and the broker has not. A stall is then not the client's.
-    pub waits_for_broker: bool,
     /// The time since it last transferred a byte.
     pub stalled_for: Duration,
 }
 
 impl Holder {
-    /// The highest is closed first. Active connections come last: in a burst nobody has stalled for long yet, and they have
-    /// the largest buffers.
-    fn rank(&self) -> (bool, Duration, usize) {
-        let is_active = self.transferred >= ACTIVE_BYTES && (self.waits_for_broker || self.stalled_for < READ_TIMEOUT);
-        (!is_active, self.stalled_for, self.bytes)
+    /// The highest is closed first. An active connection may stall for longer than others: in a burst nobody has stalled
+    /// for long yet, and it has the largest buffers.
+    fn rank(&self) -> (Duration, usize) {
+        let penalty = if self.transferred < ACTIVE_BYTES { READ_TIMEOUT } else { Duration::ZERO };
+        (self.stalled_for + penalty, self.bytes)
     }
 }
 
@@ -61,7 +59,6 @@ mod tests {
                 bytes: bytes << 10,
                 responses: responses << 10,
                 transferred: 0,
-                waits_for_broker: false,
                 stalled_for: Duration::from_secs(seconds),
             });
         assert!(choose(&holders, 701 << 10, false).is_empty());
@@ -78,6 +75,6 @@ mod tests {
         assert_eq!(choose(&[active, new], 800 << 10, false), [1, 0]);
         let stalled = Holder { stalled_for: READ_TIMEOUT, ..active };
         assert_eq!(choose(&[stalled, new], 900 << 10, false), [0]);
-        assert_eq!(choose(&[Holder { waits_for_broker: true, ..stalled }, new], 900 << 10, false), [1]);
+        assert_eq!(choose(&[stalled, Holder { stalled_for: READ_TIMEOUT / 2, ..new }], 900 << 10, false), [1]);
     }
 }
