@@ -147,3 +147,7 @@ cluster *arguments:
 # Format the code.
 format:
     cargo fmt --all
+
+# Build the manual in target/book. Needs mdBook.
+book:
+    mdbook build

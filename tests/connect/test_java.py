@@ -111,7 +111,7 @@ def test_a_distributed_worker_runs_and_writes_the_same_bytes(make_worker, cluste
 
 def test_mirror_maker_migrates_records_settings_and_group_offsets(cluster, tmp_path):
     kafka = KafkaCluster(tmp_path / "kafka", offsets_topic_num_partitions="1")
-    guide = (Path(__file__).parents[2] / "docs/java-connect.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/develop/java-connect.md").read_text()
     (tmp_path / "mm2.properties").write_text(
         re.search(r"```properties\n(clusters.*?)```", guide, re.DOTALL)[1]
         + f"""

@@ -34,8 +34,8 @@ def metric_names(expression: str) -> set[str]:
 
 
 def documented() -> set[str]:
-    """docs/metrics.md; a test in crates/vltava holds it against what a node publishes."""
-    page = (ROOT / "docs/metrics.md").read_text() + (ROOT / "docs/schemas.md").read_text()
+    """docs/reference/metrics.md; a test in crates/vltava holds it against what a node publishes."""
+    page = (ROOT / "docs/reference/metrics.md").read_text() + (ROOT / "docs/develop/schemas.md").read_text()
     return {name for name in re.findall(r"^\| `([a-z_]+)`", page, re.MULTILINE)}
 
 

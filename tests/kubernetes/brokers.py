@@ -1,4 +1,4 @@
-"""A StatefulSet of brokers, operated with the commands of docs/kubernetes.md."""
+"""A StatefulSet of brokers, operated with the commands of docs/operate/kubernetes.md."""
 
 import json
 from collections.abc import Iterator

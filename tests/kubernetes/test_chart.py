@@ -34,7 +34,7 @@ def store_secret(brokers, name, entries):
 
 
 def store_certificate(brokers, file_name):
-    """Issues a certificate for the names that docs/kubernetes.md lists, and returns it."""
+    """Issues a certificate for the names that docs/operate/kubernetes.md lists, and returns it."""
     hosts = [f"*.{brokers.name}-headless.{brokers.namespace}.svc.cluster.local",
              f"{brokers.name}.{brokers.namespace}.svc", network.NODE, "*.kafka.example"]
     identity = certificates.shared().issue(file_name, "/CN=vltava", hosts)

@@ -1,4 +1,4 @@
-"""Types the commands of docs/migration.md."""
+"""Types the commands of docs/start/migration.md."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from harness.connect import JavaWorker
 from harness.kafka import KafkaCluster
 from harness.processes import binary, wait_for
 
-PAGE = Path(__file__).parents[2] / "docs/migration.md"
+PAGE = Path(__file__).parents[2] / "docs/start/migration.md"
 
 
 @pytest.mark.long

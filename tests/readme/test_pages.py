@@ -65,7 +65,7 @@ def test_the_readme_ends_with_a_client_that_survives_its_leader(machine, type_pa
 
 def test_the_quick_start(machine, type_page):
     machine.install_built_binary()
-    output = type_page("docs/quickstart.md")
+    output = type_page("docs/start/quickstart.md")
     assert "first\nsecond\nthird\n" in output
     assert "first\nsecond\nthird\nfourth\n" in output
     assert "no corruption found" in output
@@ -74,7 +74,7 @@ def test_the_quick_start(machine, type_page):
 
 def test_the_command_line_reference(machine, type_page):
     machine.install_built_binary()
-    assert "ahoj" in type_page("docs/cli.md")
+    assert "ahoj" in type_page("docs/reference/cli.md")
 
 
 def test_health_finds_a_cluster_on_other_ports(machine):
@@ -125,14 +125,14 @@ def test_tools_do_not_wait_for_a_broker_that_is_not_running(machine):
 def test_the_schema_registrys_page(machine, type_page):
     machine.install_built_binary()
     machine.start("vltava cluster")
-    output = type_page("docs/schemas.md")
+    output = type_page("docs/develop/schemas.md")
     assert '"version":1,"id":1,' in output and '"version":3,"id":1042,' in output and "error_code" not in output
 
 
 def test_the_page_on_queues(machine, type_page):
     machine.install_built_binary()
     machine.start("vltava cluster")
-    output = type_page("docs/queues.md")
+    output = type_page("docs/develop/queues.md")
     assert re.findall(r"^(resize|encode|publish)$", output, re.M) == ["resize", "encode", "publish", "publish"]
 
 

@@ -46,7 +46,7 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
 
     metrics = cluster.brokers[0].get("/metrics", 60)[1]
     assert "vltava_schema_registry_versions 2\n" in metrics and "vltava_schema_registry_skipped_records 1\n" in metrics
-    manual = (Path(__file__).parents[2] / "docs/schemas.md").read_text()
+    manual = (Path(__file__).parents[2] / "docs/develop/schemas.md").read_text()
     name = r"(vltava_schema_registry_\w+)"
     assert set(re.findall(f"# TYPE {name}", metrics)) == set(re.findall(name, manual))
 

@@ -1,4 +1,4 @@
-"""Each example prints what docs/use-cases.md shows, and a project outside the checkout builds against the library."""
+"""Each example prints what docs/develop/use-cases.md shows, and a project outside the checkout builds against the library."""
 
 import os
 import re
@@ -12,7 +12,7 @@ from security.test_cluster_secure import secure_cluster
 
 NAMES = ["messaging", "activity_tracking", "metrics", "log_aggregation", "stream_processing", "event_sourcing"]
 DOCUMENTED = dict(re.findall(r"\$ cargo run -p vltava-streams --example (\w+)\n(.*?)```",
-                             (ROOT / "docs/use-cases.md").read_text(), re.DOTALL))
+                             (ROOT / "docs/develop/use-cases.md").read_text(), re.DOTALL))
 
 
 def run_example(name, settings):
@@ -40,7 +40,7 @@ def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, requ
     if not request.config.getoption("long"):
         pytest.skip("compiles all dependencies again; needs --long")
     project = tmp_path_factory.mktemp("outside")
-    [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/streams.md").read_text(), re.DOTALL)
+    [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/develop/streams.md").read_text(), re.DOTALL)
     head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()
     manifest, replaced = re.subn(r'path = "[^"]+"', f'git = "file://{ROOT}", rev = "{head}"', manifest)
     assert replaced == 1

@@ -16,7 +16,7 @@ def run(*command):
 
 def test_the_manual_shows_word_count_in_twenty_lines():
     source = (ROOT / "crates/streams/examples/word_count.rs").read_text()
-    assert source in (ROOT / "docs/streams.md").read_text()
+    assert source in (ROOT / "docs/develop/streams.md").read_text()
     assert len(source.splitlines()) <= 20
 
 

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install, scale and upgrade.
+# docs/operate/kubernetes.md explains how to install, scale and upgrade.
 
 image:
   repository: vltava
@@ -59,7 +59,7 @@ schemaRegistry:
   # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image of 0.1.2 or later.
   enabled: true
 
-# See docs/tiered-storage.md. Needs an image of 0.1.2 or later.
+# See docs/operate/tiered-storage.md. Needs an image of 0.1.2 or later.
 tieredStorage:
   # s3://BUCKET/PREFIX. It lets topics set remote.storage.enable=true.
   url: ""

@@ -1,4 +1,4 @@
-"""The plots of docs/performance.md, as SVG files."""
+"""The plots of docs/reference/performance.md, as SVG files."""
 
 from pathlib import Path
 

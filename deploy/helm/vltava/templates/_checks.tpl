@@ -48,7 +48,7 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
 {{- $wanted := include "vltava.quorum" . }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "metadata" "annotations" "vltava/quorum" $wanted }}
 {{- if ne $running $wanted }}
-{{- fail (printf "a rolling update cannot change the quorum from (%s) to (%s); see the limits in docs/kubernetes.md" $running $wanted) }}
+{{- fail (printf "a rolling update cannot change the quorum from (%s) to (%s); see the limits in docs/operate/kubernetes.md" $running $wanted) }}
 {{- end }}
 {{- end }}
 
@@ -67,7 +67,7 @@ therefore safe if no broker runs above it. That is the state in which a bad sett
 {{- $podName := printf "%s-%d" $name . }}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace $podName }}
 {{- if and $unready (include "vltava.isRunning" $pod) }}
-{{- fail (printf "this upgrade would stop %s, and these pods are not ready: %s. Repair them first, or add --set allowUnreadyAtRevision=%d if the upgrade is the repair; see docs/kubernetes.md" $podName (join ", " $unready) $.Release.Revision) }}
+{{- fail (printf "this upgrade would stop %s, and these pods are not ready: %s. Repair them first, or add --set allowUnreadyAtRevision=%d if the upgrade is the repair; see docs/operate/kubernetes.md" $podName (join ", " $unready) $.Release.Revision) }}
 {{- end }}
 {{- if not (include "vltava.isReady" $pod) }}
 {{- $unready = append $unready $podName }}
