@@ -13,7 +13,7 @@ use crate::FileAccess;
 use crate::mask::mask;
 
 /// Advice for whatever the standalone worker does not do.
-pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/java-connect.md).";
+pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/develop/java-connect.md).";
 
 /// Names and values, as a properties file holds them.
 pub type Properties = BTreeMap<String, String>;

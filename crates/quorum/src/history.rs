@@ -26,7 +26,7 @@ pub(crate) const REMEDY: &str = "if the quorum was recovered, or a majority of t
                                  probably formed a new cluster after it lost its disk. If a majority of the original \
                                  voters still has its logs, stop that node, empty its directories, and list all \
                                  controllers in its controller.quorum.bootstrap.servers. If not, delete nothing, and \
-                                 see `vltava quorum recover` in docs/data-directories.md";
+                                 see `vltava quorum recover` in docs/operate/data-directories.md";
 
 /// Identifies one formation of a cluster, whatever its cluster id.
 pub(crate) type FormationId = Uuid;

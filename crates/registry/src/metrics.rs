@@ -1,4 +1,4 @@
-//! The registry's metrics. `docs/schemas.md` lists them.
+//! The registry's metrics. `docs/develop/schemas.md` lists them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Divides a broker's memory among its pools. docs/limits.md lists the shares.
+//! Divides a broker's memory among its pools. docs/reference/limits.md lists the shares.
 
 use vltava_config::BrokerConfig;
 

@@ -1,4 +1,4 @@
-//! Flow control for replicas that are catching up (docs/replica-streams.md).
+//! Flow control for replicas that are catching up (docs/internals/replica-streams.md).
 //!
 //! A leader reports its [`Demand`], and sends committed records to a replica outside the ISR only against a [`Grant`].
 //! It ends each grant with a [`Settlement`], behind the records. The time from grant to settlement is a round trip plus

@@ -3,7 +3,7 @@
 //!
 //! Nothing here reads a clock, a file or a socket. Times and events are arguments, and the results are actions for the
 //! caller to execute. The rules are Kafka's, including KIP-101, 279, 320, 497, 841, 903 and 966; see
-//! docs/replication-rules.md.
+//! docs/internals/replication-rules.md.
 //!
 //! One thing differs from Kafka: followers do not poll with Fetch. A follower subscribes once per leader epoch with its
 //! log end offset and last epoch. The leader then pushes batches, and the follower acknowledges the offsets that it has

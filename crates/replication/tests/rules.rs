@@ -1,4 +1,4 @@
-//! Tests of the rules in docs/replication-rules.md that need no disk or network.
+//! Tests of the rules in docs/internals/replication-rules.md that need no disk or network.
 //!
 //! In a leader scenario, broker 1 leads epoch 5 of a partition with replicas 1, 2 and 3. At its election its log ends
 //! at offset 10 and is flushed. `min.insync.replicas` is 2, and a follower may lag for 100 ms.

@@ -1,4 +1,4 @@
-//! Deprecated values of `--without`, which named rules by their number in `docs/replication-rules.md`.
+//! Deprecated values of `--without`, which named rules by their number in `docs/internals/replication-rules.md`.
 
 const RENAMED_RULES: &[(&str, &str)] = &[
     ("trap-1", "no-truncation-to-high-watermark"),

@@ -65,7 +65,7 @@ impl Arguments {
 }
 
 /// The rules that mutation testing can disable: each one's name for `--without`, and what it requires.
-/// docs/replication-rules.md explains the replication rules.
+/// docs/internals/replication-rules.md explains the replication rules.
 const RULES: &[(&str, &str)] = &[
     ("flush", "a replica acknowledges only flushed records"),
     ("no-truncation-to-high-watermark", "a follower never truncates its log to its own high watermark"),

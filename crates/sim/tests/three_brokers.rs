@@ -9,7 +9,7 @@ use vltava_sim::{Cluster, ClusterOptions, Fault, InFlight, Outcome, Scenario, Vi
 /// The default seeds. `VLTAVA_SEEDS` overrides them.
 const SEEDS: std::ops::Range<u64> = 100..120;
 
-/// The limit that docs/durability.md gives for a silent network partition with default settings.
+/// The limit that docs/reference/durability.md gives for a silent network partition with default settings.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 fn run(seed: u64, fault: Fault, victim: Victim) -> Outcome {

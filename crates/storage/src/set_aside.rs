@@ -1,4 +1,4 @@
-//! Keeps the data that a broker can neither use nor explain (see docs/set-aside-data.md).
+//! Keeps the data that a broker can neither use nor explain (see docs/operate/set-aside-data.md).
 //!
 //! Each item is a directory `<name>.<32 hexadecimal digits>-stray` beside the partitions, as Kafka names a stray log.
 //! Start-up ignores these. A file in the item states the reason. A crash or a full disk may leave an item without that

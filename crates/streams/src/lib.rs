@@ -7,7 +7,7 @@
 //!
 //! Describe the computation on a [`Topology`]. Then [run](Topology::run) it, [start](Topology::start) it and query its
 //! tables through the [`Application`], or test it without a broker in a [`TestDriver`].
-//! `docs/streams.md` has the semantics, the settings and the limits.
+//! `docs/develop/streams.md` has the semantics, the settings and the limits.
 
 mod codec;
 mod config;

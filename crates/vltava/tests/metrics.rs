@@ -1,4 +1,4 @@
-//! Compares the metrics that a node publishes with those that `docs/metrics.md` lists.
+//! Compares the metrics that a node publishes with those that `docs/reference/metrics.md` lists.
 #![allow(clippy::disallowed_methods, reason = "a test on the real machine")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +48,7 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     let text = metrics::encode(Some(&view));
     let published: BTreeSet<String> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(series_name).collect();
-    let page = include_str!("../../../docs/metrics.md");
+    let page = include_str!("../../../docs/reference/metrics.md");
     let documented: BTreeSet<String> = page
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"))

@@ -1,4 +1,4 @@
-//! Checks that every rule in docs/replication-rules.md names at least one test, and that all named tests exist.
+//! Checks that every rule in docs/internals/replication-rules.md names at least one test, and that all named tests exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +16,7 @@ struct Rule<'a> {
 #[test]
 fn every_replication_rule_has_tests_that_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels deep");
-    let page = std::fs::read_to_string(root.join("docs/replication-rules.md")).expect("the page is readable");
+    let page = std::fs::read_to_string(root.join("docs/internals/replication-rules.md")).expect("the page is readable");
     let rules: Vec<Rule<'_>> = page.split("\n\n").filter_map(parse_rule).collect();
     let numbers: Vec<u32> = rules.iter().map(|rule| rule.number).collect();
     assert_eq!(numbers, Vec::from_iter(1..=RULE_COUNT), "the page must list each rule once, in order");

@@ -2,7 +2,7 @@
 //! decoded.
 //!
 //! A request's memory has two parts. [`estimate`] derives the first from the request's shape. The second is the stored
-//! state that its response repeats, which its handler charges to the [`Budget`]. docs/limits.md states the limits.
+//! state that its response repeats, which its handler charges to the [`Budget`]. docs/reference/limits.md states the limits.
 
 mod budget;
 mod error_responses;

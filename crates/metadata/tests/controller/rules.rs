@@ -1,4 +1,4 @@
-//! Tests of the rules in docs/replication-rules.md that the controller enforces.
+//! Tests of the rules in docs/internals/replication-rules.md that the controller enforces.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! Tests of replication over real logs and real replica streams. Many check a rule of docs/replication-rules.md.
+//! Tests of replication over real logs and real replica streams. Many check a rule of docs/internals/replication-rules.md.
 
 mod catching_up;
 mod cluster;

@@ -1,7 +1,7 @@
 //! Tracks the logs that may be missing records which this replica acknowledged.
 //!
 //! When every in-sync replica has had an unclean shutdown, the controller elects one with a complete log at once.
-//! Without one it must wait for all of them and compare their logs (see docs/durability.md). Reporting a log as
+//! Without one it must wait for all of them and compare their logs (see docs/reference/durability.md). Reporting a log as
 //! complete by mistake can therefore lose committed records. The opposite mistake only delays an election, so every
 //! unclear case counts as possibly incomplete.
 //!

@@ -1,4 +1,4 @@
-//! Metrics in OpenMetrics text. `docs/metrics.md` lists them all, and a test compares it with what is published.
+//! Metrics in OpenMetrics text. `docs/reference/metrics.md` lists them all, and a test compares it with what is published.
 //!
 //! The broker's counters are in [`vltava_broker::metrics`]. Everything else is read from the node at each scrape, so
 //! that an idle partition costs nothing between scrapes.

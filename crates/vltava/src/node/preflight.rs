@@ -43,7 +43,7 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
                 !is_only_voter(config),
                 "{problem}; set metadata.log.dir to the directory that does. If it is lost and other nodes still \
                  have a quorum, name them in the settings, or start the ZooKeeper that lists them. Otherwise run \
-                 `vltava quorum recover --from` with another node's copy or a backup (docs/data-directories.md)"
+                 `vltava quorum recover --from` with another node's copy or a backup (docs/operate/data-directories.md)"
             );
             tracing::warn!("{problem}; this node waits to copy it from the quorum and will not form a new cluster");
         }

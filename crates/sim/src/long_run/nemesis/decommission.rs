@@ -1,4 +1,4 @@
-//! Decommissions a broker as `docs/operations.md` describes, and lets a new one join under its id. Other faults
+//! Decommissions a broker as `docs/operate/operations.md` describes, and lets a new one join under its id. Other faults
 //! continue meanwhile.
 
 use std::time::Duration;

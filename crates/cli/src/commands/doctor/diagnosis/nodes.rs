@@ -21,7 +21,7 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
             let problem = "the metadata quorum is lost: no leader can be elected, and no topic or ISR can change";
             let fix = "Start the stopped voters on their own data with `vltava serve FILE`, until a majority runs. If they \
                        run, check the network between their controller listeners. If their disks are gone, use \
-                       `vltava quorum recover`; see docs/quorum.md#lost-quorum.";
+                       `vltava quorum recover`; see docs/operate/quorum.md#lost-quorum.";
             return vec![Finding::critical(Check::Quorum, problem, fix)];
         }
         Quorum::Available(voters) => voters,

@@ -285,7 +285,7 @@ fn nothing_destructive_is_advised_without_a_quorum() {
                 vec![Transaction { partition, producer_id: 7, start_offset: 0, age_ms: 1, owner: None }];
         });
         let (of_quorum, others): (Vec<_>, Vec<_>) = found.iter().partition(|finding| finding.check == Check::Quorum);
-        assert!(of_quorum.iter().all(|finding| finding.fix.contains("docs/quorum.md#lost-quorum")));
+        assert!(of_quorum.iter().all(|finding| finding.fix.contains("docs/operate/quorum.md#lost-quorum")));
         assert_eq!(others.len(), 5);
         for finding in others {
             assert!(finding.command.is_none() && finding.fix.contains("Restore the quorum first"), "{finding:?}");
