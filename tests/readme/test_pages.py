@@ -11,8 +11,8 @@ from harness.processes import binary, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 
-#: Other stages of CI run these, or the container suite does.
-RUN_ELSEWHERE = ("cargo test --workspace", "docker ")
+#: Other stages of CI run these, or the container and Kubernetes suites do.
+RUN_ELSEWHERE = ("cargo test --workspace", "docker ", "kubectl ")
 CARGO_RUN = "cargo run --release --"
 
 
