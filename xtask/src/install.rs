@@ -18,7 +18,8 @@ pub const OLD_KAFKA_PYTHON: &[&str] = &[
     "python-snappy==0.7.3",
     "six==1.17.0",
 ];
-pub const NEWEST_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3"];
+pub const NEWEST_CONFLUENT: &[&str] =
+    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "markdown-it-py==4.4.0", "mdit-py-plugins==0.8.0"];
 /// Everything that the suite in `tests/deploy` needs from PyPI; the schemas of Kubernetes are in kubernetes-validate.
 pub const DEPLOYMENT: &[&str] =
     &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1", "cel-python==0.5.0"];
