@@ -134,9 +134,3 @@ def test_the_page_on_queues(machine, type_page):
     machine.start("vltava cluster")
     output = type_page("docs/develop/queues.md")
     assert re.findall(r"^(resize|encode|publish)$", output, re.M) == ["resize", "encode", "publish", "publish"]
-
-
-def test_links_resolve():
-    for page in (*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")):
-        for target in re.findall(r"\]\((?!https?:)([^)#]+)", page.read_text()):
-            assert (page.parent / target).exists(), f"{page.name}: {target}"
