@@ -1,4 +1,7 @@
-"""No request takes more memory than docs/reference/limits.md allows. Only Vltava runs; Kafka's jar provides the schemas."""
+"""No request takes more memory than docs/reference/limits.md allows.
+
+Only Vltava runs; Kafka's jar provides the schemas.
+"""
 
 import itertools
 import logging

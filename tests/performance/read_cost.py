@@ -3,7 +3,7 @@
     python3 tests/performance/read_cost.py BINARY [BINARY ...] [--directory DIR] [--megabytes 1000]
 
 Several programs take turns in the same run, so that they can be compared on a machine that is not quiet. Nothing here
-passes or fails: tests/performance/README.md holds what was seen.
+passes or fails.
 """
 
 import argparse

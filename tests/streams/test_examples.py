@@ -1,4 +1,4 @@
-"""Each example prints what docs/develop/use-cases.md shows, and a project outside the checkout builds against the library."""
+"""Each example prints what docs/develop/use-cases.md shows, and an outside project builds against the library."""
 
 import os
 import re

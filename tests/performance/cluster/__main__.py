@@ -1,4 +1,4 @@
-"""One broker and three replicated brokers under load, beside Apache Kafka. tests/performance/README.md describes the method.
+"""One broker and three replicated brokers under load, beside Apache Kafka. tests/performance/README.md has the method.
 
 The full run measures for at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 40 GB of disk:
 

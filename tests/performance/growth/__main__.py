@@ -2,8 +2,8 @@
 
     just bench-growth [KIND ...] [--scale 1.0]
 
-Prints a Markdown table, and fails if ten times the objects cost more than 15 times as much. tests/performance/README.md has the
-method. VLTAVA_BINARY names the broker.
+Prints a Markdown table, and fails if ten times the objects cost more than 15 times as much.
+tests/performance/README.md has the method. VLTAVA_BINARY names the broker.
 """
 
 import argparse
