@@ -108,7 +108,8 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
 
 def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_path, request):
     offset = tmp_path / "clock-offset"
-    cluster = Cluster(tmp_path, 2, homes=[with_clock_offset(offset), Home("127.0.0.1")], offsets_topic_num_partitions="1")
+    homes = [with_clock_offset(offset), Home("127.0.0.1")]
+    cluster = Cluster(tmp_path, 2, homes=homes, offsets_topic_num_partitions="1")
     request.addfinalizer(cluster.destroy)
     voter, other = cluster.brokers
     other.settings["process.roles"] = "broker"
@@ -127,6 +128,7 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_p
     voter.start()
     produce(cluster, "CreateTime", age=8 * DAY)
     with voter.connect(30) as connection:
-        assert wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))[0] == "NOT_LEADER_OR_FOLLOWER"
+        error, _ = wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))
+    assert error == "NOT_LEADER_OR_FOLLOWER"
     other.start()
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "LogAppendTime"))
