@@ -117,14 +117,17 @@ def test_a_copy_with_two_topics_is_not_served_if_its_segment_lists_cannot_separa
         shutil.copy(old / second, directory)
     # As in a copy of a running broker.
     (broker.data / ".kafka_cleanshutdown").unlink()
+    files = {path: path.read_bytes() for topic in topics for path in (broker.data / f"{topic}-0").iterdir()}
 
     broker.start()
+    wait_for("the refusals", lambda: broker.log_text().count("set-aside adopt") >= 2 * len(topics))
+    assert all(path.read_bytes() == contents for path, contents in files.items())
     for topic in topics:
         pattern = re.compile(rf"run `vltava set-aside (adopt \S*{topic}-0 [^`]*)`")
         advice = wait_for("advice", lambda pattern=pattern: pattern.search(broker.log_text()))
         (broker.data / f"{topic}-0" / second).unlink()
         set_aside(*advice[1].split())
-    assert "also has files of another topic" in broker.log_text()
+    assert re.search(f"segments in doubt.*{second}", broker.log_text())
     for _ in range(2):
         cluster.stop()
         assert_served(cluster.start(), topics)

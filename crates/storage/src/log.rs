@@ -77,7 +77,6 @@ pub struct RecoveryPoints {
 pub struct Log {
     pub(crate) directory: PathBuf,
     pub(crate) topic_id: TopicId,
-    pub(crate) is_mixed: bool,
     pub(crate) config: Arc<LogConfig>,
     /// Oldest first, never empty. Copied on write, because readers share the list.
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
@@ -196,7 +195,6 @@ impl Log {
         let log = Self {
             directory: directory.to_owned(),
             topic_id,
-            is_mixed: false,
             config,
             segments: Arc::new(vec![Arc::new(segment)]),
             active,

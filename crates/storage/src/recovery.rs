@@ -103,7 +103,7 @@ impl Log {
             drop_caches(directory)?;
         }
         let topic_id = partition_metadata::read(directory)?.unwrap_or_default();
-        let is_mixed = !segment_list::remove_other_topics(directory, topic_id, &options)?;
+        segment_list::remove_other_topics(directory, topic_id, &options)?;
         finish_interrupted_swaps(directory)?;
         let contents = Contents::read(directory)?;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));
@@ -185,7 +185,6 @@ impl Log {
         let mut log = Self {
             directory: directory.to_owned(),
             topic_id,
-            is_mixed,
             config,
             segments: Arc::new(segments),
             active,

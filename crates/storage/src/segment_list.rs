@@ -4,7 +4,7 @@
 //! formats do not name their topic, but such a directory has two of these lists. Only then does recovery use one, so a
 //! list is never synced, and a missing or outdated one is simply written again.
 //!
-//! If the lists cannot tell the segments apart, the log is *mixed*. It keeps its lists, and the broker does not serve it.
+//! If the lists cannot tell the segments apart, the log does not open, and stays as it is for the operator.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,16 +22,13 @@ use crate::{Log, LogOptions, SetAsideReason, StorageError, checked_file};
 
 const PREFIX: &str = "vltava-segments-";
 
-impl Log {
-    /// Whether the log may contain segments of a topic other than [`Log::topic_id`].
-    #[must_use]
-    pub const fn is_mixed(&self) -> bool {
-        self.is_mixed
-    }
+/// The most segments that an error names.
+const MAX_NAMED: usize = 20;
 
+impl Log {
     /// Call this after the segments have changed. The metadata log and future logs have no list.
     pub(crate) fn write_segment_list(&self) -> Result<(), StorageError> {
-        if self.recovery_points.is_none() || self.topic_id.is_zero() || self.is_mixed {
+        if self.recovery_points.is_none() || self.topic_id.is_zero() {
             return Ok(());
         }
         let path = path_of(&self.directory, self.topic_id);
@@ -55,16 +52,20 @@ pub(crate) fn of_other_topics(directory: &Path, topic_id: TopicId) -> Result<Vec
     Ok(lists)
 }
 
-/// If another topic has left files in the directory, sets its segments aside and removes the rest. Returns false, and
-/// changes nothing, if the log is mixed.
+pub(crate) fn remove_other_lists(directory: &Path, topic_id: TopicId) -> Result<(), StorageError> {
+    of_other_topics(directory, topic_id)?.iter().try_for_each(|path| remove_if_present(path))
+}
+
+/// If another topic has left files in the directory, sets its segments aside and removes the rest. Fails, and changes
+/// nothing, if the topic of a segment is in doubt.
 pub(crate) fn remove_other_topics(
     directory: &Path,
     topic_id: TopicId,
     options: &LogOptions,
-) -> Result<bool, StorageError> {
+) -> Result<(), StorageError> {
     let others = of_other_topics(directory, topic_id)?;
-    if others.is_empty() {
-        return Ok(true);
+    if others.is_empty() || (topic_id.is_zero() && others.len() == 1) {
+        return Ok(());
     }
     let files = files_in(directory)?;
     let logs = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
@@ -82,10 +83,20 @@ pub(crate) fn remove_other_topics(
     let last_foreign = others.iter().filter_map(|path| read(path)).flatten().max();
     let is_explained = segments.difference(&own).all(|offset| Some(*offset) <= last_foreign);
     if !is_explained || own.last().is_none_or(|last| !segments.contains(last)) {
-        return Ok(false);
+        return Err(in_doubt(directory, &segments, &own));
     }
     remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
-    others.iter().try_for_each(|path| remove_if_present(path)).map(|()| true)
+    remove_other_lists(directory, topic_id)
+}
+
+fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset>) -> StorageError {
+    let names: Vec<_> =
+        segments.difference(own).map(|offset| format!("{:020}.log", offset.value())).take(MAX_NAMED).collect();
+    let reason = format!(
+        "partition.metadata has a wrong topic id, or the directory also has files of another topic, as after a copy \
+         without deletions. The first segments in doubt are {names:?}"
+    );
+    StorageError::Foreign { path: directory.to_owned(), reason }
 }
 
 fn files_in(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {

@@ -311,9 +311,7 @@ impl LogOpener {
         let of_name = (name.clone(), TopicId::ZERO)..=(name.clone(), TopicId(Uuid([u8::MAX; 16])));
         let logs: Vec<LoadedLog> = found.as_mut()?.extract_if(of_name, |_, _| true).map(|(_, log)| log).collect();
         drop(found);
-        let has_topic_id = |LoadedLog { log, .. }: &LoadedLog| {
-            (log.topic_id() == topic_id && !log.is_mixed()) || mutation::is_off("topic-id")
-        };
+        let has_topic_id = |log: &LoadedLog| log.log.topic_id() == topic_id || mutation::is_off("topic-id");
         let (mut own, others): (Vec<_>, Vec<_>) = logs.into_iter().partition(has_topic_id);
         Some((own.pop(), others))
     }

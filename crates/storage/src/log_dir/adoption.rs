@@ -52,8 +52,11 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let path = self.path.join(partition.to_string());
-        if self.topic_id_of(partition)?.is_zero() {
+        let found = self.topic_id_of(partition)?;
+        if found.is_zero() || self.has_other_topic(partition, found)? {
+            // These files keep the log from opening. Without an id, it is not served if the check below fails.
             fs::remove_if_present(&path.join(partition_metadata::FILE_NAME)).at(&path)?;
+            segment_list::remove_other_lists(&path, topic_id)?;
         }
         let mut loaded = self.load_one(partition, &path, false, config)?;
         loaded.log.flush()?;
@@ -61,11 +64,9 @@ impl LogDir {
             let reason = format!("the log has leader epoch {}, but the partition only {leader_epoch}", latest.epoch);
             return Err(StorageError::Foreign { path, reason });
         }
-        for list in segment_list::of_other_topics(&path, topic_id)? {
-            fs::remove_if_present(&list).at(&list)?;
-        }
+        segment_list::remove_other_lists(&path, topic_id)?;
         partition_metadata::write(&path, topic_id)?;
-        (loaded.log.topic_id, loaded.log.is_mixed) = (topic_id, false);
+        loaded.log.topic_id = topic_id;
         loaded.log.write_segment_list()?;
         fs::remove_if_present(&path.join(REQUEST_FILE)).at(&path)?;
         Ok(loaded)

@@ -1,4 +1,4 @@
-//! Handles the logs whose topic id matches no assigned replica, or that are mixed with another topic's segments.
+//! Handles the logs whose topic id matches no assigned replica.
 //!
 //! Such a log may have the name of a replica that has no other log. Unless its id belongs to an earlier topic, the
 //! replica's log then counts as lost (see `absent`). The directory stays in place until an empty log may replace it.
@@ -43,12 +43,7 @@ impl LogOpener {
                 self.remover.remove_queued(name);
             } else {
                 let directory = other.log.directory().to_owned();
-                let reason = if other.log.topic_id() == replica.id.topic_id {
-                    "the directory also has files of another topic, as after a copy without deletions. Copy it again into an \
-                     empty directory, or move that topic's segments away before you adopt it".to_owned()
-                } else {
-                    format!("partition.metadata does not have the topic's id {}", replica.id.topic_id)
-                };
+                let reason = format!("partition.metadata does not have the topic's id {}", replica.id.topic_id);
                 let error = StorageError::Foreign { path: directory.clone(), reason };
                 tracing::error!(partition = %name, %error, "log cannot be opened");
                 let failure = LoadFailure { partition: name.clone(), directory, error };
@@ -93,6 +88,11 @@ impl LogOpener {
             || log_dir.is_adoption_requested(name, topic_id);
         let command = format!("vltava set-aside adopt {}", log_dir.path().join(name.to_string()).display());
         let copy = format!("`{command} --topic NAME` copies its records to another topic");
+        let (problem, condition) = if is_mixed {
+            ("has files of another topic", "Once it holds only this partition's segments")
+        } else {
+            ("lacks the topic's id", "If it is this partition's log")
+        };
         match replica.sole_in {
             Some(epoch) if is_own => match log_dir.adopt(name, topic_id, epoch, Arc::clone(&replica.config.log)) {
                 Ok(adopted) => {
@@ -107,12 +107,12 @@ impl LogOpener {
             },
             Some(_) => tracing::error!(
                 partition = %name,
-                "the only complete log lacks the topic's id. If it is this partition's log, run `{command} \
+                "the only complete log {problem}. {condition}, run `{command} \
                  --topic-id={topic_id}` and restart the broker. Otherwise {copy}"
             ),
             None => tracing::warn!(
                 partition = %name,
-                "the log lacks the topic's id, and is fetched again once another replica leads. If none can, {copy}"
+                "the log {problem}, and is fetched again once another replica leads. If none can, {copy}"
             ),
         }
         None
