@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
 use vltava_host::task::block_in_place;
 
 /// Longer than an append holds the lock.
@@ -13,25 +12,19 @@ const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);
 /// Behind this many waiting threads, requests wait as tasks. Each would otherwise add a thread and its stack.
 const LONG_QUEUE: usize = 8;
 
+const MAX_BACKOFF: Duration = Duration::from_millis(50);
+
 /// A mutex that blocks a worker of the runtime only briefly. After that, another thread takes over the worker's other
 /// tasks.
 pub(super) struct PartitionLock<T> {
     value: Mutex<T>,
     /// The waiting threads that are no longer workers.
     queued: AtomicUsize,
-    dequeued: Notify,
-    /// Orders the waiting tasks. Only its holder waits for `dequeued`.
-    first_task: tokio::sync::Mutex<()>,
 }
 
 impl<T> PartitionLock<T> {
-    pub fn new(value: T) -> Self {
-        Self {
-            value: Mutex::new(value),
-            queued: AtomicUsize::new(0),
-            dequeued: Notify::new(),
-            first_task: tokio::sync::Mutex::new(()),
-        }
+    pub const fn new(value: T) -> Self {
+        Self { value: Mutex::new(value), queued: AtomicUsize::new(0) }
     }
 
     pub fn lock(&self) -> MutexGuard<'_, T> {
@@ -42,17 +35,13 @@ impl<T> PartitionLock<T> {
         self.value.try_lock()
     }
 
+    /// Polls instead of queuing, because a connection whose client does not read would keep its place in a queue.
     pub async fn wait_for_short_queue(&self) {
-        let is_long = || self.queued.load(Relaxed) >= LONG_QUEUE;
-        if is_long() {
+        let mut backoff = MAX_WORKER_WAIT;
+        while self.queued.load(Relaxed) >= LONG_QUEUE {
             // Boxed, so that the rare wait does not enlarge every request.
-            let wait = Box::pin(async {
-                let _first = self.first_task.lock().await;
-                while is_long() {
-                    self.dequeued.notified().await;
-                }
-            });
-            wait.await;
+            Box::pin(tokio::time::sleep(backoff)).await;
+            backoff = MAX_BACKOFF.min(2 * backoff);
         }
     }
 
@@ -61,7 +50,6 @@ impl<T> PartitionLock<T> {
         self.queued.fetch_add(1, Relaxed);
         let guard = block_in_place(|| self.value.lock());
         self.queued.fetch_sub(1, Relaxed);
-        self.dequeued.notify_one();
         guard
     }
 }
@@ -75,7 +63,8 @@ mod tests {
     #[test]
     fn requests_behind_a_slow_holder_take_few_threads_and_block_no_worker() {
         const REQUESTS: usize = 200;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().expect("a runtime");
         let (lock, (started, starts)) = (Arc::new(PartitionLock::new(0)), mpsc::channel());
         let request = |_| {
             let (lock, started) = (Arc::clone(&lock), started.clone());
