@@ -52,8 +52,14 @@ pub(crate) fn of_other_topics(directory: &Path, topic_id: TopicId) -> Result<Vec
     Ok(lists)
 }
 
-pub(crate) fn remove_other_lists(directory: &Path, topic_id: TopicId) -> Result<(), StorageError> {
-    of_other_topics(directory, topic_id)?.iter().try_for_each(|path| remove_if_present(path))
+/// For a log whose segments an operator has confirmed: removes the derived files that another topic may have left.
+pub(crate) fn keep_all_segments(directory: &Path) -> Result<(), StorageError> {
+    let files = files_in(directory)?;
+    if let Some(path) = files.iter().find(|path| name_of(path).ends_with(SWAP_SUFFIX)) {
+        let reason = "this compacted file may be another topic's. Move it away, or remove its .swap suffix to keep it";
+        return Err(StorageError::Foreign { path: path.clone(), reason: reason.to_owned() });
+    }
+    remove_unlisted(directory, &files, &base_offsets(&files), false)
 }
 
 /// If another topic has left files in the directory, sets its segments aside and removes the rest. Fails, and changes
@@ -68,8 +74,7 @@ pub(crate) fn remove_other_topics(
         return Ok(());
     }
     let files = files_in(directory)?;
-    let logs = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
-    let segments: BTreeSet<_> = logs.filter_map(|(stem, _)| stem.parse().ok().map(Offset)).collect();
+    let segments = base_offsets(&files);
     let mut own = read(&path_of(directory, topic_id)).unwrap_or_default();
     // An older release or a power loss may have left the list behind the log.
     while let Some(&last) = own.last().filter(|last| segments.contains(last))
@@ -86,7 +91,7 @@ pub(crate) fn remove_other_topics(
         return Err(in_doubt(directory, &segments, &own));
     }
     remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
-    remove_other_lists(directory, topic_id)
+    others.iter().try_for_each(|path| remove_if_present(path))
 }
 
 fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset>) -> StorageError {
@@ -97,6 +102,11 @@ fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset
          without deletions. The first segments in doubt are {names:?}"
     );
     StorageError::Foreign { path: directory.to_owned(), reason }
+}
+
+fn base_offsets(files: &[PathBuf]) -> BTreeSet<Offset> {
+    let logs = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
+    logs.filter_map(|(stem, _)| stem.parse().ok().map(Offset)).collect()
 }
 
 fn files_in(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {

@@ -52,19 +52,25 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let path = self.path.join(partition.to_string());
-        let found = self.topic_id_of(partition)?;
-        if found.is_zero() || self.has_other_topic(partition, found)? {
-            // These files keep the log from opening. Without an id, it is not served if the check below fails.
-            fs::remove_if_present(&path.join(partition_metadata::FILE_NAME)).at(&path)?;
-            segment_list::remove_other_lists(&path, topic_id)?;
+        let mut labels = segment_list::of_other_topics(&path, topic_id)?;
+        if !labels.is_empty() {
+            segment_list::keep_all_segments(&path)?;
+        }
+        // These files name other topics, and may keep the log from opening.
+        labels.insert(0, path.join(partition_metadata::FILE_NAME));
+        let removed: Vec<_> = labels.iter().filter_map(|file| Some((file, fs::read(file).ok()?))).collect();
+        for file in &labels {
+            fs::remove_if_present(file).at(file)?;
         }
         let mut loaded = self.load_one(partition, &path, false, config)?;
         loaded.log.flush()?;
         if let Some(latest) = loaded.log.epochs().latest().filter(|latest| latest.epoch > leader_epoch) {
+            for (file, contents) in removed.iter().rev() {
+                fs::write_atomically(file, contents).at_or_full(file)?;
+            }
             let reason = format!("the log has leader epoch {}, but the partition only {leader_epoch}", latest.epoch);
             return Err(StorageError::Foreign { path, reason });
         }
-        segment_list::remove_other_lists(&path, topic_id)?;
         partition_metadata::write(&path, topic_id)?;
         loaded.log.topic_id = topic_id;
         loaded.log.write_segment_list()?;

@@ -159,6 +159,27 @@ fn a_copy_without_deletions_keeps_nothing_of_a_deleted_topic() {
 }
 
 #[test]
+fn an_adopted_log_keeps_no_abort_of_a_deleted_topic() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let name = PartitionName::new("orders", PartitionIndex(0));
+    let [(log_dir, old), (_new_dir, new)] = [(1, ControlKind::Abort), (2, ControlKind::Commit)].map(|(id, kind)| {
+        let log_dir = LogDir::open(&root.path().join(id.to_string())).expect("opened");
+        let config = Arc::new(LogConfig::default());
+        let mut log = log_dir.create(&name, TopicId::from_random([id; 16]), config).expect("created");
+        append_transactional(&mut log, 1, "key=value");
+        append_marker(&mut log, 1, kind);
+        log.close().expect("closed");
+        (Arc::new(log_dir), log)
+    });
+    fs::remove_file(new.directory().join(format!("vltava-segments-{}", new.topic_id()))).expect("removed");
+    copy_directory(new.directory(), old.directory());
+    let adopt = |epoch| log_dir.adopt(&name, new.topic_id(), epoch, Arc::new(config()));
+    assert!(adopt(LeaderEpoch::NONE).is_err());
+    assert!(Log::open(old.directory(), Arc::new(config()), LogOptions::default()).is_err(), "the doubt remains");
+    assert_eq!(read_committed(&adopt(LeaderEpoch(9)).expect("adopted").log), [0]);
+}
+
+#[test]
 fn retention_deletes_an_index_with_its_segment() {
     let Fixture { directory: _directory, mut log } = with_an_abort();
     log.advance_log_start_offset(Offset(5)).expect("in range");
