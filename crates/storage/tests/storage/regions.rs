@@ -14,15 +14,23 @@ fn bytes_of(region: &FileRegion) -> Vec<u8> {
 }
 
 fn region(reader: &LogReader, offset: i64, limits: ReadLimits, min_bytes: usize) -> Option<FileRegion> {
-    match reader.read_warm(Offset(offset), limits, min_bytes, usize::MAX).expect("in range") {
+    let read_warm = || reader.read_warm(Offset(offset), limits, min_bytes, usize::MAX).expect("in range");
+    let mut warm = read_warm();
+    if matches!(warm, WarmRead::Cold) {
+        // The system may evict idle pages at any time, even while memory is free.
+        for from in 0..=offset {
+            drop(reader.read(Offset(from), everything()));
+        }
+        warm = read_warm();
+    }
+    match warm {
         WarmRead::Region(region) => Some(region),
         WarmRead::Bytes(bytes) => {
             let read = reader.read(Offset(offset), limits).expect("in range");
             assert_eq!(bytes, read, "from {offset} with {limits:?}");
             None
         }
-        // The system may evict anything at any time.
-        WarmRead::Cold => panic!("newly written data are not in the page cache"),
+        WarmRead::Cold => panic!("data that were just read are not in the page cache"),
     }
 }
 
