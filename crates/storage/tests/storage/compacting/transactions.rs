@@ -168,15 +168,16 @@ fn an_adopted_log_keeps_no_abort_of_a_deleted_topic() {
         let mut log = log_dir.create(&name, TopicId::from_random([id; 16]), config).expect("created");
         append_transactional(&mut log, 1, "key=value");
         append_marker(&mut log, 1, kind);
+        append_with(&mut log, "plain=value", |batch| batch.leader_epoch(LeaderEpoch(9)));
         log.close().expect("closed");
         (Arc::new(log_dir), log)
     });
     fs::remove_file(new.directory().join(format!("vltava-segments-{}", new.topic_id()))).expect("removed");
     copy_directory(new.directory(), old.directory());
     let adopt = |epoch| log_dir.adopt(&name, new.topic_id(), epoch, Arc::new(config()));
-    assert!(adopt(LeaderEpoch::NONE).is_err());
+    assert!(adopt(LeaderEpoch(8)).is_err());
     assert!(Log::open(old.directory(), Arc::new(config()), LogOptions::default()).is_err(), "the doubt remains");
-    assert_eq!(read_committed(&adopt(LeaderEpoch(9)).expect("adopted").log), [0]);
+    assert_eq!(read_committed(&adopt(LeaderEpoch(9)).expect("adopted").log), [0, 2]);
 }
 
 #[test]
