@@ -16,7 +16,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use vltava_protocol::messages::{ListOffsetsRequest, ProduceRequest, RequestResponsePair};
-use vltava_types::Offset;
+use vltava_types::{ErrorCode, Offset};
 
 use super::replicas::check;
 use super::{Context, now, transactions};
@@ -66,7 +66,9 @@ fn spawn_direct(context: &Context, address: &str, partition: i32) {
     let has_listed = Rc::clone(&acts_as_leader);
     spawn_local(async move {
         while lister.context.stage() < Stage::Draining {
-            has_listed.set(lister.list_latest().await.is_ok());
+            // A new leader takes writes before it can report the latest offset.
+            let listed = lister.list_latest().await;
+            has_listed.set(matches!(listed, Ok(()) | Err(ClientError::Refused(ErrorCode::OffsetNotAvailable))));
             tokio::time::sleep(LIST_INTERVAL).await;
         }
     });
