@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import wire
-from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.processes import Cluster, binary, free_ports, kill_together, wait_for
 from harness.secure import SecureCluster
 
 from shell import DEADLINE, Shell, running
@@ -143,20 +143,25 @@ def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
 def test_a_lost_quorum(tmp_path, lines):
     with running(Cluster(tmp_path)) as cluster:
         shell = Shell(cluster.bootstrap)
-        shell.create("t", "1:2,2:3,3:1")
-        shell.create("doomed", "1")
+        survivor = cluster.broker(cluster.controller())
+        own, first, second = (broker.node_id for broker in (survivor, *cluster.others(survivor)))
+        # The survivor keeps serving committed records (ADR 23), so it gets no replica of t.
+        shell.create("t", f"{first}:{second},{second}:{first}")
+        shell.create("partial", f"{own}:{first},{first}:{second}")
+        shell.create("doomed", str(own))
+        cluster.wait_in_sync("t", "partial", "doomed")
         shell.run("produce t x")
+        shell.run("produce partial kept --partition 0")
+        lines += ["produce partial x --partition 0", "consume partial"]
         healthy = shell.run("brokers --output json")
         assert healthy.stderr == ""
-        survivor = cluster.broker(cluster.controller())
         with (shell.background("produce t --timeout 4") as writer,
               shell.background("consume t --follow --timeout 4") as reader):
             assert reader.stdout.readline().endswith(" x\n")
             writer.stdin.write("before\n")
             writer.stdin.flush()
             assert reader.stdout.readline().endswith(" before\n")
-            for broker in cluster.others(survivor):
-                broker.kill()
+            kill_together(cluster.others(survivor))
             wait_for("the loss to show", lambda: LOST in shell.run("brokers", code=None).stderr)
             writer.stdin.write("after\n")
             writer.stdin.flush()
@@ -169,6 +174,10 @@ def test_a_lost_quorum(tmp_path, lines):
             assert writer.wait(DEADLINE) == 1, "it gives up while its input is still open"
             said = writer.stderr.read()
             assert "no acknowledgement for 4 s" in said and said.count(LOST) == 1, said
+            assert "still trying" in reader.stderr.readline() and reader.poll() is None
+        with shell.background("consume partial --follow --timeout 6") as reader:
+            assert reader.stdout.readline().endswith(" kept\n")
+            assert LOST in reader.stderr.readline()
             assert "still trying" in reader.stderr.readline() and reader.poll() is None
     for line, done in results.items():
         assert (done.stdout if line == "doctor" else done.stderr).count(LOST) == 1, done

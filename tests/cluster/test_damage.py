@@ -5,7 +5,6 @@ The simulator covers the other combinations and start orders.
 
 import itertools
 import shutil
-import signal
 import time
 from contextlib import suppress
 
@@ -90,8 +89,6 @@ def end_all(cluster, ending):
         for broker in reversed(cluster.brokers):
             broker.stop()
     else:
-        for broker in cluster.brokers:
-            broker.signal(signal.SIGSTOP)
         cluster.destroy()
 
 

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from test_log_output import write_to_new_topic
 
 from harness import wire
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import Cluster, binary, kill_together, wait_for
 from harness.small_disk import SmallDisk
 
 LOST = "the metadata quorum is lost"
@@ -54,8 +54,7 @@ def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster,
         wait_for("readiness", lambda broker=broker: broker.get("/readyz") == (200, "ready\n"))
         assert gauges(broker)["quorum_lost"] == 0
     victims = [broker for broker in cluster.brokers if broker not in survivors]
-    for broker in victims:
-        broker.kill()
+    kill_together(victims)
     for broker in survivors:
         assert_lost(broker)
 

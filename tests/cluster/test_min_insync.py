@@ -8,7 +8,7 @@ from conftest import create_topic
 from harness import wire
 from harness.history import EAGER, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import wait_for
+from harness.processes import kill_together, wait_for
 
 TOPIC = "scarce"
 
@@ -34,8 +34,7 @@ def test_with_a_controller_alive_writes_are_refused_with_not_enough_replicas(mak
         accepted.append(b"before-%d" % number)
     survivor = cluster.leader(TOPIC)
     gone = cluster.others(survivor)
-    for broker in gone:
-        broker.kill()
+    kill_together(gone)
     killed = time.monotonic()
     answers = []
 
@@ -78,8 +77,7 @@ def test_the_last_of_three_combined_nodes_refuses_acks_all_with_not_enough_repli
     assert refusal_of_a_client(producer, b"client") == ""
     accepted.append(b"client")
     gone = cluster.others(survivor)
-    for broker in gone:
-        broker.kill()
+    kill_together(gone)
     killed = time.monotonic()
     answers = []
 

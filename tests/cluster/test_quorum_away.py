@@ -9,7 +9,16 @@ from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
 from harness.links import linked_cluster
-from harness.processes import wait_for
+from harness.processes import kill_together, wait_for
+
+
+def write(broker, value):
+    """Connects for each attempt, because a broker whose promises are late may close its connections."""
+    def is_acknowledged():
+        with broker.connect() as connection:
+            return wire.produce(connection, "orders", 0, wire.record_batch([value]))[0] == "NONE"
+
+    wait_for("a write", is_acknowledged)
 
 
 def round_trip(cluster, value):
@@ -47,10 +56,8 @@ def test_transactions_and_groups_work_without_the_quorum(tmp_path, fault):
 def test_the_last_node_serves_committed_records(cluster):
     create_topic(cluster, "orders")
     survivor = cluster.leader("orders")
-    with survivor.connect() as connection:
-        wait_for("a write", lambda: wire.produce(connection, "orders", 0, wire.record_batch([b"a"]))[0] == "NONE")
-    for broker in cluster.others(survivor):
-        broker.kill()
+    write(survivor, b"a")
+    kill_together(cluster.others(survivor))
     readiness(survivor, LOST)
     consumer = Consumer({"bootstrap.servers": survivor.address, "group.id": "g", "enable.auto.commit": False, **EAGER})
     consumer.assign([TopicPartition("orders", 0, -2)])
@@ -86,5 +93,4 @@ def test_brokers_that_are_cut_off_together_serve_their_own_partitions_and_give_u
         producer.flush(60)
         assert errors == [None]
         assert readiness(former, f"ready\nwarning: {LOST}")[0] == 200
-        with former.connect() as connection:
-            wait_for("a write", lambda: wire.produce(connection, "orders", 0, wire.record_batch([b"b"]))[0] == "NONE")
+        write(former, b"b")

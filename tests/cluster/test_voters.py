@@ -7,7 +7,7 @@ import pytest
 
 from conftest import create_topic
 from harness.kafka import java_command
-from harness.processes import Broker, Cluster, binary, free_ports, wait_for
+from harness.processes import Broker, Cluster, binary, free_ports, kill_together, wait_for
 
 
 def ours(*arguments: str) -> subprocess.CompletedProcess:
@@ -61,8 +61,7 @@ def start_learner(cluster: Cluster, node_id: int, is_broker: bool = True) -> Bro
 
 
 def restart(cluster: Cluster, nodes: list[Broker]) -> None:
-    for node in nodes:
-        node.kill()
+    kill_together(nodes)
     for node in nodes:
         node.start()
     cluster.wait_ready()

@@ -3,6 +3,7 @@
 from playwright.sync_api import expect
 
 from console.pages import create_topic, visit
+from harness.processes import kill_together
 
 ROUTES = ["topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 
@@ -13,8 +14,7 @@ def test_every_page_says_that_it_is_stale(page, make_cluster):
     watcher = cluster.broker(cluster.controller())
     visit(page, watcher)
     expect(page.get_by_text("Healthy")).to_be_visible()
-    for broker in cluster.others(watcher):
-        broker.kill()
+    kill_together(cluster.others(watcher))
 
     banner = page.locator(".banner")
     expect(banner).to_contain_text("The metadata quorum is lost")

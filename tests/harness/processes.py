@@ -198,6 +198,14 @@ class Broker:
         return self.log_file.read_text(errors="replace") if self.log_file.exists() else ""
 
 
+def kill_together(nodes: list[Broker]) -> None:
+    """No node sees another die. Between two single kills, a quorum may or may not fence the first node."""
+    for node in nodes:
+        node.signal(signal.SIGSTOP)
+    for node in nodes:
+        node.kill()
+
+
 class Cluster:
     """Brokers that vote and serve, or brokers beside nodes that only vote.
 
@@ -386,6 +394,5 @@ class Cluster:
             print("\n".join(node.log_text().splitlines()[-40:]))
 
     def destroy(self) -> None:
-        """SIGKILL to all, at the end of a test."""
-        for node in self.nodes:
-            node.kill()
+        """SIGKILL to all at once."""
+        kill_together(self.nodes)

@@ -7,7 +7,7 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from harness.processes import free_ports, wait_for
+from harness.processes import free_ports, kill_together, wait_for
 from schemas.rest import Refused, Registry, record
 from schemas.tools import vltava
 from schemas.topics import configure, read
@@ -134,8 +134,7 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(make_cluster, long
         assert versions == list(range(1, len(versions) + 1))
 
     survivor = cluster.others(cluster.leader("_schemas"))[0]
-    for broker in cluster.others(survivor):
-        broker.kill()
+    kill_together(cluster.others(survivor))
     assert only_field(Registry(survivor).get("/schemas/ids/1")) == "first", "known schemas need no leader"
     assert Registry(survivor).register("shared", record("R", "first")) == 1
 
@@ -173,8 +172,7 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(make_c
     follower.resume()
 
     latest = persist(lambda: Registry(follower).get("/subjects/s/versions/latest"))
-    for broker in cluster.others(follower):
-        broker.kill()
+    kill_together(cluster.others(follower))
     assert Registry(follower).get("/subjects/s/versions/latest") == latest
     impatient = Registry(follower, **{"vltava-wait-ms": "200"})
     assert impatient.refusal("GET", "/subjects/unknown/versions/latest").code == 50301
