@@ -573,6 +573,8 @@ async fn the_last_live_broker_answers_acks_all_with_not_enough_replicas_and_serv
     assert_eq!(outcome, Ok(Err(ErrorCode::NotEnoughReplicasAfterAppend)));
     // Another broker may have led between the end of the session and the death of the others.
     assert!(matches!(append(&survivor, Acks::Leader, &batch(&["refused"])), Err(AppendError::NotLeader)));
+    // This session ended without late heartbeats, during which a broker prepares to serve without one.
+    until("the leader serves reads", || survivor.read(&from_offset(0)).is_ok()).await;
     assert_eq!(read_all(&survivor), ["a"]);
 
     cluster.start_broker(2).await;
