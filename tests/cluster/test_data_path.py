@@ -44,6 +44,7 @@ def test_killing_all_brokers_with_several_data_threads_loses_nothing(make_cluste
     cluster = make_cluster(vltava_data_threads="3", vltava_io_uring_enable=io_uring)
     create_topic(cluster, TOPIC, PARTITIONS)
     producer = RunningProducer(cluster.bootstrap, TOPIC, keys=200, per_second=1000).start()
+    wait_for("the journals", lambda: all((broker.data / "vltava-journal-1").exists() for broker in cluster.brokers), 60)
     for _ in range(2):
         wait_for_more(producer)
         for broker in cluster.brokers:

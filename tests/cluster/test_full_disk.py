@@ -18,6 +18,8 @@ from harness.small_disk import SmallDisk
 TOPIC = "stored"
 FULL = "the log directory is full"
 MIB = 1 << 20
+#: Takes seven pages of the metadata log. A full disk regains a page whenever a file was being replaced as it filled.
+LARGE_CONFIG = {"leader.replication.throttled.replicas": ",".join(f"{index}:1" for index in range(1000, 5000))}
 
 
 @pytest.fixture
@@ -71,10 +73,9 @@ def test_disks_that_are_really_full_refuse_records_and_nothing_else(small_disks,
     assert len(history) >= before
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     admin.delete_topics(["unwanted"], operation_timeout=20)["unwanted"].result(30)
-    admin.create_topics([NewTopic("begun-while-full", 1, 3)], operation_timeout=20)["begun-while-full"].result(30)
-    reserves = sum("released the space reserved" in broker.log_text() for broker in cluster.brokers)
-    report(f"{reserves} brokers wrote metadata to their reserve")
-    assert reserves == 3
+    begun = NewTopic("begun-while-full", 1, 3, config=LARGE_CONFIG)
+    admin.create_topics([begun], operation_timeout=20)[begun.topic].result(30)
+    wait_for("every reserve", lambda: all("released the space reserved" in it.log_text() for it in cluster.brokers))
 
     for disk in disks.values():
         disk.empty()
@@ -97,8 +98,8 @@ def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost
     create_topic(cluster, TOPIC, partitions=3)
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
 
-    def create(topic: str):
-        return admin.create_topics([NewTopic(topic, 1, 3)], operation_timeout=20)[topic]
+    def create(topic: str, **config: str):
+        return admin.create_topics([NewTopic(topic, 1, 3, config=config)], operation_timeout=20)[topic]
 
     def wait_for_log(brokers: list, text: str) -> None:
         for broker in brokers:
@@ -108,7 +109,7 @@ def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost
         return [broker for broker in cluster.brokers if "waits for free disk space" in broker.log_text()]
 
     fill(cluster, disks)
-    create("with-the-reserve").result(30)
+    create("with-the-reserve", **LARGE_CONFIG).result(30)
     wait_for_log(cluster.brokers, "released the space reserved")
     # The reserve that was given up is free now, and somebody takes it.
     for disk in disks.values():

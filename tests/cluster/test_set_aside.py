@@ -184,7 +184,13 @@ def test_unreplayed_journal_entries_are_adopted(make_cluster):
     cluster = make_cluster(1)
     (broker,) = cluster.brokers
     fill(cluster, ["orders"])
-    command(broker, "produce", "orders", "journaled")
+
+    def is_journaled():
+        """The broker creates its journal in the background, and syncs the segment until then."""
+        command(broker, "produce", "orders", "journaled")
+        return any(b"journaled" in file.read_bytes() for file in broker.data.glob("vltava-journal-?"))
+
+    wait_for("a record in the journal", is_journaled)
     broker.kill()
     shutil.rmtree(broker.data / "orders-0")
     broker.start()
