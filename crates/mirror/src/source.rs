@@ -9,10 +9,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_admin::mirrors::Failure;
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;
-use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;

@@ -1,13 +1,13 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
+use vltava_admin::mirrors::messages::MIRRORS;
+use vltava_admin::tiering::TIERED_STORAGE;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
-use vltava_mirror_admin::messages::MIRRORS;
 use vltava_protocol::make;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use vltava_remote_admin::TIERED_STORAGE;
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};

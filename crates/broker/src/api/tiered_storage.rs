@@ -4,8 +4,8 @@
 //! offsets from any directory that the brokers can read.
 
 use vltava_acl::{Operation, Resource};
+use vltava_admin::tiering::{Failure, Request, TIERED_STORAGE};
 use vltava_protocol::messages::TaggedFields;
-use vltava_remote_admin::{Failure, Request, TIERED_STORAGE};
 
 use crate::api::access::AccessContext;
 use crate::api::mirrors::audit_result;

@@ -6,8 +6,8 @@ mod status;
 mod verify;
 
 use clap::{Args, Subcommand};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::messages::Settings;
+use vltava_admin::mirrors::MirrorAdmin;
+use vltava_admin::mirrors::messages::Settings;
 
 use super::{Common, Outcome};
 use crate::console::Console;

@@ -6,8 +6,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use vltava_mirror_admin::TopicPattern;
-use vltava_remote_admin::restore::{GroupsReport, Options, PartitionReport, RestoreAdmin, Source, State};
+use vltava_admin::mirrors::TopicPattern;
+use vltava_admin::tiering::restore::{GroupsReport, Options, PartitionReport, RestoreAdmin, Source, State};
 use vltava_types::TimestampMs;
 
 use super::consume::encoding::iso_8601;

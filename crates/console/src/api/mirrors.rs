@@ -2,8 +2,8 @@
 
 use axum::Json;
 use serde_json::{Value, json};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::status::{PartitionStatus, Summary};
+use vltava_admin::mirrors::MirrorAdmin;
+use vltava_admin::mirrors::status::{PartitionStatus, Summary};
 
 use super::{Long, Reply};
 use crate::Error;

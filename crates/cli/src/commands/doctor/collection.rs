@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use vltava_admin::mirrors::MirrorAdmin;
+use vltava_admin::mirrors::status::MirrorStatus;
+use vltava_admin::tiering::{Status, TIERED_STORAGE};
 use vltava_client::admin::{ConfigResourceType, EARLIEST, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_host::clock;
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::status::MirrorStatus;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
-use vltava_remote_admin::{Status, TIERED_STORAGE};
 use vltava_types::{ErrorCode, Uuid};
 
 use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, TopicConfig, Voter};
@@ -179,7 +179,7 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
 
 async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
-        Err(failure) if failure == vltava_mirror_admin::messages::MIRRORS.unsupported() => Ok(vec![]),
+        Err(failure) if failure == vltava_admin::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
         Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
             Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
         }
@@ -204,7 +204,7 @@ async fn schemas(admin: &mut Admin, facts: &mut Facts) {
 }
 
 async fn tiering(admin: Admin) -> Result<Vec<Status>, Cause> {
-    let statuses = tokio::time::timeout(admin.time_left() / 2, vltava_remote_admin::status(admin, None));
+    let statuses = tokio::time::timeout(admin.time_left() / 2, vltava_admin::tiering::status(admin, None));
     match statuses.await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == TIERED_STORAGE.unsupported() => Ok(vec![]),
         Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use vltava_admin::mirrors::status::MirrorStatus;
+use vltava_admin::tiering::Status;
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
-use vltava_mirror_admin::status::MirrorStatus;
-use vltava_remote_admin::Status;
 use vltava_security::tls::CertificateInfo;
 
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
-use vltava_mirror_admin::promotion::{Options, prepare};
-use vltava_mirror_admin::status::{MirrorStatus, PartitionStatus};
+use vltava_admin::mirrors::promotion::{Options, prepare};
+use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus};
 
 use super::Named;
 use crate::commands::Outcome;

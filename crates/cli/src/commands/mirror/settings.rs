@@ -6,9 +6,9 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
+use vltava_admin::mirrors::TopicPattern;
+use vltava_admin::mirrors::messages::{Finding, Settings};
 use vltava_client::Admin;
-use vltava_mirror_admin::TopicPattern;
-use vltava_mirror_admin::messages::{Finding, Settings};
 
 use super::Named;
 use crate::commands::Outcome;

@@ -6,8 +6,8 @@ use anyhow::ensure;
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::status::{MirrorStatus, PartitionStatus, State, Summary};
+use vltava_admin::mirrors::MirrorAdmin;
+use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus, State, Summary};
 
 use super::Named;
 use crate::commands::report::Report;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use clap::Args;
 use serde_json::json;
-use vltava_mirror_admin::TopicPattern;
-use vltava_mirror_admin::status::State;
+use vltava_admin::mirrors::TopicPattern;
+use vltava_admin::mirrors::status::State;
 
 use super::Named;
 use crate::commands::Outcome;

@@ -1,6 +1,6 @@
 use expect_test::{Expect, expect};
+use vltava_admin::tiering::{PartitionStatus, Status};
 use vltava_client::admin::FeatureLevels;
-use vltava_remote_admin::{PartitionStatus, Status};
 use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_remote_admin::{PartitionStatus, Status};
+use vltava_admin::tiering::{PartitionStatus, Status};
 
 use crate::commands::doctor::facts::{Check, Facts};
 use crate::commands::doctor::finding::{Finding, Severity};

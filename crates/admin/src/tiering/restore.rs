@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::rpc::Channel;
 use serde::{Deserialize, Serialize};
-use vltava_admin_rpc::Channel;
 use vltava_client::Admin;
 
-use crate::{Failure, Request, TIERED_STORAGE};
+use crate::tiering::{Failure, Request, TIERED_STORAGE};
 
 /// Keeps a request with the longest names within the broker's limit.
 const MAX_TOPICS_PER_REQUEST: usize = 2000;
@@ -102,7 +102,7 @@ impl RestoreAdmin {
     pub async fn obstacle(&mut self, partitions: &[&PartitionReport]) -> Result<Option<String>, Failure> {
         self.channel.admin.restart_time_limit();
         let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.as_str(), it.partition)).collect();
-        let statuses = crate::status(self.channel.admin.fork(), None).await?;
+        let statuses = crate::tiering::status(self.channel.admin.fork(), None).await?;
         Ok(statuses.iter().find_map(|status| {
             let mut led = status.partitions.iter().filter(|it| wanted.contains(&(it.topic.as_str(), it.partition)));
             let problem = led.find_map(|it| status.store_problem.as_ref().or(it.upload_problem.as_ref()))?;

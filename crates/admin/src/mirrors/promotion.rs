@@ -9,14 +9,14 @@ mod checks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::rpc::POLL_INTERVAL;
 use tokio::time::{sleep, timeout};
-use vltava_admin_rpc::POLL_INTERVAL;
 use vltava_host::random;
 
-use crate::client::Stall;
-use crate::messages::{Action, Phase, Survey};
-use crate::status::{MirrorStatus, PartitionStatus};
-use crate::{Failure, MirrorAdmin, TopicPattern};
+use crate::mirrors::client::Stall;
+use crate::mirrors::messages::{Action, Phase, Survey};
+use crate::mirrors::status::{MirrorStatus, PartitionStatus};
+use crate::mirrors::{Failure, MirrorAdmin, TopicPattern};
 
 /// How long a forced promotion waits for the source.
 const FORCED_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::messages::Phase;
+use crate::mirrors::messages::Phase;
 
 /// One broker's report.
 #[derive(Debug, Serialize, Deserialize)]

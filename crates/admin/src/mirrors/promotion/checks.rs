@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::Failure;
-use crate::messages::{CopiedOffsets, Phase, SourceOffsets, Survey};
-use crate::status::{PartitionStatus, State, Summary};
+use crate::mirrors::Failure;
+use crate::mirrors::messages::{CopiedOffsets, Phase, SourceOffsets, Survey};
+use crate::mirrors::status::{PartitionStatus, State, Summary};
 
 pub fn all_followed(survey: &Survey) -> Result<(), Failure> {
     let Some((topic, reason)) = survey.skipped.first_key_value() else { return Ok(()) };

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::rpc::Service;
 use serde::{Deserialize, Serialize};
-use vltava_admin_rpc::Service;
 
 pub const MIRRORS: Service = Service::new(
     0x564c,
@@ -21,7 +21,7 @@ pub struct Request {
 /// An action that changes metadata returns the offset of the first image that shows the change.
 #[derive(Serialize, Deserialize)]
 pub enum Action {
-    /// Returns this broker's [`Description`](crate::status::Description).
+    /// Returns this broker's [`Description`](crate::mirrors::status::Description).
     Describe,
     /// Returns the offset of this broker's image.
     MetadataOffset,

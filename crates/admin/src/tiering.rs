@@ -1,15 +1,13 @@
 //! The administration of tiered storage: the messages that brokers answer, and a client for them.
-//!
-//! This crate is shared by the broker, the command line and the console. Its types are not a stable interface.
 
 pub mod restore;
 mod status;
 
 use std::collections::BTreeSet;
 
+pub use crate::rpc::Failure;
+use crate::rpc::{Channel, LOCAL_TIMEOUT, Service};
 use serde::{Deserialize, Serialize};
-pub use vltava_admin_rpc::Failure;
-use vltava_admin_rpc::{Channel, LOCAL_TIMEOUT, Service};
 use vltava_client::{Admin, ClientError};
 
 pub use status::{PartitionStatus, Status};

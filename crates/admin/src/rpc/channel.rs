@@ -10,7 +10,7 @@ use vltava_client::{Admin, ClientError};
 use vltava_protocol::make;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
 
-use crate::{Failure, Service};
+use crate::rpc::{Failure, Service};
 
 /// The first version with tagged fields.
 const VERSION: i16 = 1;

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::rpc::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
-use vltava_admin_rpc::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL};
 use vltava_client::{Admin, ClientError};
 use vltava_host::random;
 
-use crate::messages::{Action, Assessment, CopiedOffsets, MIRRORS, Request, Settings, Survey};
-use crate::status::{MirrorStatus, Verification, merge};
-use crate::{Failure, TopicPattern};
+use crate::mirrors::messages::{Action, Assessment, CopiedOffsets, MIRRORS, Request, Settings, Survey};
+use crate::mirrors::status::{MirrorStatus, Verification, merge};
+use crate::mirrors::{Failure, TopicPattern};
 
 /// Manages one mirror. Each operation is retried within the time limit of its [`Admin`].
 pub struct MirrorAdmin {

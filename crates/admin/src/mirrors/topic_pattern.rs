@@ -2,7 +2,7 @@
 
 use vltava_pattern::Pattern;
 
-use crate::Failure;
+use crate::mirrors::Failure;
 
 /// Names or Java regular expressions, separated by commas. Each must match a whole name.
 pub struct TopicPattern(Vec<(String, Pattern)>);
