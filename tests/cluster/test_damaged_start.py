@@ -4,7 +4,8 @@ import os
 import shutil
 import subprocess
 
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from conftest import create_topic
 from harness import wire
@@ -74,3 +75,21 @@ def test_a_changed_digit_in_a_log_start_offset_does_not_spread(cluster):
     wait_for("the former leader", lambda: cluster.leader("t") is leader)
     cluster.wait_in_sync("t")
     assert len(read_all(cluster.bootstrap, "t", 1)) == 10
+
+
+def test_deleted_records_do_not_return_without_the_checkpoints(cluster):
+    create_topic(cluster, "t", 1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER})
+    for _ in range(10):
+        producer.produce("t", b"value")
+    assert producer.flush(30) == 0
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    (deletion,) = admin.delete_records([TopicPartition("t", 0, 7)]).values()
+    assert deletion.result(60).low_watermark == 7
+    leader = cluster.leader("t")
+    for broker in [leader, *cluster.others(leader)]:
+        broker.stop()
+        for checkpoint in broker.data.glob("*-offset-checkpoint"):
+            checkpoint.unlink()
+    cluster.start().wait_in_sync("t")
+    assert sorted(read_all(cluster.bootstrap, "t", 1)) == [(0, 7), (0, 8), (0, 9)]

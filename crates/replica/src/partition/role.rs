@@ -62,7 +62,7 @@ impl Partition {
                 if self.continue_remote_log(&mut state, leader_epoch).is_err() {
                     return;
                 }
-                let offsets = state.role.offsets();
+                let offsets = self.repeat_deletion(&mut state);
                 state.sequence_gaps.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };
                 // The new epoch starts at the log end offset (KIP-101). The high watermark stays as it is, although
