@@ -2,6 +2,27 @@
 //!
 //! Brokers use the messages in [`mirrors`] and [`tiering`]. The types of this crate are not a stable interface.
 
+#[cfg(feature = "tools")]
+pub mod failures;
+#[cfg(feature = "tools")]
+pub mod groups;
+#[cfg(feature = "tools")]
+pub mod lag;
+#[cfg(feature = "tools")]
+pub mod lookup;
 pub mod mirrors;
+mod notices;
+#[cfg(feature = "tools")]
+pub mod place;
+#[cfg(feature = "tools")]
+pub mod probe;
+#[cfg(feature = "tools")]
+pub mod progress;
+#[cfg(feature = "tools")]
+pub mod queues;
+#[cfg(feature = "tools")]
+pub mod reset;
 pub mod rpc;
 pub mod tiering;
+
+pub use notices::Notices;

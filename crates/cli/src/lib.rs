@@ -16,12 +16,10 @@ pub mod commands;
 mod compat;
 pub mod console;
 mod error;
-mod failures;
 pub mod formatted;
 mod input;
 pub mod install_links;
 pub mod kafka;
-mod lookup;
 mod password;
 mod performance;
 mod place;
@@ -35,6 +33,8 @@ mod time;
 mod watchdog;
 mod writer;
 pub mod zookeeper;
+
+use vltava_admin::{failures, lookup};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

@@ -10,6 +10,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_acl::Operation;
+use vltava_admin::lag::RecordTimes;
+use vltava_admin::queues::redrive::Clients;
 use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -18,7 +20,6 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
 };
-use vltava_types::TopicId;
 
 use crate::Error;
 
@@ -43,8 +44,7 @@ pub struct Cluster {
     bootstrap: String,
     security: Security,
     state: Mutex<State>,
-    /// The timestamps of the records that `api::lag` has fetched.
-    pub record_times: Mutex<HashMap<Position, i64>>,
+    pub record_times: Mutex<RecordTimes>,
 }
 
 /// The live brokers and some topics, from one Metadata response.
@@ -70,7 +70,7 @@ impl Cluster {
 
     pub fn disconnect(&self) {
         self.state.lock().idle.clear();
-        *self.record_times.lock() = HashMap::new();
+        *self.record_times.lock() = RecordTimes::default();
     }
 
     pub async fn admin(&self) -> Result<Admin, Error> {
@@ -78,6 +78,11 @@ impl Cluster {
             Admin::with_security(&self.bootstrap, options(CHANGE_TIMEOUT), self.security.clone(), CHANGE_TIMEOUT);
         admin.reach_within(READ_TIMEOUT).await.map_err(|error| unreachable(&self.bootstrap, error))?;
         Ok(admin)
+    }
+
+    pub fn clients(&self) -> Clients {
+        let settings = [("bootstrap.servers", self.bootstrap.as_str()), ("client.id", "vltava-console")];
+        Clients { settings: settings.into_iter().collect(), security: self.security.clone(), limit: CHANGE_TIMEOUT }
     }
 
     /// A consumer without a group, which creates no topics.
@@ -284,12 +289,4 @@ fn unreachable(address: &str, error: ClientError) -> Error {
         ClientError::Authentication(_) => error.into(),
         other => Error::unavailable(format!("the broker at {address} does not answer ({other})")),
     }
-}
-
-/// An offset in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    pub topic: TopicId,
-    pub partition: i32,
-    pub offset: i64,
 }

@@ -13,7 +13,6 @@ mod mirror;
 mod moves;
 mod partitions;
 mod perf;
-mod probe;
 mod produce;
 mod queues;
 mod quotas;

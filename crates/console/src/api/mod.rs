@@ -4,7 +4,6 @@ mod brokers;
 mod configs;
 mod connect;
 mod groups;
-mod lag;
 mod login;
 mod mirrors;
 mod overview;

@@ -1,15 +1,18 @@
-//! Plans and performs the reset of a stream application. `vltava streams reset` uses it too.
+//! Plans and performs the reset of a stream application.
 
 use std::collections::BTreeMap;
 
+use vltava_client::Admin;
 use vltava_client::admin::Partition;
-use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
+use super::{Target, apply, new_offsets, plan_partitions};
+use crate::Notices;
 use crate::failures::{Failures, cannot};
-use crate::kafka::group_offsets::Group;
-use crate::lookup::{offsets_at, partitions};
+use crate::groups::{Group, if_found};
+use crate::lookup::partitions;
 use crate::place::Place;
+use crate::progress::OffsetKind;
 
 /// The last two are those of Kafka Streams' foreign-key joins.
 const INTERNAL_SUFFIXES: &[&str] =
@@ -23,17 +26,21 @@ pub struct Reset {
 
 impl Reset {
     /// Changes nothing. Without `inputs`, every topic with a committed offset that is not internal is an input.
-    pub async fn plan(admin: &mut Admin, id: &str, inputs: Option<&[String]>, to: Place) -> anyhow::Result<Self> {
-        match Group::describe(admin, id).await {
-            Ok(group) => anyhow::ensure!(
-                group.members.is_empty(),
-                "{id} is still active, with {} member(s); stop all instances, and wait for session.timeout.ms if one \
-                 did not leave its group",
-                group.members.len()
-            ),
-            Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. })) => {}
-            Err(error) => return Err(cannot(format!("describe {id}"))(error)),
-        }
+    pub async fn plan(
+        admin: &mut Admin,
+        id: &str,
+        inputs: Option<&[String]>,
+        to: Place,
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<Self> {
+        let group =
+            if_found(Group::describe_unless_queue(admin, id).await).map_err(cannot(format!("describe {id}")))?;
+        let members = group.map_or(0, |group| group.members.len());
+        anyhow::ensure!(
+            members == 0,
+            "{id} is still active, with {members} member(s); stop all instances, and wait for session.timeout.ms if one \
+             did not leave its group"
+        );
         let groups = admin.list_groups(&[], &[]).await.map_err(cannot("list groups"))?;
         let groups: Vec<&str> = groups.iter().map(|group| group.group_id.as_str()).collect();
         let topics = admin.topics(None).await.map_err(cannot("list topics"))?;
@@ -50,13 +57,14 @@ impl Reset {
                 committed.into_keys().filter(|(topic, _)| !internal_topics.contains(topic)).collect()
             }
         };
-        Ok(Self { offsets: offsets_at(admin, id, &partitions, to).await?, internal_topics })
+        let plan = plan_partitions(admin, id, partitions, Target::Place(to), &BTreeMap::new(), notices).await?;
+        Ok(Self { offsets: new_offsets(&plan), internal_topics })
     }
 
     /// The commit comes first, because the coordinator refuses it if an instance has started meanwhile.
     pub async fn execute(&self, admin: &mut Admin, id: &str) -> anyhow::Result<()> {
         if !self.offsets.is_empty() {
-            admin.commit_offsets(id, &self.offsets).await.map_err(cannot(format!("reset the offsets of {id}")))?;
+            apply(admin, id, OffsetKind::Committed, &self.offsets).await?;
         }
         if !self.internal_topics.is_empty() {
             let failed = cannot("delete the internal topics (repeat the reset before you start the application)");

@@ -5,14 +5,15 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use tokio::time::timeout;
 use vltava_client::{
-    ProduceError, ProducerConfig, ProducerRecord, Security, TransactionConfig, TransactionError, TransactionFailure,
+    ProduceError, ProducerConfig, ProducerRecord, TransactionConfig, TransactionError, TransactionFailure,
     TransactionalProducer,
 };
 use vltava_types::ErrorCode;
 
-use crate::commands::Outcome;
-use crate::commands::queues::Queue;
-use crate::commands::stall::CLOSE_LIMIT;
+use super::clients::Clients;
+
+/// The time that a run which has failed spends to abort its transaction.
+const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
 /// The default `socket.request.max.bytes`. The source topic decides how large a record may be.
 const MAX_RECORD_BYTES: usize = 100 << 20;
@@ -26,29 +27,34 @@ pub struct Sender {
 
 impl Sender {
     /// Fences earlier runs, and ends their open transaction.
-    pub async fn open(Queue { common, name }: &Queue) -> anyhow::Result<Self> {
-        let mut settings = common.client_settings(&[])?;
+    pub async fn open(clients: &Clients, name: &str) -> anyhow::Result<Self> {
+        let mut settings = clients.settings.clone();
         settings.set_default("max.request.size", MAX_RECORD_BYTES.to_string());
         settings.set_default("buffer.memory", MAX_RECORD_BYTES.to_string());
         // A record may fit its topic only if it is compressed, and every client can read gzip.
         settings.set_default("compression.type", "gzip");
-        let security = Security::from_settings(&mut settings)?;
+        let security = clients.security.clone();
         let config = ProducerConfig::from_settings(&mut settings)?;
         let transaction = TransactionConfig::new(format!("vltava-redrive-{name}"));
-        let init = timeout(common.limit(), TransactionalProducer::init_with_security(config, transaction, security));
+        let init = timeout(clients.limit, TransactionalProducer::init_with_security(config, transaction, security));
         let producer =
             init.await.ok().context("the transaction coordinator does not answer; see `vltava doctor`")??;
-        Ok(Self { producer, limit: common.limit() })
+        Ok(Self { producer, limit: clients.limit })
     }
 
     /// Commits the records, each named by its dead letter, together with the position.
-    pub async fn commit(&mut self, records: &[(String, ProducerRecord)], position: ProducerRecord) -> Outcome {
-        match self.write(records.iter().map(|(_, record)| record)).await? {
+    pub async fn commit(
+        &mut self,
+        records: &[(String, ProducerRecord)],
+        position: ProducerRecord,
+    ) -> anyhow::Result<()> {
+        let all = records.iter().map(|(_, record)| record.clone()).collect();
+        match self.write(all).await? {
             // A refusal applies to a whole batch. Single records either fit, or show which one is at fault.
             Err(error) if invalid_record(&error).is_some() => self.write_singly(records).await?,
             outcome => outcome.context(RERUN)?,
         }
-        self.write([&position]).await?.context(RERUN)?;
+        self.write(vec![position]).await?.context(RERUN)?;
         timeout(self.limit, self.producer.commit()).await.context(RERUN)?.context(RERUN)
     }
 
@@ -63,10 +69,10 @@ impl Sender {
         .await;
     }
 
-    async fn write_singly(&mut self, records: &[(String, ProducerRecord)]) -> Outcome {
+    async fn write_singly(&mut self, records: &[(String, ProducerRecord)]) -> anyhow::Result<()> {
         timeout(self.limit, self.producer.abort()).await.context(RERUN)?.context(RERUN)?;
         for (name, record) in records {
-            let outcome = self.write([record]).await?;
+            let outcome = self.write(vec![record.clone()]).await?;
             if let Some(cause) = outcome.as_ref().err().and_then(invalid_record) {
                 bail!("cannot send dead letter {name} to {}: {cause}; fix that, or add --skip {name}", record.topic);
             }
@@ -76,13 +82,10 @@ impl Sender {
     }
 
     /// The outer error is a timeout.
-    async fn write<'a>(
-        &mut self,
-        records: impl IntoIterator<Item = &'a ProducerRecord>,
-    ) -> anyhow::Result<Result<(), TransactionError>> {
+    async fn write(&mut self, records: Vec<ProducerRecord>) -> anyhow::Result<Result<(), TransactionError>> {
         let written = timeout(self.limit, async {
             for record in records {
-                self.producer.send(record.clone()).await?;
+                self.producer.send(record).await?;
             }
             self.producer.flush().await
         });

@@ -7,13 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use tokio::time::Instant;
 use vltava_client::admin::{EARLIEST, LATEST};
-use vltava_client::{Admin, Consumer, ConsumerRecord, Offset, Start, TopicPartition};
+use vltava_client::{Admin, Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, Offset, Start, TopicPartition};
 use vltava_protocol::messages::WireId as _;
 use vltava_types::TopicId;
 
-use crate::commands::Common;
+use super::clients::Clients;
 use crate::failures::{Failures, cannot};
 use crate::lookup;
+use crate::progress::Offsets;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
@@ -25,15 +26,16 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn new(common: &Common, topic: &str, index: i32, offsets: Range<i64>) -> anyhow::Result<Self> {
-        let mut settings = common.client_settings(&[])?;
+    pub fn new(clients: &Clients, topic: &str, index: i32, offsets: Range<i64>) -> anyhow::Result<Self> {
+        let mut settings = clients.settings.clone();
         settings.take("group.id");
         settings.set("isolation.level", "read_committed");
         settings.set("auto.offset.reset", "none");
         settings.set("allow.auto.create.topics", "false");
-        let (mut consumer, partition) = (Consumer::from_settings(&mut settings)?, TopicPartition::new(topic, index));
+        let (config, partition) = (ConsumerConfig::from_settings(&mut settings)?, TopicPartition::new(topic, index));
+        let mut consumer = Consumer::with_security(config, GroupProtocol::Classic, clients.security.clone());
         consumer.assign([(partition.clone(), Start::Offset(Offset(offsets.start)))]);
-        Ok(Self { consumer, partition, remaining: offsets, limit: common.limit() })
+        Ok(Self { consumer, partition, remaining: offsets, limit: clients.limit })
     }
 
     /// The next records and the offset after them. `None` at the end of the range.
@@ -62,10 +64,9 @@ pub async fn log_ranges(admin: &mut Admin, topic: &str) -> anyhow::Result<(Topic
     let topics = lookup::find_topics(admin, &[topic.to_owned()], &mut failures).await?;
     failures.finish()?;
     let id = TopicId::from_wire(topics.first().context("the response omits the topic")?.topic_id);
-    let mut offsets = async |place| {
-        let wanted = lookup::partitions_of(&topics).into_keys().map(|partition| (partition, place)).collect();
-        lookup::all(admin.list_offsets(&wanted).await.map_err(cannot(format!("look up the offsets of {topic}")))?)
-    };
-    let (starts, ends) = (offsets(EARLIEST).await?, offsets(LATEST).await?);
+    let at = |place| Offsets::from_iter(lookup::partitions_of(&topics).into_keys().map(|partition| (partition, place)));
+    let what = || cannot(format!("look up the offsets of {topic}"));
+    let starts = lookup::all(admin.list_offsets(&at(EARLIEST)).await.map_err(what())?)?;
+    let ends = lookup::all(admin.list_offsets(&at(LATEST)).await.map_err(what())?)?;
     Ok((id, starts.into_iter().map(|(partition, start)| (partition.1, start..ends[&partition])).collect()))
 }

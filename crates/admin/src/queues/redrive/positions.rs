@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use vltava_client::{Admin, ProducerRecord};
 use vltava_types::TopicId;
 
+use super::clients::Clients;
 use super::reader::{Reader, log_ranges};
-use crate::commands::queues::settings::{create_topic, topic_exists};
-use crate::commands::{Common, Outcome};
+use crate::queues::settings::{create_topic, topic_exists};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -31,7 +31,7 @@ impl Positions {
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
-    pub async fn load(&mut self, common: &Common, admin: &mut Admin, is_dry_run: bool) -> Outcome {
+    pub async fn load(&mut self, clients: &Clients, admin: &mut Admin, is_dry_run: bool) -> anyhow::Result<()> {
         admin.restart_time_limit();
         if is_dry_run && !topic_exists(admin, &self.topic).await? {
             return Ok(());
@@ -40,11 +40,12 @@ impl Positions {
         let mut ranges = loop {
             match log_ranges(admin, &self.topic).await {
                 // The leader may not know the new topic yet.
-                Err(_) if admin.time_left() > common.limit() / 2 => sleep(RETRY_PAUSE).await,
+                Err(_) if admin.time_left() > clients.limit / 2 => sleep(RETRY_PAUSE).await,
                 outcome => break outcome?.1,
             }
         };
-        let mut reader = Reader::new(common, &self.topic, 0, ranges.remove(&0).context("a topic has no partition 0")?)?;
+        let mut reader =
+            Reader::new(clients, &self.topic, 0, ranges.remove(&0).context("a topic has no partition 0")?)?;
         while let Some((records, _)) = reader.next().await? {
             for record in records {
                 let key = record.key.as_ref().and_then(|key| key.strip_prefix(self.key_prefix.as_bytes()));

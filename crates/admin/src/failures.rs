@@ -1,22 +1,31 @@
-//! The failures of a command that takes several items, and lists of names in messages.
+//! The failures of an action that takes several items, and lists of names in messages.
 
 use std::fmt::Display;
 
-use vltava_client::AdminError;
+use vltava_client::{AdminError, ApiError};
 
 /// A message that only describes a state names at most this many items.
 const MAX_NAMED: usize = 5;
+
+/// A failed request. A caller that must tell causes apart downcasts an `anyhow::Error` to this.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {what}: {cause}")]
+pub struct Failed {
+    pub what: String,
+    pub cause: AdminError,
+}
 
 /// Names every item that failed, and each cause once.
 pub struct Failures {
     action: &'static str,
     items_by_cause: Vec<(String, Vec<String>)>,
+    api_error: Option<ApiError>,
 }
 
 impl Failures {
     /// `action` is the verb between "cannot" and the items.
     pub const fn to(action: &'static str) -> Self {
-        Self { action, items_by_cause: vec![] }
+        Self { action, items_by_cause: vec![], api_error: None }
     }
 
     pub fn add(&mut self, item: impl Display, cause: impl Display) {
@@ -32,12 +41,21 @@ impl Failures {
         outcome.map_err(|cause| self.add(item, cause)).ok()
     }
 
+    /// As [`Failures::check`]. If this stays the only cause, [`Failures::finish`] returns it in a [`Failed`].
+    pub fn check_api<T>(&mut self, item: impl Display, outcome: Result<T, ApiError>) -> Option<T> {
+        let outcome = outcome.inspect_err(|error| self.api_error = Some(error.clone()));
+        self.check(item, outcome)
+    }
+
     pub const fn is_empty(&self) -> bool {
         self.items_by_cause.is_empty()
     }
 
     /// An error with a line for each cause, if anything failed.
     pub fn finish(self) -> anyhow::Result<()> {
+        if let ([(_, items)], Some(error)) = (&self.items_by_cause[..], &self.api_error) {
+            return Err(cannot(format!("{} {}", self.action, items.join(", ")))(error.clone().into()));
+        }
         let line =
             |(cause, items): &(String, Vec<String>)| format!("cannot {} {}: {cause}", self.action, items.join(", "));
         anyhow::ensure!(self.is_empty(), self.items_by_cause.iter().map(line).collect::<Vec<_>>().join("\n"));
@@ -69,7 +87,7 @@ pub fn brokers<'a>(ids: impl IntoIterator<Item = &'a i32>) -> String {
 
 /// Turns an error into "cannot `what`: cause".
 pub fn cannot(what: impl std::fmt::Display) -> impl FnOnce(AdminError) -> anyhow::Error {
-    move |error| anyhow::anyhow!("cannot {what}: {error}")
+    move |cause| Failed { what: what.to_string(), cause }.into()
 }
 
 #[cfg(test)]

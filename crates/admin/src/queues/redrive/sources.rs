@@ -12,7 +12,7 @@ use vltava_protocol::batch::Record;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::letter::Letter;
-use crate::commands::queues::settings::find_topic;
+use crate::queues::settings::find_topic;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use vltava_client::admin::{ByPartition, EARLIEST, LATEST, Partition};
+use vltava_client::admin::{ByPartition, Partition};
 use vltava_client::{Admin, ApiError};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use crate::failures::{Failures, cannot};
-use crate::place::Place;
 
 /// These topics, or all if none is named. Those that cannot be looked up are added to `failures`.
 pub async fn find_topics(
@@ -16,7 +15,7 @@ pub async fn find_topics(
     failures: &mut Failures,
 ) -> anyhow::Result<Vec<MetadataResponseTopic>> {
     let mut topics = admin.topics((!names.is_empty()).then_some(names)).await.map_err(cannot("list topics"))?;
-    topics.retain(|topic| failures.check(topic_name(topic), ApiError::check(topic.error_code, None)).is_some());
+    topics.retain(|topic| failures.check_api(topic_name(topic), ApiError::check(topic.error_code, None)).is_some());
     Ok(topics)
 }
 
@@ -42,33 +41,8 @@ pub async fn partitions(admin: &mut Admin, topics: &[String]) -> anyhow::Result<
 pub fn all<T>(outcomes: ByPartition<T>) -> anyhow::Result<BTreeMap<Partition, T>> {
     let mut failures = Failures::to("look up");
     let values = outcomes.into_iter().filter_map(|(partition, outcome)| {
-        failures.check(format!("{}-{}", partition.0, partition.1), outcome).map(|value| (partition, value))
+        failures.check_api(format!("{}-{}", partition.0, partition.1), outcome).map(|value| (partition, value))
     });
     let values = values.collect();
     failures.finish().map(|()| values)
-}
-
-/// The offsets at a place, each within its partition's log.
-pub async fn offsets_at(
-    admin: &mut Admin,
-    group: &str,
-    partitions: &[Partition],
-    to: Place,
-) -> anyhow::Result<BTreeMap<Partition, i64>> {
-    let what = || cannot(format!("reset the offsets of {group}"));
-    let at = |place: i64| partitions.iter().map(|partition| (partition.clone(), place)).collect::<BTreeMap<_, _>>();
-    let starts = all(admin.list_offsets(&at(EARLIEST)).await.map_err(what())?)?;
-    let ends = all(admin.list_offsets(&at(LATEST)).await.map_err(what())?)?;
-    let wanted = match to {
-        Place::Offset(offset) => at(offset),
-        Place::Time(time) => all(admin.list_offsets(&at(time)).await.map_err(what())?)?,
-    };
-    let mut new = BTreeMap::new();
-    for (partition, offset) in wanted {
-        let (start, end) = (starts[&partition], ends[&partition]);
-        // No record is at or after that time, so use the log end offset.
-        let offset = if offset < 0 { end } else { offset.clamp(start, end.max(start)) };
-        new.insert(partition, offset);
-    }
-    Ok(new)
 }
