@@ -17,7 +17,7 @@ use vltava_protocol::messages::{
     CreateTopicsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
     ProduceRequest, RequestResponsePair,
 };
-use vltava_types::{Offset, ProducerEpoch, ProducerId};
+use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
@@ -75,7 +75,7 @@ impl Client {
     #[must_use]
     pub fn with_security(bootstrap: &str, options: Options, security: Security) -> Self {
         Self {
-            bootstrap: bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
+            bootstrap: HostPort::normalize_list(bootstrap).collect(),
             options,
             security,
             brokers: BTreeMap::new(),

@@ -20,6 +20,7 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
 };
+use vltava_types::HostPort;
 
 use crate::Error;
 
@@ -190,7 +191,7 @@ impl Cluster {
 
     pub async fn call_any<R: RequestResponsePair>(&self, version: i16, request: &R) -> Result<R::Response, Error> {
         let mut addresses = self.state.lock().addresses.clone();
-        addresses.extend(self.bootstrap.split(',').map(str::to_owned));
+        addresses.extend(HostPort::normalize_list(&self.bootstrap));
         let mut failed: Vec<(String, ClientError)> = Vec::new();
         for address in addresses {
             if failed.iter().any(|(tried, _)| *tried == address) {
@@ -277,7 +278,7 @@ pub fn lookup<T: Copy>(values: &ByPartition<T>, topic: &str, partition: i32) -> 
 }
 
 pub fn address(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    HostPort::join(host, port)
 }
 
 fn options(timeout: Duration) -> Options {

@@ -9,6 +9,7 @@ use serde_json::json;
 use vltava_admin::mirrors::TopicPattern;
 use vltava_admin::mirrors::messages::{Finding, Settings};
 use vltava_client::Admin;
+use vltava_types::HostPort;
 
 use super::Named;
 use crate::commands::Outcome;
@@ -132,12 +133,8 @@ async fn free_bytes(admin: &mut Admin) -> anyhow::Result<u64> {
 
 impl Options {
     fn settings(self) -> anyhow::Result<Settings> {
-        // As Kafka's clients do, accept a listener's name before an address.
-        let without_listeners = |source: String| {
-            let addresses =
-                source.split(',').map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
-            addresses.map(str::trim).collect::<Vec<_>>().join(",")
-        };
+        // The brokers of an earlier release read only `host:port`.
+        let without_listeners = |source: String| HostPort::normalize_list(&source).collect::<Vec<_>>().join(",");
         Ok(Settings {
             source: self.source.map(without_listeners),
             source_config: self.source_config.as_deref().map(read_source_config).transpose()?,
