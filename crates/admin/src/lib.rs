@@ -11,6 +11,8 @@ pub mod lag;
 #[cfg(feature = "tools")]
 pub mod lookup;
 pub mod mirrors;
+#[cfg(feature = "tools")]
+pub mod moves;
 mod notices;
 #[cfg(feature = "tools")]
 pub mod place;
@@ -22,7 +24,9 @@ pub mod progress;
 pub mod queues;
 #[cfg(feature = "tools")]
 pub mod reset;
+#[cfg(feature = "tools")]
+pub mod restore;
 pub mod rpc;
 pub mod tiering;
 
-pub use notices::Notices;
+pub use notices::{Monitor, Notices};

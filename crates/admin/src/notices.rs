@@ -11,6 +11,17 @@ pub trait Notices: Send {
     fn notice(&mut self, line: String) -> io::Result<()>;
 }
 
+/// Follows an action that takes many steps.
+pub trait Monitor: Notices {
+    /// The number may also grow.
+    fn left(&mut self, steps: u64) -> io::Result<()>;
+
+    /// These steps will not be done.
+    fn skip(&mut self, steps: u64);
+
+    fn finish(&mut self) -> io::Result<()>;
+}
+
 impl Notices for Vec<String> {
     fn notice(&mut self, line: String) -> io::Result<()> {
         if self.len() >= MAX_COLLECTED {

@@ -96,10 +96,7 @@ impl Common {
         if self.has_reported_lost_quorum.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        console.complain(
-            "warning: the metadata quorum is lost: what is shown is stale, and nothing can change until a majority of \
-             the voters runs; see `vltava doctor`",
-        )
+        console.complain(vltava_admin::moves::LOST_QUORUM)
     }
 
     pub(super) fn has_reported_lost_quorum(&self) -> bool {

@@ -29,7 +29,7 @@ mod metadata_quorum;
 mod names;
 pub mod options;
 pub(crate) mod producer_perf_test;
-pub(crate) mod reassign_partitions;
+mod reassign_partitions;
 mod server;
 mod share_consumer_perf_test;
 mod share_groups;

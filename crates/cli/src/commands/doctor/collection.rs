@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use vltava_admin::mirrors::MirrorAdmin;
 use vltava_admin::mirrors::status::MirrorStatus;
+use vltava_admin::moves::throttles::{DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
 use vltava_admin::tiering::{Status, TIERED_STORAGE};
 use vltava_client::admin::{ConfigResourceType, EARLIEST, QuorumState, silent_voters};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
@@ -22,9 +23,6 @@ use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, Top
 use crate::bootstrap::Target;
 use crate::commands::common::GRACE_PERIOD;
 use crate::commands::registry;
-use crate::kafka::reassign_partitions::throttles::{
-    DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS,
-};
 use crate::lookup::topic_name;
 
 const DESCRIBE_CLUSTER: &str = "Describe on the cluster";

@@ -1,6 +1,7 @@
 //! The facts that only one broker has, asked for at its advertised address.
 
 use tokio::time::timeout;
+use vltava_admin::moves::name;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ClientError, Connection};
 use vltava_protocol::make;
@@ -13,7 +14,6 @@ use vltava_types::ErrorCode;
 use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates, value};
 use crate::bootstrap::Target;
 use crate::commands::doctor::facts::{Broker, Cause, Check, Directory, Gap};
-use crate::commands::moves::name;
 
 /// The checks that need every live broker to answer.
 pub const CHECKS: [Check; 5] = [Check::Disks, Check::Queues, Check::Certificates, Check::Throttles, Check::Upgrade];

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_admin::moves::{name, names};
 use vltava_client::admin::Partition;
 
 use super::nodes::has_disk_problem;
 use crate::commands::doctor::facts::{Check, Facts, PartitionState, Transaction};
 use crate::commands::doctor::finding::{Finding, Severity};
-use crate::commands::moves::{name, names};
 use crate::failures::brokers;
 
 /// A command names at most this many partitions. The next run of the doctor names the next ones.

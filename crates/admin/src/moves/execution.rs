@@ -12,16 +12,17 @@ use vltava_types::ErrorCode;
 
 use super::tracker::{Round, Tracker, name, names};
 use super::{Assignment, Move};
-use crate::commands::{Common, Outcome};
-use crate::console::Console;
 use crate::failures::{Failures, cannot, together};
-use crate::progress::Progress;
-use crate::signals::Signals;
+use crate::{Monitor, Notices};
+
+pub const LOST_QUORUM: &str = "warning: the metadata quorum is lost: what is shown is stale, and nothing can change \
+                               until a majority of the voters runs; see `vltava doctor`";
 
 /// The pause between two checks of the reassignments in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What differs between the commands.
+/// What differs between a drain and a rebalance.
+#[allow(async_fn_in_trait, reason = "no generic caller needs a `Send` future")]
 pub trait Operation {
     /// New moves in place of those that have not started, if the operation plans in every round.
     fn replan(&self, assignment: &Assignment) -> Option<Vec<Move>>;
@@ -30,60 +31,59 @@ pub trait Operation {
     fn awaited(&self, assignment: &Assignment) -> BTreeSet<Partition>;
 
     /// Called in every round, before `batch` starts.
-    async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome;
+    async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> anyhow::Result<()>;
 
     /// Undoes what `prepare` did. The broker may still list the moves that were just `cancelled`.
-    async fn clean_up(&mut self, admin: &mut Admin, cancelled: &[Partition], console: &mut Console<'_>) -> Outcome;
+    async fn clean_up(
+        &mut self,
+        admin: &mut Admin,
+        cancelled: &[Partition],
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<()>;
 }
 
-pub struct Execution<'a, O> {
-    common: &'a Common,
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub at_a_time: u16,
+    /// The longest time in which no move can advance. It first runs from `began`.
+    pub max_stall: Duration,
+    pub began: Instant,
+    pub quorum_wait: Duration,
+    /// The caller has found and reported this.
+    pub is_quorum_lost: bool,
+}
+
+/// Call [`Execution::clean_up`] however [`Execution::move_all`] ends, also if it is cancelled.
+pub struct Execution<O> {
+    limits: Limits,
     operation: O,
     tracker: Tracker,
-    at_a_time: usize,
     /// Without a quorum nothing can be cleaned up.
     is_quorum_lost: bool,
 }
 
-impl<'a, O: Operation> Execution<'a, O> {
-    pub fn new(common: &'a Common, operation: O, plan: Vec<Move>, assignment: &Assignment, at_a_time: u16) -> Self {
-        let tracker = Tracker::new(plan, assignment);
-        Self {
-            common,
-            operation,
-            tracker,
-            at_a_time: at_a_time.into(),
-            is_quorum_lost: common.has_reported_lost_quorum(),
-        }
+impl<O: Operation> Execution<O> {
+    pub fn new(operation: O, plan: Vec<Move>, assignment: &Assignment, limits: Limits) -> Self {
+        Self { limits, operation, tracker: Tracker::new(plan, assignment), is_quorum_lost: limits.is_quorum_lost }
     }
 
-    /// Returns when all moves are complete, when none could advance for `--timeout`, or on SIGINT, SIGTERM or SIGHUP.
-    /// The timeout first runs from `began`.
-    pub async fn run(mut self, admin: &mut Admin, began: Instant, console: &mut Console<'_>) -> Outcome {
-        let mut signals = Signals::new()?;
-        let outcome = tokio::select! {
-            outcome = self.move_all(admin, began, console) => outcome,
-            () = signals.next() => Err(anyhow!("interrupted; run the command again to continue")),
-        };
-        let cleaned = tokio::select! {
-            cleaned = self.clean_up(admin, console) => cleaned,
-            () = signals.interruption() => Err(anyhow!("interrupted")),
-        };
+    /// Joins the results of both steps with the moves that were refused.
+    pub fn outcome(self, moved: anyhow::Result<()>, cleaned: anyhow::Result<()>) -> anyhow::Result<()> {
         let cleaned = cleaned.map_err(|error| {
             anyhow!("moves or throttles may be left ({error:#}); run the command again, or see `vltava doctor`")
         });
         let mut failures = Failures::to("move");
         self.tracker.failed().iter().for_each(|(partition, cause)| failures.add(name(partition), cause));
-        together([failures.finish(), outcome, cleaned])
+        together([failures.finish(), moved, cleaned])
     }
 
-    async fn move_all(&mut self, admin: &mut Admin, mut advanced_at: Instant, console: &mut Console<'_>) -> Outcome {
-        let mut progress = Progress::new("partitions moved", 0);
+    /// Returns when all moves are complete, or when none could advance for too long.
+    pub async fn move_all(&mut self, admin: &mut Admin, monitor: &mut dyn Monitor) -> anyhow::Result<()> {
+        let Limits { began: mut advanced_at, max_stall: limit, is_quorum_lost: mut has_warned, .. } = self.limits;
         let mut reported = BTreeSet::new();
-        let limit = self.common.limit();
         loop {
             admin.restart_time_limit();
-            let mut wait = self.common.quorum_wait();
+            let mut wait = self.limits.quorum_wait;
             if self.is_quorum_lost {
                 wait = wait.min(limit.saturating_sub(advanced_at.elapsed()));
             }
@@ -92,7 +92,9 @@ impl<'a, O: Operation> Execution<'a, O> {
                 state => self.is_quorum_lost = state == QuorumState::Lost,
             }
             if self.is_quorum_lost {
-                self.common.report_lost_quorum(console)?;
+                if !std::mem::replace(&mut has_warned, true) {
+                    monitor.notice(LOST_QUORUM.to_owned())?;
+                }
                 if advanced_at.elapsed() >= limit {
                     bail!("nothing could be moved for {} s", limit.as_secs());
                 }
@@ -100,15 +102,15 @@ impl<'a, O: Operation> Execution<'a, O> {
                 continue;
             }
             let assignment = Assignment::read(admin).await?;
-            let round = self.decide(&assignment, &mut progress, console)?;
-            progress.show_left((round.left + self.tracker.failed().len()) as u64, console)?;
+            let round = self.decide(&assignment, monitor)?;
+            monitor.left((round.left + self.tracker.failed().len()) as u64)?;
             if round.left == 0 {
-                return Ok(progress.finish(console)?);
+                return Ok(monitor.finish()?);
             }
             for (obstacle, partitions) in
                 round.blocked.iter().filter(|(obstacle, _)| reported.insert((*obstacle).clone()))
             {
-                console.complain(format_args!("waiting to move {}: {obstacle}", names(partitions)))?;
+                monitor.notice(format!("waiting to move {}: {obstacle}", names(partitions)))?;
             }
             if !round.is_stuck() {
                 advanced_at = Instant::now();
@@ -121,24 +123,19 @@ impl<'a, O: Operation> Execution<'a, O> {
         }
     }
 
-    fn decide(
-        &mut self,
-        assignment: &Assignment,
-        progress: &mut Progress,
-        console: &mut Console<'_>,
-    ) -> io::Result<Round> {
+    fn decide(&mut self, assignment: &Assignment, monitor: &mut dyn Monitor) -> io::Result<Round> {
         let deleted = self.tracker.observe(assignment);
-        progress.skip(deleted.len() as u64);
+        monitor.skip(deleted.len() as u64);
         for topic in deleted.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
-            console.complain(format_args!("topic {topic} was deleted, and its moves are skipped"))?;
+            monitor.notice(format!("topic {topic} was deleted, and its moves are skipped"))?;
         }
         if let Some(plan) = self.operation.replan(assignment) {
             self.tracker.replan(plan);
         }
-        Ok(self.tracker.next_round(assignment, &self.operation.awaited(assignment), self.at_a_time))
+        Ok(self.tracker.next_round(assignment, &self.operation.awaited(assignment), self.limits.at_a_time.into()))
     }
 
-    async fn start(&mut self, admin: &mut Admin, moves: Vec<Move>) -> Outcome {
+    async fn start(&mut self, admin: &mut Admin, moves: Vec<Move>) -> anyhow::Result<()> {
         if moves.is_empty() {
             return Ok(());
         }
@@ -156,7 +153,7 @@ impl<'a, O: Operation> Execution<'a, O> {
 
     /// Cancels this command's moves in progress, so that none continues unattended. Their partitions keep their old
     /// replicas.
-    async fn clean_up(&mut self, admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+    pub async fn clean_up(&mut self, admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
         if self.is_quorum_lost {
             anyhow::ensure!(!self.tracker.has_started(), "nothing can be cancelled now");
             return Ok(());
@@ -177,9 +174,9 @@ impl<'a, O: Operation> Execution<'a, O> {
                 }
             }
         }
-        self.operation.clean_up(admin, &cancelled, console).await?;
+        self.operation.clean_up(admin, &cancelled, notices).await?;
         if !cancelled.is_empty() {
-            console.complain(format_args!("cancelled the moves in progress: {}", names(&cancelled)))?;
+            notices.notice(format!("cancelled the moves in progress: {}", names(&cancelled)))?;
         }
         failures.finish()
     }

@@ -6,11 +6,10 @@ use vltava_client::admin::{ConfigResourceType, Partition};
 use vltava_client::{Admin, ApiError};
 use vltava_types::ErrorCode;
 
-use crate::commands::Outcome;
-use crate::commands::moves::{Assignment, Move, Operation, names};
-use crate::console::Console;
+use crate::Notices;
 use crate::failures::cannot;
-use crate::kafka::reassign_partitions::throttles::{self, Ends, FOLLOWER_REPLICAS, LEADER_REPLICAS};
+use crate::moves::throttles::{self, Ends, FOLLOWER_REPLICAS, LEADER_REPLICAS};
+use crate::moves::{Assignment, Move, Operation, names};
 
 /// By topic, the name and the value of each list of throttled replicas that is not empty.
 type Lists = BTreeMap<String, Vec<(String, String)>>;
@@ -58,7 +57,7 @@ impl Operation for Throttle {
     }
 
     /// Throttles `batch` before it starts. The configs list only the moves in progress, so that they stay short.
-    async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> Outcome {
+    async fn prepare(&mut self, admin: &mut Admin, assignment: &Assignment, batch: &[Move]) -> anyhow::Result<()> {
         if self.is_rate_set && batch.is_empty() {
             return Ok(());
         }
@@ -78,14 +77,19 @@ impl Operation for Throttle {
 
     /// Removes the replication throttles of all brokers and topics, including those that an interrupted run has left.
     /// They stay while a throttled move can still copy, which would otherwise take all the bandwidth.
-    async fn clean_up(&mut self, admin: &mut Admin, cancelled: &[Partition], console: &mut Console<'_>) -> Outcome {
+    async fn clean_up(
+        &mut self,
+        admin: &mut Admin,
+        cancelled: &[Partition],
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<()> {
         let assignment = Assignment::read(admin).await?;
         let current = Self::read(admin, &assignment, self.bytes_per_second).await?;
         let copying =
             assignment.adding.keys().filter(|partition| current.covers(partition) && assignment.is_copying(partition));
         let copying = names(copying.filter(|partition| !cancelled.contains(partition)));
         if !copying.is_empty() {
-            return Ok(console.complain(format_args!("the throttle stays for the moves in progress: {copying}"))?);
+            return Ok(notices.notice(format!("the throttle stays for the moves in progress: {copying}"))?);
         }
         let brokers = assignment.brokers.iter().map(|broker| broker.broker_id).collect();
         throttles::clear_rates(brokers, admin).await.map_err(cannot("remove the throttle"))?;

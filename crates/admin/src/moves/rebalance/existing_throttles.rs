@@ -8,11 +8,10 @@ use vltava_client::Admin;
 use vltava_client::admin::ConfigResourceType;
 
 use super::throttle::Throttle;
-use crate::commands::Outcome;
-use crate::commands::moves::Assignment;
-use crate::console::Console;
+use crate::Notices;
 use crate::failures::brokers;
-use crate::kafka::reassign_partitions::throttles::{FOLLOWER_RATE, LEADER_RATE};
+use crate::moves::Assignment;
+use crate::moves::throttles::{FOLLOWER_RATE, LEADER_RATE};
 
 /// `ConfigSource` on the wire.
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
@@ -26,34 +25,34 @@ pub async fn announce_removal(
     admin: &mut Admin,
     assignment: &Assignment,
     throttle: &Throttle,
-    console: &mut Console<'_>,
-) -> Outcome {
+    notices: &mut dyn Notices,
+) -> anyhow::Result<()> {
     let registered = assignment.brokers.iter().map(|broker| broker.broker_id);
     let (live, mut unread): (Vec<i32>, Vec<i32>) = registered.partition(|id| assignment.is_live(*id));
     let found = join_all(live.iter().map(|id| rates(admin.fork(), Some(*id))).collect::<Vec<_>>()).await;
     for (id, rates) in live.into_iter().zip(found) {
         match rates {
             Some(rates) if rates.is_empty() => {}
-            Some(rates) => console.complain(format_args!("the throttle of broker {id} will be removed: {rates}"))?,
+            Some(rates) => notices.notice(format!("the throttle of broker {id} will be removed: {rates}"))?,
             None => unread.push(id),
         }
     }
     if !unread.is_empty() {
-        console.complain(format_args!("any throttle of {} will be removed; it cannot be read", brokers(&unread)))?;
+        notices.notice(format!("any throttle of {} will be removed; it cannot be read", brokers(&unread)))?;
     }
     for (topic, lists) in throttle.found() {
         let lists: Vec<String> = lists.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        console.complain(format_args!("the throttle of topic {topic} will be removed: {}", lists.join(" ")))?;
+        notices.notice(format!("the throttle of topic {topic} will be removed: {}", lists.join(" ")))?;
     }
     admin.restart_time_limit();
     Ok(())
 }
 
 /// A rebalance never changes the default for all brokers.
-pub async fn report_default(admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+pub async fn report_default(admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
     admin.restart_time_limit();
     if let Some(rates) = rates(admin.fork(), None).await.filter(|rates| !rates.is_empty()) {
-        console.complain(format_args!("the default throttle of all brokers stays: {rates}"))?;
+        notices.notice(format!("the default throttle of all brokers stays: {rates}"))?;
     }
     Ok(())
 }

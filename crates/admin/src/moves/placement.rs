@@ -1,4 +1,4 @@
-//! Where `--generate` proposes to put partitions.
+//! Where `kafka-reassign-partitions --generate` proposes to put partitions.
 
 use std::collections::BTreeMap;
 

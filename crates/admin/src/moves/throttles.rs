@@ -4,27 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::{ConfigChange, ConfigResourceType, Partition};
 use vltava_client::{Admin, AdminError};
+use vltava_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 use vltava_types::ErrorCode;
-
-use super::Moves;
-use super::document::Target;
 
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 pub const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
-
-/// Throttles the brokers and partitions of the moves in progress and of the new ones.
-pub(super) async fn set(
-    rate: i64,
-    in_progress: &Moves,
-    targets: &[Target],
-    current: &BTreeMap<Partition, Vec<i32>>,
-    admin: &mut Admin,
-) -> Result<(), AdminError> {
-    limit(rate, &ends(in_progress, targets, current), admin).await
-}
 
 /// Limits these moves to `rate` bytes per second, in place of the throttled replicas that their topics had.
 pub async fn limit(rate: i64, ends: &Ends, admin: &mut Admin) -> Result<(), AdminError> {
@@ -88,20 +75,25 @@ fn unset(name: &str) -> ConfigChange {
 /// The brokers that a partition's records come from, and those that they go to.
 pub type Ends = BTreeMap<Partition, (BTreeSet<i32>, BTreeSet<i32>)>;
 
-fn ends(in_progress: &Moves, targets: &[Target], current: &BTreeMap<Partition, Vec<i32>>) -> Ends {
+/// Of the moves in progress, and of those from the `current` replicas to the `targets`.
+pub fn ends(
+    in_progress: &BTreeMap<Partition, OngoingPartitionReassignment>,
+    targets: &BTreeMap<Partition, Vec<i32>>,
+    current: &BTreeMap<Partition, Vec<i32>>,
+) -> Ends {
     let mut ends = Ends::new();
     for (partition, moving) in in_progress {
         let destinations: BTreeSet<i32> = moving.adding_replicas.iter().copied().collect();
         let sources = moving.replicas.iter().copied().filter(|broker| !destinations.contains(broker)).collect();
         ends.insert(partition.clone(), (sources, destinations));
     }
-    for target in targets {
-        let sources = match (ends.get(&target.partition), current.get(&target.partition)) {
+    for (partition, replicas) in targets {
+        let sources = match (ends.get(partition), current.get(partition)) {
             (Some((sources, _)), _) => sources.clone(),
             (None, current) => current.into_iter().flatten().copied().collect(),
         };
-        let destinations = target.replicas.iter().copied().filter(|broker| !sources.contains(broker)).collect();
-        ends.insert(target.partition.clone(), (sources, destinations));
+        let destinations = replicas.iter().copied().filter(|broker| !sources.contains(broker)).collect();
+        ends.insert(partition.clone(), (sources, destinations));
     }
     ends
 }
@@ -125,16 +117,11 @@ mod tests {
     use vltava_protocol::make;
     use vltava_protocol::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
 
-    use super::{Target, ends, throttled};
+    use super::{ends, throttled};
 
     #[test]
     fn sources_are_limited_as_leaders_and_destinations_as_followers() {
         let partition = |index| ("t".to_owned(), index);
-        let target = |index, replicas: &[i32]| Target {
-            partition: partition(index),
-            replicas: replicas.to_vec(),
-            directories: vec![],
-        };
         let moving = make!(OngoingPartitionReassignment {
             partition_index: 1,
             replicas: vec![1, 2, 3],
@@ -143,7 +130,7 @@ mod tests {
         });
         let in_progress = BTreeMap::from([(partition(1), moving)]);
         let current = BTreeMap::from([(partition(0), vec![1, 2]), (partition(1), vec![1, 2, 3])]);
-        let ends = ends(&in_progress, &[target(0, &[2, 3]), target(1, &[2, 4])], &current);
+        let ends = ends(&in_progress, &[(partition(0), vec![2, 3]), (partition(1), vec![2, 4])].into(), &current);
         let expected = ("0:1,0:2,1:1,1:2".to_owned(), "0:3,1:4".to_owned());
         assert_eq!(throttled(&ends), BTreeMap::from([("t", expected)]));
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use vltava_client::admin::Partition;
 
-use crate::commands::moves::{Hosted, Move};
+use crate::moves::{Hosted, Move};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {

@@ -5,7 +5,7 @@ use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use vltava_types::{TopicId, Uuid};
 
 use super::{Assignment, Move, Obstacle, Partition, ROUNDS_UNTIL_OVERRIDDEN, Round, Tracker};
-use crate::commands::moves::Hosted;
+use crate::moves::Hosted;
 
 fn t(index: i32) -> Partition {
     ("t".to_owned(), index)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::Partition;
 
-use crate::commands::moves::{Hosted, Move};
+use crate::moves::{Hosted, Move};
 
 /// A broker that may take replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
