@@ -46,9 +46,8 @@ fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Reque
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let is_status = fields.iter().all(|field| field.data().len() <= MAX_STATUS_REQUEST_BYTES)
             && matches!(MIRRORS.decode(fields), Ok(Request { action: Action::Describe, .. }));
-        let (needed, name) =
-            if is_status { (Operation::DescribeConfigs, "DescribeConfigs") } else { (Operation::Alter, "Alter") };
-        let denied = |code| Failure::new(format!("{code}: {} needs {name} on the cluster", context.principal.as_str()));
+        let needed = if is_status { Operation::DescribeConfigs } else { Operation::Alter };
+        let denied = |_| Failure::denied(context.principal.as_str(), needed);
         context.authorize(needed, Resource::CLUSTER).map_err(denied)?;
     }
     MIRRORS.decode(fields)

@@ -51,7 +51,6 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
 }
 
 fn authorize(context: &AccessContext<'_>, operation: Operation) -> Result<(), Failure> {
-    let denied =
-        |code| Failure::new(format!("{code}: {} needs {operation:?} on the cluster", context.principal.as_str()));
+    let denied = |_| Failure::denied(context.principal.as_str(), operation);
     context.authorize(operation, Resource::CLUSTER).map_err(denied)
 }
