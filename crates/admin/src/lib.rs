@@ -15,6 +15,8 @@ pub mod mirrors;
 pub mod moves;
 mod notices;
 #[cfg(feature = "tools")]
+pub mod offers;
+#[cfg(feature = "tools")]
 pub mod place;
 #[cfg(feature = "tools")]
 pub mod probe;
@@ -27,6 +29,8 @@ pub mod reset;
 #[cfg(feature = "tools")]
 pub mod restore;
 pub mod rpc;
+#[cfg(feature = "tools")]
+pub mod schemas;
 pub mod tiering;
 
 pub use notices::{Monitor, Notices};

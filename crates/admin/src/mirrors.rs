@@ -3,8 +3,12 @@
 mod client;
 pub mod messages;
 pub mod promotion;
+#[cfg(feature = "tools")]
+pub mod setup;
 pub mod status;
 mod topic_pattern;
+#[cfg(feature = "tools")]
+pub mod verification;
 
 pub use crate::rpc::Failure;
 pub use client::MirrorAdmin;

@@ -8,7 +8,7 @@ import { h, render } from "./dom.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { loginPage, standalone } from "./login.js";
-import { mirrorsPage } from "./mirrors.js";
+import { mirrorPage, mirrorsPage } from "./mirrors.js";
 import { Monitor } from "./monitor.js";
 import { overviewPage } from "./overview.js";
 import { queuePage, queuesPage } from "./queues.js";
@@ -42,6 +42,7 @@ const ROUTES = new Map([
   ["connect", ["Connect", connectPage]],
   ["connector", ["Connect", connectorPage]],
   ["mirrors", ["Mirrors", mirrorsPage]],
+  ["mirror", ["Mirrors", mirrorPage]],
 ]);
 const NOT_FOUND = [null, () => [heading("Not found"), h("p.empty", "The console has no such page.")]];
 

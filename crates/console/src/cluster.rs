@@ -75,8 +75,12 @@ impl Cluster {
     }
 
     pub async fn admin(&self) -> Result<Admin, Error> {
-        let mut admin =
-            Admin::with_security(&self.bootstrap, options(CHANGE_TIMEOUT), self.security.clone(), CHANGE_TIMEOUT);
+        self.admin_within(CHANGE_TIMEOUT).await
+    }
+
+    /// `limit` applies to each operation.
+    pub async fn admin_within(&self, limit: Duration) -> Result<Admin, Error> {
+        let mut admin = Admin::with_security(&self.bootstrap, options(limit), self.security.clone(), limit);
         admin.reach_within(READ_TIMEOUT).await.map_err(|error| unreachable(&self.bootstrap, error))?;
         Ok(admin)
     }
@@ -109,9 +113,11 @@ impl Cluster {
 
     /// The named topics, or all that the user may describe.
     pub async fn layout(&self, topics: Option<Vec<String>>) -> Result<Layout, Error> {
+        let include_topic_authorized_operations = topics.as_ref().is_some_and(|names| names.len() == 1);
         let named = |name: String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
         let topics = topics.map(|names| names.into_iter().map(named).collect());
-        let request = make!(MetadataRequest { topics, allow_auto_topic_creation: false });
+        let request =
+            make!(MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations });
         let response = self.call_any(METADATA_VERSION, &request).await?;
         let brokers = response.brokers.iter().map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers: BTreeMap<i32, String> = brokers.collect();
@@ -125,7 +131,7 @@ impl Cluster {
         Ok(Layout { brokers, topics: topics.collect() })
     }
 
-    /// One topic, which must exist.
+    /// One topic, which must exist, with what the user may do with it.
     pub async fn layout_of(&self, topic: &str) -> Result<Layout, Error> {
         let layout = self.layout(Some(vec![topic.to_owned()])).await?;
         Error::check(layout.topics.get(topic).ok_or(ClientError::Incomplete)?.error_code)?;

@@ -2,7 +2,7 @@
 //!
 //! The console is an ordinary Kafka client. It has no access to the broker that serves it and no credentials of its
 //! own, so the brokers authorize everything as the user who logged in. It starts a thread at the first API request, and
-//! talks to brokers only while it answers one.
+//! talks to brokers only while it answers one or runs a job.
 //!
 //! The API serves these pages only and may change with any release. Its 64-bit numbers are decimal strings, because
 //! JavaScript would round them. An error is a status with a message in plain text.
@@ -13,6 +13,7 @@ mod cluster;
 mod config;
 mod error;
 mod guard;
+mod jobs;
 mod registry;
 mod sessions;
 
@@ -31,6 +32,7 @@ use vltava_host::net::TcpListener;
 
 pub use config::{Access, Config, ConnectUrl, Hosts, Listener, RegistryAccess};
 use error::Error;
+use jobs::Jobs;
 use sessions::Sessions;
 
 /// API requests in progress. More are refused.
@@ -49,6 +51,7 @@ pub struct Console(Arc<Shared>);
 struct Shared {
     config: Config,
     sessions: Sessions,
+    jobs: Jobs,
     /// Starts the task that ends idle sessions, with the first session.
     sweeper: Once,
     requests: Arc<Semaphore>,
@@ -62,6 +65,7 @@ impl Console {
         Self(Arc::new(Shared {
             config,
             sessions: Sessions::default(),
+            jobs: Jobs::default(),
             sweeper: Once::new(),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             reads: Arc::new(Semaphore::new(MAX_READS)),

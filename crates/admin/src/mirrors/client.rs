@@ -15,7 +15,7 @@ use crate::mirrors::{Failure, TopicPattern};
 
 /// Manages one mirror. Each operation is retried within the time limit of its [`Admin`].
 pub struct MirrorAdmin {
-    channel: Channel,
+    pub(super) channel: Channel,
     pub(crate) name: String,
 }
 
@@ -53,6 +53,10 @@ impl MirrorAdmin {
         self.change(Action::Update(settings)).await
     }
 
+    pub async fn pause(&mut self) -> Result<(), Failure> {
+        self.update(Settings { is_paused: Some(true), ..Settings::default() }).await
+    }
+
     pub async fn resume(&mut self) -> Result<(), Failure> {
         self.change(Action::Resume).await
     }
@@ -72,7 +76,7 @@ impl MirrorAdmin {
         &mut self,
         pattern: &str,
         max_stall: Duration,
-        on_progress: &mut dyn FnMut(usize),
+        on_progress: &mut (impl FnMut(usize) + ?Sized),
     ) -> Result<BTreeMap<(String, i32), Verification>, Failure> {
         let (pattern, run, status) = (TopicPattern::new(pattern)?, random::u64().cast_signed(), self.status().await?);
         if let Some(unmatched) = pattern.unmatched(status.topics.keys()) {

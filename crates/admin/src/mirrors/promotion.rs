@@ -21,6 +21,9 @@ use crate::mirrors::{Failure, MirrorAdmin, TopicPattern};
 /// How long a forced promotion waits for the source.
 const FORCED_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The default of [`Options::max_stall`].
+pub const DEFAULT_MAX_STALL_SECONDS: u32 = 120;
+
 #[derive(Clone, Debug)]
 pub struct Options {
     /// A [`TopicPattern`]. Without one, all topics are promoted and the mirror ends.
@@ -58,7 +61,7 @@ pub struct Promoted {
 pub async fn prepare(
     admin: &mut MirrorAdmin,
     options: Options,
-    on_wait: &mut dyn FnMut(&str),
+    on_wait: &mut (impl FnMut(&str) + ?Sized),
 ) -> Result<Option<Plan>, Failure> {
     let status = admin.status().await?;
     let mut plan = Plan { topics: BTreeSet::new(), warnings: BTreeSet::new(), options, survey: None };
@@ -136,7 +139,7 @@ impl Plan {
         &mut self,
         admin: &mut MirrorAdmin,
         mut before: Survey,
-        on_wait: &mut dyn FnMut(&str),
+        on_wait: &mut (impl FnMut(&str) + ?Sized),
     ) -> Result<(), Failure> {
         let mut stall = Stall::new(self.options.max_stall);
         on_wait("checking that the source receives no writes");

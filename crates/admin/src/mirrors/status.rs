@@ -156,6 +156,21 @@ impl MirrorStatus {
         self.partitions.chunk_by(|one, next| one.topic == next.topic)
     }
 
+    /// Everything but a pause that hinders the copying, with advice.
+    #[must_use]
+    pub fn obstacles(&self) -> Vec<String> {
+        let mut problems = self.all_problems();
+        let has = |state| self.partitions.iter().any(|partition| partition.state == state);
+        problems
+            .extend(has(State::Offline).then(|| "some partitions have no leader here; see `vltava doctor`".to_owned()));
+        let stopped = self.partitions.iter().filter(|partition| partition.state == State::Stopped);
+        problems.extend(stopped.map(PartitionStatus::advice));
+        problems.dedup();
+        let is_empty = self.topics.is_empty() && self.promoted.is_empty() && !self.is_finished;
+        problems.extend(is_empty.then(|| "the mirror has no topics".to_owned()));
+        problems
+    }
+
     /// The mirror's problems, then each reason for which partitions are stopped or failing, once.
     #[must_use]
     pub fn all_problems(&self) -> Vec<String> {
