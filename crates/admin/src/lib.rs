@@ -25,6 +25,8 @@ pub mod progress;
 #[cfg(feature = "tools")]
 pub mod queues;
 #[cfg(feature = "tools")]
+pub mod records;
+#[cfg(feature = "tools")]
 pub mod reset;
 #[cfg(feature = "tools")]
 pub mod restore;

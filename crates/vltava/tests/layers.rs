@@ -97,8 +97,8 @@ fn json_is_parsed_through_the_json_crate() {
     const EXEMPT: [&str; 7] = [
         "json/",
         "connect/src/converter/json/",
-        "console/src/api/records/filter",
         "admin/src/rpc.rs",
+        "admin/src/records/filter",
         "registry/src/prescan.rs",
         "registry/src/records.rs",
         "schema/src/json.rs",

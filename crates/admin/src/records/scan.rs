@@ -1,12 +1,12 @@
 //! What the reads in both directions have in common.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value;
 use vltava_client::ConsumerRecord;
+use vltava_schema::wire::Part;
 
-use super::Long;
-use super::decoding::Decodings;
+use super::decoding::{DecodeError, Decoded};
 
 /// Decides what a consumer reads, and collects the matches. Performs no I/O.
 pub trait Scan: Send {
@@ -31,6 +31,10 @@ pub trait Scan: Send {
     fn report(&mut self) -> (Vec<Value>, Progress);
 }
 
+/// The outcomes for the encoded keys and values of some records, by partition, offset and whether it is the key.
+#[derive(Default)]
+pub struct Decodings(HashMap<(i32, i64, bool), Result<Decoded, DecodeError>>);
+
 /// Offsets of a partition. The end is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
@@ -47,9 +51,23 @@ pub struct Progress {
     pub is_full: bool,
     /// What a continued read has to look at.
     pub unread: Ranges,
+    /// See [`Filter::warnings`](super::filter::Filter::warnings).
+    pub filter_warnings: Vec<String>,
+}
+
+impl Decodings {
+    #[must_use]
+    pub fn of(&self, record: &ConsumerRecord, part: Part) -> Option<&Result<Decoded, DecodeError>> {
+        self.0.get(&(record.partition, record.offset.value(), part == Part::Key))
+    }
+
+    pub(super) fn insert(&mut self, record: &ConsumerRecord, part: Part, outcome: Result<Decoded, DecodeError>) {
+        self.0.insert((record.partition, record.offset.value(), part == Part::Key), outcome);
+    }
 }
 
 impl Range {
+    #[must_use]
     pub fn is_empty(self) -> bool {
         self.start >= self.end
     }
@@ -57,16 +75,12 @@ impl Range {
 
 impl Progress {
     /// In offsets.
-    pub fn remaining(&self) -> Long {
-        Long(self.open_ranges().fold(0, |sum: i64, (_, range)| sum.saturating_add(range.end - range.start)))
+    #[must_use]
+    pub fn remaining(&self) -> i64 {
+        self.open_ranges().fold(0, |sum: i64, (_, range)| sum.saturating_add(range.end - range.start))
     }
 
-    pub fn cursor(&self) -> Option<Vec<(i32, Long, Long)>> {
-        let open = self.open_ranges().map(|(partition, range)| (*partition, Long(range.start), Long(range.end)));
-        Some(open.collect::<Vec<_>>()).filter(|open| !open.is_empty())
-    }
-
-    fn open_ranges(&self) -> impl Iterator<Item = (&i32, &Range)> {
+    pub fn open_ranges(&self) -> impl Iterator<Item = (&i32, &Range)> {
         self.unread.iter().filter(|(_, range)| !range.is_empty())
     }
 }

@@ -14,8 +14,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use vltava_client::ConsumerRecord;
 
-use super::decoding::Decodings;
-use super::scan::{Progress, Range, Ranges, Scan};
+use super::scan::{Decodings, Progress, Range, Ranges, Scan};
 use super::selection::{Selection, parts};
 
 /// The windows that are read at once. Each may hold a page of records.
@@ -87,6 +86,7 @@ struct Held {
 }
 
 impl Backward {
+    #[must_use]
     pub fn new(selection: Selection, mut ranges: Ranges) -> Self {
         ranges.retain(|_, range| !range.is_empty());
         let width = selection.limit.min(FIRST_OFFSETS.div_ceil(ranges.len().max(1))) as i64;
@@ -189,7 +189,7 @@ impl Scan for Backward {
                 window.cost += RECORD_COST + parts(record).map(Bytes::len).sum::<usize>();
                 window.first_timestamp.get_or_insert(timestamp);
                 if self.selection.matches(record, decodings) {
-                    let record = self.selection.encode(record, decodings);
+                    let record = (self.selection.render)(record, decodings);
                     window.matches.push_back(Match { offset, timestamp, scanned: window.scanned, record });
                     window.matches.drain(..window.matches.len().saturating_sub(remaining_records + 1));
                 }
@@ -244,6 +244,7 @@ impl Scan for Backward {
             matched: self.matched,
             is_full: self.remaining_records() == 0,
             unread: boundaries.iter().map(below).collect(),
+            filter_warnings: self.selection.filter_warnings(),
         };
         (std::mem::take(&mut self.released), progress)
     }
@@ -299,9 +300,8 @@ mod tests {
             assert!(records.len() <= limit);
             assert_eq!(progress.is_full, records.len() == limit);
             assert_ne!(progress.unread, unread, "every response makes progress");
-            let place = |record: &Value| {
-                (record["partition"].as_i64().unwrap() as i32, record["offset"].as_str().unwrap().parse().unwrap())
-            };
+            let place =
+                |record: &Value| (record["partition"].as_i64().unwrap() as i32, record["offset"].as_i64().unwrap());
             outcome.records.extend(records.iter().map(place));
             outcome.scanned += progress.scanned;
             unread = progress.unread.into_iter().filter(|(_, range)| !range.is_empty()).collect();

@@ -4,14 +4,19 @@
 //! any       = all {("or" | "||") all}
 //! all       = term {("and" | "&&") term}
 //! term      = ("not" | "!") term | "(" any ")" | field test
-//! field     = ("key" | "value" | "headers" step) {step}
+//! field     = ("key" | "value" | "headers" step | name | ("." | "$.") [name]) {step}
 //! step      = "." name | "[" (index | "*" | quoted) "]"
-//! test      = "exists" | "contains" literal | operator literal
+//! test      = "exists" | ("contains" | "~" | operator) literal
 //! ```
 
 use std::cmp::Ordering;
 
-use super::{Decimal, Filter, Literal, Operator, Part, Search, Step, Test};
+use vltava_schema::FieldFilter;
+use vltava_schema::wire::Part;
+
+use super::condition::{Condition, Literal, Operator, Root, Step, Test};
+use super::decimal::Decimal;
+use crate::records::search::Search;
 
 /// Terms and steps together. This bounds the recursion and the work per record.
 const MAX_ELEMENTS: usize = 64;
@@ -29,62 +34,92 @@ const OPERATORS: [(&str, Operator); 9] = [
     (">", Ordering::is_gt),
 ];
 
-struct Parser<'a> {
-    text: &'a str,
-    rest: &'a str,
-    elements: usize,
+#[derive(Clone, Debug)]
+pub enum Expression {
+    Any(Vec<Expression>),
+    All(Vec<Expression>),
+    Not(Box<Expression>),
+    /// An index into [`Parser::conditions`].
+    Condition(usize),
 }
 
-/// An error is a message for the user.
-pub fn parse(text: &str) -> Result<Filter, String> {
-    let mut parser = Parser { text, rest: text, elements: 0 };
-    let filter = parser.any()?;
-    if parser.rest.trim().is_empty() { Ok(filter) } else { Err(parser.expected("\"and\" or \"or\"")) }
+pub struct Parser<'a> {
+    text: &'a str,
+    rest: &'a str,
+    /// The part whose own fields come before `key`, `value` and `headers`.
+    within: Option<Part>,
+    elements: usize,
+    pub conditions: Vec<Condition>,
+    pub has_exact_path: bool,
 }
 
 impl<'a> Parser<'a> {
-    fn any(&mut self) -> Result<Filter, String> {
-        let mut filters = vec![self.all()?];
+    pub const fn new(text: &'a str, within: Option<Part>) -> Self {
+        Self { text, rest: text, within, elements: 0, conditions: Vec::new(), has_exact_path: false }
+    }
+
+    /// Reads the whole text. An error is a message for the user.
+    pub fn expression(&mut self) -> Result<Expression, String> {
+        let expression = self.any()?;
+        if self.rest.trim().is_empty() { Ok(expression) } else { Err(self.expected("\"and\" or \"or\"")) }
+    }
+
+    fn any(&mut self) -> Result<Expression, String> {
+        let mut terms = vec![self.all()?];
         while self.keyword("or") || self.symbol("||") {
-            filters.push(self.all()?);
+            terms.push(self.all()?);
         }
-        Ok(Filter::Any(filters))
+        Ok(Expression::Any(terms))
     }
 
-    fn all(&mut self) -> Result<Filter, String> {
-        let mut filters = vec![self.term()?];
+    fn all(&mut self) -> Result<Expression, String> {
+        let mut terms = vec![self.term()?];
         while self.keyword("and") || self.symbol("&&") {
-            filters.push(self.term()?);
+            terms.push(self.term()?);
         }
-        Ok(Filter::All(filters))
+        Ok(Expression::All(terms))
     }
 
-    fn term(&mut self) -> Result<Filter, String> {
+    fn term(&mut self) -> Result<Expression, String> {
         self.count_element()?;
         if self.keyword("not") || self.symbol("!") {
-            return Ok(Filter::Not(Box::new(self.term()?)));
+            return Ok(Expression::Not(Box::new(self.term()?)));
         }
         if self.symbol("(") {
             let filter = self.any()?;
             return if self.symbol(")") { Ok(filter) } else { Err(self.expected("a closing parenthesis")) };
         }
-        let part = self.part()?;
-        let path = std::iter::from_fn(|| self.step().transpose()).collect::<Result<_, _>>()?;
-        Ok(Filter::Condition { part, path, test: self.test()? })
+        let condition = self.condition()?;
+        self.conditions.push(condition);
+        Ok(Expression::Condition(self.conditions.len() - 1))
     }
 
-    fn part(&mut self) -> Result<Part, String> {
-        if self.keyword("key") {
-            Ok(Part::Key)
-        } else if self.keyword("value") {
-            Ok(Part::Value)
-        } else if !self.keyword("headers") {
-            Err(self.expected("a field such as value.status, key or headers.trace"))
-        } else if let Some(Step::Member(name)) = self.step()? {
-            Ok(Part::Header(name))
-        } else {
-            Err(self.expected("a header's name, as in headers.trace,"))
+    fn condition(&mut self) -> Result<Condition, String> {
+        let start = self.rest;
+        let has_dot = self.symbol("$.") || self.symbol(".");
+        let first = if has_dot && !self.rest.starts_with(is_in_name) { "" } else { self.take_while(is_in_name) };
+        if first.is_empty() && !has_dot {
+            return Err(self.expected("a field such as status, key or headers.trace"));
         }
+        let keyword = if has_dot { String::new() } else { first.to_ascii_lowercase() };
+        let is_exact = ["key", "value", "headers"].contains(&keyword.as_str());
+        self.has_exact_path |= is_exact;
+        let mut steps = Vec::from_iter((!first.is_empty()).then(|| Step::Member(first.to_owned())));
+        while let Some(step) = self.step()? {
+            steps.push(step);
+        }
+        let (root, path) = match (keyword.as_str(), steps.as_slice()) {
+            ("key", [_, path @ ..]) => (Root::Part(Part::Key), path),
+            ("value", [_, path @ ..]) => (Root::Part(Part::Value), path),
+            ("headers", [_, Step::Member(name), path @ ..]) => (Root::Header(name.clone()), path),
+            ("headers", _) => return Err(self.expected("a header's name, as in headers.trace,")),
+            (_, path) => (Root::Part(self.within.unwrap_or(Part::Value)), path),
+        };
+        let name = start[..start.len() - self.rest.len()].trim().to_owned();
+        let (test, operand) = self.test()?;
+        let short = (!is_exact || self.within.is_some())
+            .then(|| FieldFilter::new(&dotted(&steps), &operand, matches!(test, Test::Substring(_))));
+        Ok(Condition { name, root, path: path.to_vec(), test, short })
     }
 
     fn step(&mut self) -> Result<Option<Step>, String> {
@@ -110,28 +145,40 @@ impl<'a> Parser<'a> {
         if self.symbol("]") { Ok(Some(step)) } else { Err(self.expected("a closing bracket")) }
     }
 
-    fn test(&mut self) -> Result<Test, String> {
+    /// The test, and the text of its operand.
+    fn test(&mut self) -> Result<(Test, String), String> {
         if self.keyword("exists") {
-            return Ok(Test::Exists);
+            return Ok((Test::Exists, String::new()));
         }
         if self.keyword("contains") {
-            let text = match self.quoted()? {
-                Some(text) => text,
-                None => self.word()?.to_owned(),
-            };
-            return Search::new(&text).map(Test::Contains).map_err(|error| error.to_string());
+            let (text, _) = self.operand()?;
+            return Ok((Test::Contains(Search::new(&text).map_err(|error| error.to_string())?), text));
+        }
+        let is_spaced = self.rest.starts_with(' ');
+        if self.symbol("~") {
+            let rest = if is_spaced { self.rest.trim_start() } else { self.rest };
+            let (text, _) = self.operand()?;
+            // In a filter that is only `message~error `, the space is a part of the text.
+            let text = if self.conditions.is_empty() && rest.trim() == text { rest.to_owned() } else { text };
+            return Ok((Test::Substring(text.clone()), text));
         }
         let Some((_, operator)) = OPERATORS.into_iter().find(|(symbol, _)| self.symbol(symbol)) else {
-            return Err(self.expected("=, !=, <, <=, >, >=, \"contains\" or \"exists\""));
+            return Err(self.expected("=, !=, <, <=, >, >=, ~, \"contains\" or \"exists\""));
         };
-        let literal = match self.quoted()? {
-            Some(text) => Literal::Text(text),
-            None => match self.word()? {
-                "null" => Literal::Null,
-                word => Decimal::parse(word).map_or_else(|| Literal::Text(word.to_owned()), Literal::Number),
-            },
+        let (text, literal) = self.operand()?;
+        Ok((Test::Compare(operator, literal), text))
+    }
+
+    fn operand(&mut self) -> Result<(String, Literal), String> {
+        if let Some(text) = self.quoted()? {
+            return Ok((text.clone(), Literal::Text(text)));
+        }
+        let word = self.word()?;
+        let literal = match word {
+            "null" => Literal::Null,
+            _ => Decimal::parse(word).map_or_else(|| Literal::Text(word.to_owned()), Literal::Number),
         };
-        Ok(Test::Compare(operator, literal))
+        Ok((word.to_owned(), literal))
     }
 
     /// A literal without quotes. What looks like a field or a misplaced operator is refused, not taken as text.
@@ -205,6 +252,16 @@ impl<'a> Parser<'a> {
             }
         }
     }
+}
+
+/// A short path needs no step to pass through an array.
+fn dotted(steps: &[Step]) -> String {
+    let names = steps.iter().filter_map(|step| match step {
+        Step::Member(name) => Some(name.clone()),
+        Step::Index(index) => Some(index.to_string()),
+        Step::Each => None,
+    });
+    names.collect::<Vec<_>>().join(".")
 }
 
 fn is_in_name(character: char) -> bool {

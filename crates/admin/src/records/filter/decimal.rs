@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// `0.digits × 10^exponent`. Equal numbers have equal fields.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
     /// The comparison with zero.
     sign: Ordering,

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use vltava_client::ConsumerRecord;
 
-use super::decoding::Decodings;
-use super::scan::{Progress, Ranges, Scan};
+use super::scan::{Decodings, Progress, Ranges, Scan};
 use super::selection::Selection;
 
 pub struct Forward {
@@ -22,6 +21,7 @@ pub struct Forward {
 }
 
 impl Forward {
+    #[must_use]
     pub fn new(selection: Selection, mut unread: Ranges, is_tail: bool) -> Self {
         unread.retain(|_, range| !range.is_empty());
         Self { selection, unread, is_assigned: false, is_tail, found: BTreeMap::new(), scanned: 0, matched: 0 }
@@ -58,7 +58,7 @@ impl Scan for Forward {
         for record in matches.into_iter().rev() {
             let key = (record.timestamp.value(), record.partition, record.offset.value());
             if self.found.len() < limit || self.found.first_key_value().is_some_and(|(oldest, _)| *oldest < key) {
-                self.found.insert(key, self.selection.encode(record, decodings));
+                self.found.insert(key, (self.selection.render)(record, decodings));
             }
             if self.found.len() > limit {
                 self.found.pop_first();
@@ -90,8 +90,11 @@ impl Scan for Forward {
 
     fn report(&mut self) -> (Vec<Value>, Progress) {
         let records = std::mem::take(&mut self.found).into_values().collect();
-        let unread = self.unread.clone();
-        (records, Progress { scanned: self.scanned, matched: self.matched, is_full: self.is_full(), unread })
+        let (unread, filter_warnings) = (self.unread.clone(), self.selection.filter_warnings());
+        (
+            records,
+            Progress { scanned: self.scanned, matched: self.matched, is_full: self.is_full(), unread, filter_warnings },
+        )
     }
 }
 
@@ -110,7 +113,7 @@ mod tests {
             scan.advance(0, records[records.len() - 1].offset.value() + 1);
         }
         let offsets = scan.found.keys().map(|(_, _, offset)| *offset).collect();
-        (offsets, scan.report().1.cursor().map(|cursor| cursor[0].1.0))
+        (offsets, scan.report().1.open_ranges().next().map(|(_, range)| range.start))
     }
 
     #[test]

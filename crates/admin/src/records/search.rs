@@ -7,6 +7,7 @@ use regex::bytes::{Regex, RegexBuilder};
 /// A JSON document within a JSON string is escaped twice.
 const ESCAPE_LEVELS: usize = 2;
 
+#[derive(Clone, Debug)]
 pub struct Search(Regex);
 
 impl Search {
