@@ -23,6 +23,7 @@ pub mod kafka;
 mod password;
 mod performance;
 mod place;
+mod profiles;
 mod progress;
 pub mod properties;
 pub mod providers;

@@ -55,6 +55,11 @@ impl Registry {
         let target = common.target(pairs)?;
         let connector = Connector { common, settings: &settings, security: target.security() };
         if let Some(urls) = self.named(&settings) {
+            // A profile's credentials are for its own registry only.
+            if common.profile()?.is_some_and(|profile| profile.settings.get(Config::URL) != Some(urls)) {
+                let given = pairs.iter().filter_map(|text| super::pair(text).ok()).collect();
+                return Connector { settings: &given, ..connector }.client(urls, false).map(Some);
+            }
             let brokers = HostPort::parse_bootstrap(&settings[BOOTSTRAP_SERVERS])?;
             let is_broker = |host: String| {
                 brokers.iter().any(|broker| {
