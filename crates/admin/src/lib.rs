@@ -7,6 +7,8 @@ pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;
 #[cfg(feature = "tools")]
+pub mod health;
+#[cfg(feature = "tools")]
 pub mod lag;
 #[cfg(feature = "tools")]
 pub mod lookup;

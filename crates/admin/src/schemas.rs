@@ -3,6 +3,9 @@
 use vltava_schema::Reference;
 use vltava_schema_client::{Client, Definition, Error, Registered, Version};
 
+/// The topic in which a registry stores its schemas.
+pub const TOPIC: &str = "_schemas";
+
 /// What registering a schema would do.
 #[derive(Debug, Default)]
 pub struct Checked {

@@ -18,8 +18,6 @@ use vltava_types::HostPort;
 use super::Common;
 use super::common::{BOOTSTRAP_SERVERS, GRACE_PERIOD};
 
-pub(super) const TOPIC: &str = "_schemas";
-
 const LISTENER: &str = "vltava.schema.registry.listener";
 const USUAL_PORT: u16 = 8081;
 

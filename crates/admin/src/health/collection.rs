@@ -8,22 +8,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use vltava_admin::mirrors::MirrorAdmin;
-use vltava_admin::mirrors::status::MirrorStatus;
-use vltava_admin::moves::throttles::{DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
-use vltava_admin::tiering::{Status, TIERED_STORAGE};
 use vltava_client::admin::{ConfigResourceType, EARLIEST, QuorumState, silent_voters};
-use vltava_client::{Admin, AdminError, ApiError, ClientError};
+use vltava_client::{Admin, AdminError, ApiError, ClientError, Options, Security};
 use vltava_host::clock;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use vltava_types::{ErrorCode, Uuid};
 
 use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, TopicConfig, Voter};
-use crate::bootstrap::Target;
-use crate::commands::common::GRACE_PERIOD;
-use crate::commands::registry;
 use crate::lookup::topic_name;
+use crate::mirrors::MirrorAdmin;
+use crate::mirrors::status::MirrorStatus;
+use crate::moves::throttles::{DIRECTORY_RATE, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
+use crate::tiering::{Status, TIERED_STORAGE};
 
 const DESCRIBE_CLUSTER: &str = "Describe on the cluster";
 const DESCRIBE_CLUSTER_CONFIGS: &str = "DescribeConfigs on the cluster";
@@ -36,24 +33,38 @@ const TOPICS_PER_REQUEST: usize = 200;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
-pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age: Duration) -> Facts {
-    let client_certificates = target.security().certificates();
+/// How to examine a cluster.
+pub struct Target {
+    /// With `security`, for the connections that test each broker's advertised address.
+    pub options: Options,
+    pub security: Security,
+    /// A broker may wait for an election before it answers DescribeQuorum.
+    pub quorum_wait: Duration,
+    /// Older transactions are reported.
+    pub max_transaction_age: Duration,
+}
+
+/// `connected` is a client whose time limit applies to the whole snapshot, or the reason why no broker answered.
+pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> Facts {
+    let client_certificates = target.security.certificates();
     let mut facts = Facts { now_ms: clock::now().value(), client_certificates, ..Facts::default() };
-    let admin = &mut target.client();
-    if let Err(error) = admin.reach_any(GRACE_PERIOD).await {
-        facts.connection_failure = Some(target.explain(&error));
-        for check in Check::OF_CLUSTER {
-            facts.add_gap(check, "", Cause::Outage("there is no connection"));
+    let admin = match connected {
+        Ok(admin) => admin,
+        Err(failure) => {
+            facts.connection_failure = Some(failure);
+            for check in Check::OF_CLUSTER {
+                facts.add_gap(check, "", Cause::Outage("there is no connection"));
+            }
+            return facts;
         }
-        return facts;
-    }
-    quorum(admin, quorum_wait, &mut facts).await;
+    };
+    quorum(admin, target.quorum_wait, &mut facts).await;
     let cluster_id = brokers(admin, &mut facts).await;
     partitions(admin, &mut facts).await;
     // Partitions also look offline if the quorum was lost a moment after its check.
     if matches!(facts.quorum, Quorum::Available(_)) && facts.partitions.values().any(|state| state.leader.is_none()) {
         facts.quorum = Quorum::Unknown;
-        quorum(admin, quorum_wait, &mut facts).await;
+        quorum(admin, target.quorum_wait, &mut facts).await;
     }
 
     let live = facts.brokers.iter().filter(|(_, broker)| !broker.is_fenced);
@@ -85,7 +96,7 @@ pub async fn collect(target: &Target, quorum_wait: Duration, max_transaction_age
         Err(cause) => facts.add_gap(Check::TieredStorage, "", cause),
     }
     hidden_topics(admin, &mut facts).await;
-    transactions::examine(admin, open, max_transaction_age, &mut facts).await;
+    transactions::examine(admin, open, target.max_transaction_age, &mut facts).await;
     facts
 }
 
@@ -177,7 +188,7 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
 
 async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
-        Err(failure) if failure == vltava_admin::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
+        Err(failure) if failure == crate::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
         Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
             Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
         }
@@ -186,7 +197,7 @@ async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
 }
 
 async fn schemas(admin: &mut Admin, facts: &mut Facts) {
-    let partition = (registry::TOPIC.to_owned(), 0);
+    let partition = (crate::schemas::TOPIC.to_owned(), 0);
     if facts.partitions.get(&partition).is_none_or(|state| state.leader.is_none()) {
         return;
     }
@@ -202,7 +213,7 @@ async fn schemas(admin: &mut Admin, facts: &mut Facts) {
 }
 
 async fn tiering(admin: Admin) -> Result<Vec<Status>, Cause> {
-    let statuses = tokio::time::timeout(admin.time_left() / 2, vltava_admin::tiering::status(admin, None));
+    let statuses = tokio::time::timeout(admin.time_left() / 2, crate::tiering::status(admin, None));
     match statuses.await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == TIERED_STORAGE.unsupported() => Ok(vec![]),
         Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {

@@ -1,13 +1,13 @@
 use expect_test::{Expect, expect};
-use vltava_admin::tiering::{PartitionStatus, Status};
 use vltava_client::admin::FeatureLevels;
 use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 
 use super::{Finding, diagnose};
-use crate::commands::doctor::facts::{
+use crate::health::facts::{
     Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
+use crate::tiering::{PartitionStatus, Status};
 
 const GIB: i64 = 1 << 30;
 const DAY_MS: i64 = 86_400_000;

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_admin::moves::throttles::DIRECTORY_RATE;
 use vltava_client::admin::FeatureLevels;
 use vltava_security::tls::{CertificateInfo, StoreKind};
 
-use crate::commands::doctor::facts::{Broker, Check, Facts};
-use crate::commands::doctor::finding::{Finding, Severity};
 use crate::failures::{brokers, some_of};
+use crate::health::facts::{Broker, Check, Facts};
+use crate::health::finding::{Finding, Severity};
+use crate::moves::throttles::DIRECTORY_RATE;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;

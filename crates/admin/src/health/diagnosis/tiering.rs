@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_admin::tiering::{PartitionStatus, Status};
-
-use crate::commands::doctor::facts::{Check, Facts};
-use crate::commands::doctor::finding::{Finding, Severity};
 use crate::failures::some_of;
+use crate::health::facts::{Check, Facts};
+use crate::health::finding::{Finding, Severity};
+use crate::tiering::{PartitionStatus, Status};
 
 /// Brokers with the same problem share a finding.
 pub fn stores(facts: &Facts) -> Vec<Finding> {

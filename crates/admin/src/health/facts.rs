@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use vltava_admin::mirrors::status::MirrorStatus;
-use vltava_admin::tiering::Status;
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
+
+use crate::mirrors::status::MirrorStatus;
+use crate::tiering::Status;
 
 #[derive(Debug, Default)]
 pub struct Facts {

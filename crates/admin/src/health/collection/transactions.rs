@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use vltava_admin::moves::name;
 use vltava_client::admin::{Partition, TransactionFilter};
 use vltava_client::{Admin, AdminError, ClientError};
 use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_types::ProducerId;
 
 use super::cause;
-use crate::commands::doctor::facts::{Cause, Check, Facts, Quorum, Transaction};
+use crate::health::facts::{Cause, Check, Facts, Quorum, Transaction};
+use crate::moves::name;
 
 const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 const DESCRIBE_IDS: &str = "Describe on all transactional ids";

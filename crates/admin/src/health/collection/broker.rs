@@ -1,7 +1,6 @@
 //! The facts that only one broker has, asked for at its advertised address.
 
 use tokio::time::timeout;
-use vltava_admin::moves::name;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ClientError, Connection};
 use vltava_protocol::make;
@@ -12,8 +11,9 @@ use vltava_protocol::set_aside::decode_last_copies;
 use vltava_types::ErrorCode;
 
 use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates, value};
-use crate::bootstrap::Target;
-use crate::commands::doctor::facts::{Broker, Cause, Check, Directory, Gap};
+use crate::health::Target;
+use crate::health::facts::{Broker, Cause, Check, Directory, Gap};
+use crate::moves::name;
 
 /// The checks that need every live broker to answer.
 pub const CHECKS: [Check; 5] = [Check::Disks, Check::Queues, Check::Certificates, Check::Throttles, Check::Upgrade];
@@ -87,8 +87,7 @@ impl Visit {
     /// Connects as a client would. Returns the id of the cluster that answers.
     async fn greet(&mut self, target: &Target) -> Result<String, ClientError> {
         let options = target.options.clone();
-        let mut connection =
-            Connection::connect_with_security(&self.broker.address, options, target.security()).await?;
+        let mut connection = Connection::connect_with_security(&self.broker.address, options, &target.security).await?;
         self.broker.certificates = connection.peer_certificates();
         Ok(connection
             .call(DESCRIBE_CLUSTER_VERSION, &make!(DescribeClusterRequest { endpoint_type: 1 }))

@@ -1,8 +1,8 @@
 //! The topic of a schema registry, whether the brokers or another server run it.
 
-use crate::commands::doctor::facts::{Check, Facts};
-use crate::commands::doctor::finding::Finding;
-use crate::commands::registry::TOPIC;
+use crate::health::facts::{Check, Facts};
+use crate::health::finding::Finding;
+use crate::schemas::TOPIC;
 
 pub fn topic(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![];

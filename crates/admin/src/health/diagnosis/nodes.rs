@@ -2,8 +2,8 @@
 
 use indicatif::HumanBytes;
 
-use crate::commands::doctor::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
-use crate::commands::doctor::finding::{Finding, Severity};
+use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
+use crate::health::finding::{Finding, Severity};
 
 /// A voter that lacks more committed entries than this is lagging.
 const MAX_VOTER_LAG: i64 = 1_000;

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_admin::moves::{name, names};
 use vltava_client::admin::Partition;
 
 use super::nodes::has_disk_problem;
-use crate::commands::doctor::facts::{Check, Facts, PartitionState, Transaction};
-use crate::commands::doctor::finding::{Finding, Severity};
 use crate::failures::brokers;
+use crate::health::facts::{Check, Facts, PartitionState, Transaction};
+use crate::health::finding::{Finding, Severity};
+use crate::moves::{name, names};
 
 /// A command names at most this many partitions. The next run of the doctor names the next ones.
 const MAX_OPERANDS: usize = 50;

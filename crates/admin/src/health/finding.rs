@@ -49,6 +49,17 @@ impl Finding {
         command.extend(operands);
         self
     }
+
+    /// A command line for a shell. Some of Kafka's tools take the connection's options before their subcommand.
+    pub fn command_line(&self, connection: &[String]) -> Option<String> {
+        let mut words = self.command.clone()?;
+        // add-controller takes a node's properties file in place of the client's.
+        let connection = if words.contains(&"--command-config".to_owned()) { &connection[..2] } else { connection };
+        let is_before_subcommand = ["kafka-metadata-quorum", "kafka-transactions"].contains(&words[0].as_str());
+        let place = if is_before_subcommand { 1 } else { words.iter().take_while(|word| *word != "--").count() };
+        words.splice(place..place, connection.iter().cloned());
+        Some(format!("vltava {}", shell_words(&words)))
+    }
 }
 
 impl Severity {
@@ -62,10 +73,32 @@ impl Severity {
 }
 
 /// The words as a POSIX shell reads them.
-pub fn shell_words(words: &[String]) -> String {
+fn shell_words(words: &[String]) -> String {
     let is_plain =
         |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:=/".contains(c));
     let quote =
         |word: &String| if is_plain(word) { word.clone() } else { format!("'{}'", word.replace('\'', r"'\''")) };
     words.iter().map(quote).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Check, Finding};
+
+    fn check(words: &[&str]) -> String {
+        let finding = Finding::warning(Check::Quorum, "", "").with_command(words);
+        finding.command_line(&["--bootstrap-server", "a:1", "--command-config", "my file"].map(str::to_owned)).unwrap()
+    }
+
+    #[test]
+    fn commands_reach_the_examined_cluster_and_quote_names() {
+        assert_eq!(
+            check(&["transactions", "abort", "--", "-it's"]),
+            r"vltava transactions abort --bootstrap-server a:1 --command-config 'my file' -- '-it'\''s'"
+        );
+        assert_eq!(
+            check(&["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"]),
+            "vltava kafka-metadata-quorum --bootstrap-server a:1 --command-config server.properties add-controller"
+        );
+    }
 }
