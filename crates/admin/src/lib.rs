@@ -28,6 +28,7 @@ pub mod progress;
 pub mod queues;
 #[cfg(feature = "tools")]
 pub mod records;
+pub mod reports;
 #[cfg(feature = "tools")]
 pub mod reset;
 #[cfg(feature = "tools")]

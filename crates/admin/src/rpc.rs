@@ -5,6 +5,7 @@
 
 mod channel;
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use vltava_client::ClientError;
@@ -42,8 +43,13 @@ impl Service {
 
     /// The tagged fields that carry a message.
     pub fn encode(self, message: &impl Serialize) -> TaggedFields {
-        let json = serde_json::to_vec(message).expect("the keys of all maps are strings or numbers");
-        TaggedFields::from_sorted(vec![TaggedField::new(self.tag, json.into())]).expect("one field is sorted")
+        self.wrap(to_json(message))
+    }
+
+    /// The tagged fields that carry the result of [`to_json`].
+    #[must_use]
+    pub fn wrap(self, json: Bytes) -> TaggedFields {
+        TaggedFields::from_sorted(vec![TaggedField::new(self.tag, json)]).expect("one field is sorted")
     }
 
     /// The inverse of [`Service::encode`].
@@ -53,6 +59,10 @@ impl Service {
         serde_json::from_slice(field.data())
             .map_err(|_| Failure::new("the message is malformed, or from a newer release"))
     }
+}
+
+pub fn to_json(message: &impl Serialize) -> Bytes {
+    serde_json::to_vec(message).expect("the keys of all maps are strings or numbers").into()
 }
 
 /// Why a request failed, in words for the administrator.

@@ -74,6 +74,7 @@ mod produce;
 mod refused;
 mod remove_raft_voter;
 mod repeats;
+mod reports;
 pub(crate) mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;

@@ -93,7 +93,9 @@ pub(crate) async fn serve(
             debug!(%peer, listener, "closing connection: {ended}")
         }
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
-        Err(panic) => error!(%peer, listener, "closing connection: a request handler panicked: {}", panic_text(&panic)),
+        Err(panic) => {
+            error!(%peer, listener, panic = %panic_text(&panic), "closing connection: a request handler panicked")
+        }
     }
 }
 

@@ -112,6 +112,7 @@ impl Partition {
     pub(super) fn set_aside_diverged(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
         self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
         tracing::error!(
+            name: "has-own-check",
             partition = %self.name, from = %offsets.start, end = %offsets.end,
             "set aside records that the leader lacks and that may have been acknowledged; see `vltava set-aside list`"
         );

@@ -194,7 +194,10 @@ impl Partition {
     /// blocked on the disk.
     pub(crate) fn step_down(&self, leader_epoch: LeaderEpoch) {
         if self.transition(Event::DiskHung(leader_epoch)) {
-            tracing::error!(partition = %self.name, %leader_epoch, "stepping down as leader: the disk hangs");
+            tracing::error!(
+                name: "until-repaired",
+                partition = %self.name, %leader_epoch, "stepping down as leader: the disk hangs"
+            );
             self.context.offline_changed.notify_one();
         }
     }

@@ -305,7 +305,10 @@ impl LogDir {
             );
         }
         if let Some(lost_below) = recovery.lost_below {
-            tracing::error!(%partition, log_end_offset = %log.log_end_offset(), %lost_below, "the disk lost records");
+            tracing::error!(
+                name: "until-replicated",
+                %partition, log_end_offset = %log.log_end_offset(), %lost_below, "the disk lost records"
+            );
         }
         // Records that are appended in place of lost ones have not been compacted.
         self.cleaned.lower(partition, log.log_end_offset())?;

@@ -112,6 +112,7 @@ fn the_worst_comes_first_and_unknowns_last() {
         critical addresses: broker 2 is not reachable at its advertised address b2:9092: connection refused
         critical partitions: under min.insync.replicas, refusing acks=all writes: t-0
         warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
+        warning partitions: only one in-sync replica, so one failed disk can lose records: t-0
         unknown quorum: not checked: permission denied
         unknown disks: not checked for broker 1, broker 2: no answer in time
     "#]],
