@@ -119,6 +119,12 @@ impl Client {
         }
     }
 
+    /// The bootstrap servers, as `host:port`.
+    #[must_use]
+    pub fn bootstrap(&self) -> &[String] {
+        &self.bootstrap
+    }
+
     /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses.
     pub async fn call_any<R: RequestResponsePair>(
         &mut self,

@@ -2,6 +2,7 @@
 
 mod broker;
 mod queues;
+mod reports;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -76,11 +77,14 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
     let visits = join_all(visits.collect::<Vec<_>>());
     let mirrors = mirrors(admin.fork());
     let tiering = Box::pin(tiering(admin.fork()));
-    let (visits, mirrors, tiering, ()) = tokio::join!(visits, mirrors, tiering, async {
+    let reports = Box::pin(reports::Survey::new(admin.fork(), &facts).run(target));
+    let (visits, mirrors, tiering, reports, ()) = tokio::join!(visits, mirrors, tiering, reports, async {
         reassignments(admin, &mut facts).await;
         configs(admin, &mut facts).await;
         schemas(admin, &mut facts).await;
     });
+    (facts.servers, facts.controllers) = (reports.servers, reports.controllers);
+    facts.gaps.extend(reports.gaps);
     match mirrors {
         Ok(mirrors) => facts.mirrors = mirrors,
         Err(cause) => facts.add_gap(Check::Mirrors, "", cause),

@@ -3,6 +3,8 @@
 mod maintenance;
 mod nodes;
 mod partitions;
+mod redundancy;
+mod reports;
 mod schemas;
 #[cfg(test)]
 mod tests;
@@ -18,13 +20,17 @@ use crate::failures::some_of;
 pub fn diagnose(facts: &Facts) -> Vec<Finding> {
     let checks = [
         connection,
+        reports::separate_clusters,
         nodes::quorum,
         nodes::brokers,
         tiering::stores,
         tiering::objects,
         nodes::disks,
         nodes::set_aside_data,
+        reports::problems,
+        reports::clocks,
         partitions::replication,
+        redundancy::single_copies,
         schemas::topic,
         partitions::transactions,
         queues,
@@ -58,6 +64,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         Check::Brokers => "Start it on its own data with `vltava serve FILE`. ",
         Check::Disks => "Repair or enlarge the disk, and keep its data. ",
         Check::Partitions
+        | Check::Nodes
         | Check::Transactions
         | Check::TieredStorage
         | Check::Queues

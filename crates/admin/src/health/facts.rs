@@ -6,6 +6,7 @@ use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
 
 use crate::mirrors::status::MirrorStatus;
+use crate::reports::Report;
 use crate::tiering::Status;
 
 #[derive(Debug, Default)]
@@ -29,7 +30,25 @@ pub struct Facts {
     pub lost_schema_records: i64,
     /// The tiered storage of each broker that answered.
     pub tiering: Vec<Status>,
+    pub servers: Vec<Server>,
+    /// The voters that are not brokers.
+    pub controllers: Vec<NodeReport>,
     pub gaps: Vec<Gap>,
+}
+
+/// What answers at a bootstrap address or an advertised one.
+#[derive(Clone, Debug)]
+pub struct Server {
+    pub address: String,
+    pub cluster_id: String,
+    pub report: Option<NodeReport>,
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeReport {
+    pub report: Report,
+    /// Relative to this machine's clock.
+    pub clock_ahead_ms: i64,
 }
 
 /// Findings of equal severity are listed in this order, causes before their effects.
@@ -41,6 +60,7 @@ pub enum Check {
     Addresses,
     TieredStorage,
     Disks,
+    Nodes,
     Partitions,
     Transactions,
     Queues,
@@ -165,12 +185,13 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 13] = [
+    pub const OF_CLUSTER: [Self; 14] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
         Self::TieredStorage,
         Self::Disks,
+        Self::Nodes,
         Self::Partitions,
         Self::Transactions,
         Self::Queues,
@@ -189,6 +210,7 @@ impl Check {
             Self::Addresses => "addresses",
             Self::TieredStorage => "tiered-storage",
             Self::Disks => "disks",
+            Self::Nodes => "nodes",
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
             Self::Queues => "queues",

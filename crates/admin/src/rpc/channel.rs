@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
-use vltava_client::{Admin, ClientError};
+use vltava_client::{Admin, ClientError, Connection};
 use vltava_protocol::make;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
 
@@ -34,7 +34,7 @@ impl Channel {
     /// Asks any broker, and retries within the time limit of the [`Admin`].
     pub async fn call<T: DeserializeOwned>(&mut self, message: &(impl Serialize + Sync)) -> Result<T, Failure> {
         self.admin.restart_time_limit();
-        let request = self.request(message);
+        let request = self.service.request(message);
         loop {
             let response = self.admin.client().call_any(VERSION, &request).await;
             match self.result_of(response.map(|response| response.unknown_tagged_fields)) {
@@ -51,7 +51,7 @@ impl Channel {
         limit: Duration,
     ) -> Result<(Vec<T>, Option<Failure>), Failure> {
         let (mut results, mut retriable) = (vec![], None);
-        for response in self.send_to_all(&self.request(message), limit).await {
+        for response in self.send_to_all(&self.service.request(message), limit).await {
             match self.result_of(response) {
                 Ok(result) => results.push(result),
                 Err(failure) if failure.is_retriable => retriable = Some(failure),
@@ -94,11 +94,22 @@ impl Channel {
         join_all(calls.collect::<Vec<_>>()).await
     }
 
-    fn request(&self, message: &impl Serialize) -> IncrementalAlterConfigsRequest {
-        make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: self.service.encode(message) })
-    }
-
     fn result_of<T: DeserializeOwned>(&self, response: Result<TaggedFields, ClientError>) -> Result<T, Failure> {
         self.service.decode(&response?)?
+    }
+}
+
+impl Service {
+    /// Asks the broker behind one connection, once.
+    pub async fn call<T: DeserializeOwned>(
+        self,
+        connection: &mut Connection,
+        message: &(impl Serialize + Sync),
+    ) -> Result<T, Failure> {
+        self.decode(&connection.call(VERSION, &self.request(message)).await?.unknown_tagged_fields)?
+    }
+
+    fn request(self, message: &impl Serialize) -> IncrementalAlterConfigsRequest {
+        make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: self.encode(message) })
     }
 }

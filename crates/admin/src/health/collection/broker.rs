@@ -89,11 +89,7 @@ impl Visit {
         let options = target.options.clone();
         let mut connection = Connection::connect_with_security(&self.broker.address, options, &target.security).await?;
         self.broker.certificates = connection.peer_certificates();
-        Ok(connection
-            .call(DESCRIBE_CLUSTER_VERSION, &make!(DescribeClusterRequest { endpoint_type: 1 }))
-            .await?
-            .cluster_id
-            .to_string())
+        cluster_id(&mut connection).await
     }
 
     async fn find_open_transactions(&mut self, admin: &mut Admin, led: &[Partition]) {
@@ -145,6 +141,11 @@ impl Visit {
     fn add_gap(&mut self, check: Check, cause: Cause) {
         self.gaps.push(Gap { check, subject: format!("broker {}", self.id), cause });
     }
+}
+
+pub async fn cluster_id(connection: &mut Connection) -> Result<String, ClientError> {
+    let request = make!(DescribeClusterRequest { endpoint_type: 1 });
+    Ok(connection.call(DESCRIBE_CLUSTER_VERSION, &request).await?.cluster_id.to_string())
 }
 
 fn directory(described: &DescribeLogDirsResult) -> Directory {
