@@ -17,7 +17,7 @@ ROUTES = {
     None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
            "group?name=a", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
            "broker/directories?id=1", "subjects", "subject?name=a", "mirrors", "queues", "queue?name=a",
-           "queue/configs?name=a"],
+           "queue/configs?name=a", "findings"],
     "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
              "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
              "connect", "connect/plugins", "connect/plugin", "connector/status", "connector/config", "connector/topics",
@@ -110,6 +110,8 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
     visit(page, secured)
     expect(page.locator(".map a")).to_have_text(["shared", "unreadable"])
     expect(page.get_by_text("not authorized")).to_be_visible()
+    page.get_by_role("link", name="Not fully checked").click()
+    expect(page.locator(".finding").filter(has_text="disks").first).to_contain_text("permission denied")
     visit(page, secured, "topic?name=shared")
     expect(page.locator("tr.record")).to_contain_text("secret")
     click(page, "Produce record")

@@ -19,6 +19,7 @@ const FILES: &[(&str, &[u8])] = embed![
     "connect.js",
     "connector.js",
     "dom.js",
+    "findings.js",
     "format.js",
     "groups.js",
     "icon.svg",

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_acl::Operation;
+use vltava_admin::health::{self, Verdict};
 use vltava_admin::lag::RecordTimes;
 use vltava_admin::queues::redrive::Clients;
 use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
@@ -23,6 +24,7 @@ use vltava_protocol::messages::{
 use vltava_types::HostPort;
 
 use crate::Error;
+use crate::findings::Findings;
 
 const METADATA_VERSION: i16 = 12;
 const DESCRIBE_CLUSTER_VERSION: i16 = 2;
@@ -30,6 +32,7 @@ const LIST_OFFSETS_VERSION: i16 = 7;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 6;
@@ -40,12 +43,13 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// A value for each partition, by topic and index.
 pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
 
-/// One user's pooled connections and cached record timestamps.
+/// One user's pooled connections, cached record timestamps and findings.
 pub struct Cluster {
     bootstrap: String,
     security: Security,
     state: Mutex<State>,
     pub record_times: Mutex<RecordTimes>,
+    pub findings: Mutex<Findings>,
 }
 
 /// The live brokers and some topics, from one Metadata response.
@@ -66,7 +70,13 @@ struct State {
 
 impl Cluster {
     pub fn new(bootstrap: &str, security: Security) -> Self {
-        Self { bootstrap: bootstrap.to_owned(), security, state: Mutex::default(), record_times: Mutex::default() }
+        Self {
+            bootstrap: bootstrap.to_owned(),
+            security,
+            state: Mutex::default(),
+            record_times: Mutex::default(),
+            findings: Mutex::default(),
+        }
     }
 
     pub fn disconnect(&self) {
@@ -83,6 +93,21 @@ impl Cluster {
         let mut admin = Admin::with_security(&self.bootstrap, options(limit), self.security.clone(), limit);
         admin.reach_within(READ_TIMEOUT).await.map_err(|error| unreachable(&self.bootstrap, error))?;
         Ok(admin)
+    }
+
+    /// Runs the doctor's checks.
+    pub async fn examine(&self) -> Verdict {
+        let target = health::Target {
+            options: options(EXAMINATION_TIMEOUT),
+            security: self.security.clone(),
+            quorum_wait: READ_TIMEOUT,
+            max_transaction_age: Duration::from_secs(health::MAX_TRANSACTION_AGE_SECONDS.into()),
+        };
+        let mut admin =
+            Admin::with_security(&self.bootstrap, target.options.clone(), self.security.clone(), EXAMINATION_TIMEOUT);
+        let reached =
+            admin.reach_any(Duration::ZERO).await.map_err(|error| unreachable(&self.bootstrap, error).message);
+        Verdict::of(&health::collect(reached.and(Ok(&mut admin)), &target).await)
     }
 
     pub fn clients(&self) -> Clients {

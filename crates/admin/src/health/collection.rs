@@ -34,6 +34,9 @@ const TOPICS_PER_REQUEST: usize = 200;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
+/// The default of [`Target::max_transaction_age`], which is that of `transaction.max.timeout.ms`.
+pub const MAX_TRANSACTION_AGE_SECONDS: u32 = 900;
+
 /// How to examine a cluster.
 pub struct Target {
     /// With `security`, for the connections that test each broker's advertised address.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use serde_json::json;
-use vltava_admin::health::{self, Finding, Severity};
+use vltava_admin::health::{self, Finding, Severity, Verdict};
 
 use super::Common;
 use super::common::GRACE_PERIOD;
@@ -20,7 +20,7 @@ use crate::console::Console;
 )]
 pub struct Arguments {
     /// Report transactions that have been open for longer than this.
-    #[arg(long, default_value_t = 900, value_name = "SECONDS")]
+    #[arg(long, default_value_t = health::MAX_TRANSACTION_AGE_SECONDS, value_name = "SECONDS")]
     max_transaction_age: u32,
     #[command(flatten)]
     common: Common,
@@ -38,17 +38,17 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     };
     let mut admin = target.client();
     let reached = admin.reach_any(GRACE_PERIOD).await.map_err(|error| target.explain(&error));
-    let findings = health::diagnose(&health::collect(reached.and(Ok(&mut admin)), &examined).await);
+    let verdict = Verdict::of(&health::collect(reached.and(Ok(&mut admin)), &examined).await);
     let mut connection = vec!["--bootstrap-server".to_owned(), target.bootstrap];
     connection.extend(common.config_file().into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
     let text = match common.output {
-        Format::Table => text(&findings, &connection, console.colours),
-        format => report(&findings, &connection).show(format, false),
+        Format::Table => text(&verdict.findings, &connection, console.colours),
+        format => report(&verdict.findings, &connection).show(format, false),
     };
     // The exit code holds even if the reader has closed the pipe.
     match console.text(text) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(findings.first().map_or(0, |worst| exit_code(worst.severity))),
+        _ => Ok(verdict.severity().map_or(0, exit_code)),
     }
 }
 

@@ -3,6 +3,7 @@
 mod brokers;
 mod configs;
 mod connect;
+mod findings;
 mod groups;
 mod jobs;
 mod login;
@@ -56,6 +57,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/login", post(login::log_in))
             .route("/api/logout", post(login::log_out))
             .route("/api/cluster", get(overview::cluster))
+            .route("/api/findings", get(findings::list))
             .route("/api/throughput", get(overview::throughput))
             .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
             .route("/api/broker/directories", get(brokers::log_directories))
