@@ -111,9 +111,14 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
 fn cause(error: impl Into<AdminError>, permission: &'static str) -> Cause {
     match error.into() {
         AdminError::Client(ClientError::TimedOut) => Cause::TimedOut,
-        AdminError::Api(ApiError { code, .. }) if code.name().ends_with("AUTHORIZATION_FAILED") => {
-            Cause::Denied(permission)
-        }
+        AdminError::Api(ApiError {
+            code:
+                ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed,
+            ..
+        }) => Cause::Denied(permission),
         error => Cause::Failed(error.to_string()),
     }
 }
@@ -196,9 +201,7 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
 async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == crate::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
-        Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
-            Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
-        }
+        Err(failure) if failure.is_denied() => Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS)),
         listed => listed.map_err(|failure| Cause::Failed(failure.message)),
     }
 }
@@ -223,9 +226,7 @@ async fn tiering(admin: Admin) -> Result<Vec<Status>, Cause> {
     let statuses = tokio::time::timeout(admin.time_left() / 2, crate::tiering::status(admin, None));
     match statuses.await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == TIERED_STORAGE.unsupported() => Ok(vec![]),
-        Err(failure) if failure.message.contains(DESCRIBE_CLUSTER_CONFIGS) => {
-            Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS))
-        }
+        Err(failure) if failure.is_denied() => Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS)),
         statuses => statuses.map_err(|failure| Cause::Failed(failure.message)),
     }
 }
@@ -268,7 +269,7 @@ async fn reassignments(admin: &mut Admin, facts: &mut Facts) {
 async fn configs(admin: &mut Admin, facts: &mut Facts) {
     match broker_configs(admin, None).await {
         Ok(configs) => facts.default_throttles = throttle_rates(&configs, DYNAMIC_DEFAULT_BROKER_CONFIG),
-        Err(cause) => facts.add_gap(Check::Throttles, "the brokers' defaults", cause),
+        Err(error) => facts.add_gap(Check::Throttles, "the brokers' defaults", cause(error, DESCRIBE_CLUSTER_CONFIGS)),
     }
     let topics: BTreeSet<&String> = facts.partitions.keys().map(|(topic, _)| topic).collect();
     let topics: Vec<_> = topics.into_iter().map(|topic| (ConfigResourceType::Topic, topic.clone())).collect();
@@ -298,14 +299,11 @@ async fn configs(admin: &mut Admin, facts: &mut Facts) {
 }
 
 /// The configs of one broker, or the defaults for all.
-async fn broker_configs(admin: &mut Admin, id: Option<i32>) -> Result<Vec<DescribeConfigsResourceResult>, Cause> {
+async fn broker_configs(admin: &mut Admin, id: Option<i32>) -> Result<Vec<DescribeConfigsResourceResult>, AdminError> {
     let resource = (ConfigResourceType::Broker, id.map(|id| id.to_string()).unwrap_or_default());
-    let described = async {
-        let result = admin.describe_configs(id, &[resource]).await?.pop().ok_or(ClientError::Incomplete)?;
-        ApiError::check(result.error_code, result.error_message.as_ref())?;
-        Ok::<_, AdminError>(result.configs)
-    };
-    described.await.map_err(|error| cause(error, DESCRIBE_CLUSTER_CONFIGS))
+    let result = admin.describe_configs(id, &[resource]).await?.pop().ok_or(ClientError::Incomplete)?;
+    ApiError::check(result.error_code, result.error_message.as_ref())?;
+    Ok(result.configs)
 }
 
 fn throttle_rates(configs: &[DescribeConfigsResourceResult], source: i8) -> Vec<String> {

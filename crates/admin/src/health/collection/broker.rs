@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 use vltava_client::admin::Partition;
-use vltava_client::{Admin, ClientError, Connection};
+use vltava_client::{Admin, AdminError, ClientError, Connection};
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -10,7 +10,10 @@ use vltava_protocol::messages::describe_producers_response::ProducerState;
 use vltava_protocol::set_aside::decode_last_copies;
 use vltava_types::ErrorCode;
 
-use super::{DESCRIBE_CLUSTER, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates, value};
+use super::{
+    DESCRIBE_CLUSTER, DESCRIBE_CLUSTER_CONFIGS, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates,
+    value,
+};
 use crate::health::Target;
 use crate::health::facts::{Broker, Cause, Check, Directory, Gap};
 use crate::moves::name;
@@ -63,12 +66,12 @@ pub async fn visit(
             visit.broker.throttles = throttle_rates(&configs, DYNAMIC_BROKER_CONFIG);
         }
         // No response carries the id of its broker, but a broker refuses to describe another one.
-        Err(Cause::Failed(message)) if message.starts_with("Unexpected broker id") => {
+        Err(AdminError::Api(error)) if error.code == ErrorCode::InvalidRequest => {
             visit.broker.address_failure = Some("another broker of the cluster answers there".to_owned());
             visit.skip_all(&Cause::Outage("the broker is not reachable"));
             return visit;
         }
-        Err(cause) => visit.add_gap(Check::Throttles, cause),
+        Err(error) => visit.add_gap(Check::Throttles, cause(error, DESCRIBE_CLUSTER_CONFIGS)),
     }
     match admin.describe_features(Some(id)).await {
         Ok(features) => visit.broker.features = Some(features.by_name),
