@@ -157,7 +157,7 @@ impl Target {
     }
 
     /// `by_time` is -1 if no record is that late.
-    fn change(self, old: Option<i64>, start: i64, end: i64, by_time: Option<i64>) -> Option<Change> {
+    pub fn change(self, old: Option<i64>, start: i64, end: i64, by_time: Option<i64>) -> Option<Change> {
         let requested = match self {
             Self::Place(Place::EARLIEST) => Some(start),
             Self::Place(Place::LATEST) => Some(end),
