@@ -37,6 +37,11 @@ def row(page: Page | Locator, text: str) -> Locator:
     return page.get_by_role("row").filter(has_text=text).get_by_role("cell")
 
 
+def actions(page: Page) -> Locator:
+    """The buttons beside the page's title."""
+    return page.locator(".heading").get_by_role("button")
+
+
 def offsets(page: Page) -> Locator:
     """The offsets of the records shown."""
     return page.locator("tr.record td:nth-child(4)")

@@ -17,11 +17,16 @@ ROUTES = {
     None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
            "group?name=a", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
            "broker/directories?id=1", "subjects", "subject?name=a", "mirrors", "queues", "queue?name=a",
-           "queue/configs?name=a", "findings"],
+           "queue/configs?name=a", "mirror?name=a", "job?job=a", "schema?id=1", "cluster/offers",
+           "topic/offers?name=a", "group/offers?name=a", "findings"],
     "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
              "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
              "connect", "connect/plugins", "connect/plugin", "connector/status", "connector/config", "connector/topics",
-             "connector/offsets", "connector/change", "broker/configs", "topic/purge/preview", "topic/purge"],
+             "connector/offsets", "connector/change", "broker/configs", "topic/purge/preview", "topic/purge",
+             "subject/check", "subject/register", "subject/delete", "subject/delete/preview", "compatibility",
+             "queues/create", "queue/configure", "queue/delete", "queue/redrive", "mirrors/assess", "mirrors/create",
+             "mirror/update", "mirror/pause", "mirror/resume", "mirror/delete", "mirror/verify", "mirror/promote",
+             "mirror/promote/preview"],
 }
 
 
@@ -114,9 +119,11 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
     expect(page.locator(".finding").filter(has_text="disks").first).to_contain_text("permission denied")
     visit(page, secured, "topic?name=shared")
     expect(page.locator("tr.record")).to_contain_text("secret")
-    click(page, "Produce record")
-    click(form, "Produce")
-    expect(form.get_by_role("alert")).to_contain_text("TOPIC_AUTHORIZATION_FAILED")
+    session = {"x_vltava_session": page.evaluate("localStorage['vltava-session']")}
+    assert not any(json.loads(request(secured, "/api/topic/offers?name=shared", **session)[1]).values())
+    expect(page.get_by_role("button", name="Produce record")).to_have_count(0)
+    status, text = request(secured, "/api/produce", {"topic": "shared", "value": "", "headers": []}, **session)
+    assert status == 403 and "TOPIC_AUTHORIZATION_FAILED" in text, text
     for topic in ("unreadable", "hidden"):
         visit(page, secured, f"topic?name={topic}")
         expect(page.get_by_role("heading", name=topic)).to_be_visible()
