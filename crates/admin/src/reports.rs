@@ -25,6 +25,8 @@ pub struct Report {
     pub registered_incarnations: BTreeSet<String>,
     /// The node's wall clock, uncorrected.
     pub now_ms: i64,
+    /// Why `/readyz` fails.
+    pub unready: Option<String>,
     pub problems: Vec<Problem>,
 }
 

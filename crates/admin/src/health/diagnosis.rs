@@ -42,6 +42,10 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         gaps,
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(facts)).collect();
+    // The other checks usually name the cause, with better advice.
+    if findings.iter().all(|finding| finding.severity == Severity::Unknown) {
+        findings.extend(reports::unready(facts));
+    }
     findings.iter_mut().for_each(|finding| defer_to_quorum(finding, &facts.quorum));
     findings.sort_by_key(|finding| (finding.severity, finding.check));
     findings

@@ -37,23 +37,19 @@ impl Reporter {
     fn describe(&self, view: &NodeView) -> Report {
         let image = view.quorum.images().borrow().clone();
         let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
-        let conditions = Conditions {
-            has_uncleanable_log: replicas.is_some_and(|it| it.cleaner_status().uncleanable_partitions > 0),
-            has_full_disk: replicas.is_some_and(|it| !it.full_replicas().is_empty()),
-        };
-        let state = |name: &str| replica_state(view, &image, name).unwrap_or(ReplicaState::NotHosted);
         let mut problems = replicas.map(broker_problems).unwrap_or_default();
         if view.is_quorum_lost() {
             let fix =
                 "Start the stopped voters, or check the network between this node and their controller listeners.";
             problems.push(Problem::warning("has no contact with a majority of the voters", fix));
         }
-        problems.extend(logged_errors::problems(Instant::now(), conditions, state));
+        problems.extend(errors(view, &image));
         Report {
             node_id: view.node_id.value(),
             incarnation_id: self.incarnation_id.to_string(),
             registered_incarnations: image.brokers.values().map(|it| it.incarnation_id.to_string()).collect(),
             now_ms: clock::now().value(),
+            unready: view.health().problem,
             problems,
         }
     }
@@ -64,6 +60,30 @@ impl ReportsHandler for Reporter {
         let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view));
         to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
     }
+}
+
+impl NodeView {
+    /// What the doctor would list for this node, beyond [`NodeView::health`]. Logged errors are only mentioned, because
+    /// the HTTP listener has no login.
+    #[must_use]
+    pub fn findings(&self) -> Vec<String> {
+        let image = self.quorum.images().borrow().clone();
+        let mut problems = self.broker.as_ref().map(|it| broker_problems(&it.broker.replicas)).unwrap_or_default();
+        if !errors(self, &image).is_empty() {
+            problems.push(Problem::warning("has logged errors", "`vltava doctor` lists them."));
+        }
+        problems.iter().map(|problem| format!("node {} {}. {}", self.node_id, problem.text, problem.fix)).collect()
+    }
+}
+
+fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
+    let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
+    let conditions = Conditions {
+        has_uncleanable_log: replicas.is_some_and(|it| it.cleaner_status().uncleanable_partitions > 0),
+        has_full_disk: replicas.is_some_and(|it| !it.full_replicas().is_empty()),
+    };
+    let state = |name: &str| replica_state(view, image, name).unwrap_or(ReplicaState::NotHosted);
+    logged_errors::problems(Instant::now(), conditions, state)
 }
 
 fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {

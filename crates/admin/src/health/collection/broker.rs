@@ -71,7 +71,12 @@ pub async fn visit(
             visit.skip_all(&Cause::Outage("the broker is not reachable"));
             return visit;
         }
-        Err(error) => visit.add_gap(Check::Throttles, cause(error, DESCRIBE_CLUSTER_CONFIGS)),
+        Err(error) => {
+            let cause = cause(error, DESCRIBE_CLUSTER_CONFIGS);
+            // Without its reserve, a disk that refuses writes seems to have space.
+            visit.add_gap(Check::Disks, cause.clone());
+            visit.add_gap(Check::Throttles, cause);
+        }
     }
     match admin.describe_features(Some(id)).await {
         Ok(features) => visit.broker.features = Some(features.by_name),

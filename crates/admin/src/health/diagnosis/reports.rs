@@ -53,6 +53,14 @@ pub fn problems(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+pub fn unready(facts: &Facts) -> Vec<Finding> {
+    let findings = nodes(facts).into_iter().filter_map(|(id, node)| {
+        let problem = format!("node {id} is not ready: {}", node.report.unready.as_ref()?);
+        Some(Finding::warning(Check::Nodes, problem, "If this lasts, see docs/operate/health.md#readiness."))
+    });
+    findings.collect()
+}
+
 pub fn clocks(facts: &Facts) -> Vec<Finding> {
     let nodes = nodes(facts);
     let mut offsets_ms: Vec<i64> = nodes.values().map(|node| node.clock_ahead_ms).collect();
@@ -103,6 +111,13 @@ mod tests {
         assert_eq!(with(server(3, &[2, 3], 0)) + &with(older("x")), "");
         assert!(with(server(3, &[3], 0)).ends_with("2 separate clusters: b1, b2 (cluster id x), b3 (cluster id x)"));
         assert!(with(older("y")).ends_with("b3 (cluster id y)"));
+    }
+
+    #[test]
+    fn a_cluster_with_an_unready_node_is_never_healthy() {
+        let mut node = server(1, &[1], 0);
+        node.report.as_mut().unwrap().report.unready = Some("it is shutting down".to_owned());
+        assert_eq!(check(super::super::diagnose, vec![node]), "node 1 is not ready: it is shutting down");
     }
 
     #[test]
