@@ -46,7 +46,7 @@ use vltava_peer::pacer::Pacer;
 use vltava_replica::memory::MemoryBudget;
 use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::admission::RequestMemory;
+use crate::api::memory::RequestMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::fetch::sessions::FetchSessions;

@@ -7,7 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::Cause;
+use super::budget::Cause;
 use super::pool::Pool;
 use crate::Broker;
 

@@ -9,12 +9,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_protocol::messages::RetainedSize;
 
-use super::Cause;
 use super::pool::{Lease, Pool, Share};
 use crate::api::{Answer, Piece};
 
 /// Every request may use this much without a reservation, so that large requests never delay ordinary ones.
-pub(super) const PRIVATE_BYTES: usize = 1 << 20;
+pub(in crate::api) const PRIVATE_BYTES: usize = 1 << 20;
 
 /// A request above this size computes for milliseconds, so another thread takes over its worker's other tasks.
 const BLOCKING_BYTES: usize = 2 << 20;
@@ -29,6 +28,15 @@ const ALLOCATION_BYTES: usize = 24;
 const GROWTH: usize = 4;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a request is not served.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::api) enum Cause {
+    Entries,
+    Memory,
+    /// Other requests held the shared memory for as long as a request may wait.
+    Busy,
+}
 
 /// The memory for all requests of a broker.
 pub(crate) struct RequestMemory {
@@ -69,7 +77,7 @@ impl RequestMemory {
         self.classes.iter().map(|class| &*class.pool).chain([&*self.refusal_pool])
     }
 
-    pub(super) const fn refusals(&self, cause: Cause) -> &AtomicU64 {
+    pub(in crate::api) const fn refusals(&self, cause: Cause) -> &AtomicU64 {
         &self.refusals[cause as usize]
     }
 
@@ -79,7 +87,7 @@ impl RequestMemory {
     }
 
     /// If a refusal may be logged now, how many were suppressed before it.
-    pub(super) fn try_log_refusal(&self, now: Instant) -> Option<u64> {
+    pub(in crate::api) fn try_log_refusal(&self, now: Instant) -> Option<u64> {
         let (last, suppressed) = &mut *self.logged.lock();
         if last.is_some_and(|last| now < last + LOG_INTERVAL) {
             *suppressed += 1;
@@ -209,11 +217,11 @@ impl<'a> Budget<'a> {
         (answer, Some(lease).filter(Lease::is_held))
     }
 
-    pub(super) fn used(&self) -> usize {
+    pub(in crate::api) fn used(&self) -> usize {
         self.account.lock().used
     }
 
-    pub(super) fn is_blocking(&self) -> bool {
+    pub(in crate::api) fn is_blocking(&self) -> bool {
         self.account.lock().is_blocking
     }
 
@@ -222,28 +230,28 @@ impl<'a> Budget<'a> {
     }
 
     /// After a failed charge, what the next attempt should reserve. It is above the limit if the request cannot be served.
-    pub(super) fn shortage(&self) -> Option<usize> {
+    pub(in crate::api) fn shortage(&self) -> Option<usize> {
         self.account.lock().shortage
     }
 
     /// Starts an attempt with `bytes` already used. They must be private or reserved.
-    pub(super) fn restart(&self, bytes: usize) {
+    pub(in crate::api) fn restart(&self, bytes: usize) {
         let mut account = self.account.lock();
         (account.used, account.shortage) = (bytes, None);
     }
 
-    pub(super) fn release(&self) {
+    pub(in crate::api) fn release(&self) {
         *self.account.lock() = Account::default();
     }
 
     /// Releases the current reservation, and waits in arrival order until `bytes` are free. Returns `false` at the
     /// deadline.
-    pub(super) async fn reserve(&self, bytes: usize, deadline: Instant) -> bool {
+    pub(in crate::api) async fn reserve(&self, bytes: usize, deadline: Instant) -> bool {
         self.reserve_from(&self.memory.class_of(bytes).pool, bytes, deadline).await
     }
 
     /// As [`Self::reserve`], for an error response.
-    pub(super) async fn reserve_for_refusal(&self, bytes: usize, deadline: Instant) -> bool {
+    pub(in crate::api) async fn reserve_for_refusal(&self, bytes: usize, deadline: Instant) -> bool {
         let own = &self.memory.refusal_pool;
         let pool = if shared(bytes) <= own.capacity { own } else { &self.memory.class_of(bytes).pool };
         self.reserve_from(pool, bytes, deadline).await

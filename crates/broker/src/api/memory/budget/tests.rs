@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{BLOCKING_BYTES, Budget, MIN_POLL_WAIT, PRIVATE_BYTES, RequestMemory};
 use crate::api::Answer;
-use crate::api::admission::READ_TIMEOUT;
+use crate::api::memory::READ_TIMEOUT;
 
 const MIB: usize = 1 << 20;
 const LIMIT: usize = 256 * MIB;
