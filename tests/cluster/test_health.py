@@ -148,6 +148,7 @@ def test_the_advice_for_missing_logs_works(cluster, tmp_path):
     assert readiness(first, "no leader for deleted-0, restored-0: the only replica is on this broker")[0] == 503
     follow_advice(cluster, first, "no leader for pair-0: the last in-sync replica is on this broker")
     write_to_new_topic(second, "pair")
+    wait_for("the node's findings", lambda: "warning: node 1 has logged errors" in health(first).stderr)
     delete(cluster, "deleted")
     first.stop()
     (tmp_path / "restored-0").rename(first.data / "restored-0")

@@ -34,7 +34,7 @@ def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, make_clus
     expect(cell).to_have_text(str(successor.node_id))
     expect(timeline).to_contain_text(f"Broker {successor.node_id} elected leader of orders-0")
     expect(timeline).to_contain_text(f"Broker {leader.node_id} is down")
-    expect(page.locator("a.health")).to_contain_text("warnings")
+    expect(page.locator(".worst.warn")).to_contain_text(f"voter {leader.node_id} is down")
     leader.start()
     expect(timeline).to_contain_text(f"Broker {leader.node_id} joined the ISR of orders-0")
 

@@ -79,7 +79,7 @@ def test_a_failing_mirror_and_blocked_dead_letters(page, make_cluster, tmp_path)
     page.screenshot(path=tmp_path / "findings.png")
 
     source.start()
-    create_topic(cluster, "dlq.jobs")
+    create_topic(cluster, "dlq.jobs", configs={"errors.deadletterqueue.group.enable": "true"})
     click(page, "Check again")
     wait_healthy(page, broker)
     wait_agreed(page, broker)
