@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Broker, Cluster, Home, wait_for
@@ -80,6 +80,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset.with_suffix(".new").write_text(f"{days:+}d")
     offset.with_suffix(".new").replace(offset)
     wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
+    doctor.wait_named(cluster, f"the clock of node 1 is 8 days {'ahead' if days > 0 else 'behind'}")
     assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
     await_retention(cluster)
 
@@ -154,5 +155,7 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_
     with voter.connect(30) as connection:
         error, _ = wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))
     assert error == "NOT_LEADER_OR_FOLLOWER"
+    doctor.wait_named(cluster, "node 1 cannot read another node's clock", "8 days behind this machine's")
     other.start()
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "LogAppendTime"))
+    doctor.wait_cleared(cluster, "cannot read another")
