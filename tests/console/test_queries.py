@@ -86,8 +86,11 @@ def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
     visit(page, broker, "topic?name=keyed")
     click(page, "Produce record")
     form = page.get_by_role("dialog")
+    form.get_by_placeholder("Needed for compaction").fill("k" * 300)
     click(form, "Produce")
-    expect(form.get_by_role("alert")).to_contain_text("Compacted topic cannot accept message without key")
+    expect(form.get_by_role("alert")).to_contain_text("MESSAGE_TOO_LARGE")
+    status, text = request(broker, "/api/produce", {"topic": "keyed", "key": None, "value": "", "headers": []})
+    assert status == 400 and "Compacted topic cannot accept message without key" in text, text
     large = {"topic": "keyed", "key": "aw==", "value": "AAAA" * 100, "headers": []}
     status, text = request(broker, "/api/produce", large)
     assert status == 400 and "200" in text and text.endswith("(MESSAGE_TOO_LARGE)"), text
