@@ -6,8 +6,9 @@ import subprocess
 
 import pytest
 from confluent_kafka import Producer
+from playwright.sync_api import expect
 
-from console.pages import commit, create_topic, produce, request, watermarks
+from console.pages import actions, commit, create_topic, produce, request, visit, watermarks
 from harness import wire
 from harness.processes import binary, wait_for
 
@@ -75,7 +76,7 @@ def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
         wait_for_lag(broker, name, lag)
 
 
-def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(cluster, broker):
+def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, cluster, broker):
     name, text, number = "kind-connect", wire.string, struct.Struct(">i").pack
     # Makes sure that the group's coordinator is loaded.
     create_topic(cluster, name)
@@ -92,3 +93,6 @@ def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(cluster, b
     assert (listed["kind"], listed["has_offsets"], listed["lag"]) == ("connect", False, None)
     assert api(broker, f"group?name={name}")["partitions"] == vltava(broker, f"groups describe {name}") == []
     assert [member["partitions"] for member in vltava(broker, f"groups members {name}")] == [[]]
+    visit(page, broker, f"group?name={name}")
+    expect(actions(page)).to_have_text(["Delete group"])
+    expect(page.locator(".tile .label")).to_have_text(["State", "Members"])

@@ -47,7 +47,7 @@ def secured(tmp_path_factory):
         printed = re.search(r"console at http://127.0.0.1:(\d+)/", output.read_text())
         assert printed, output.read_text()
         password = (directory / "data/secrets/admin.password").read_text().strip()
-        yield SimpleNamespace(http_port=int(printed[1]), password=password)
+        yield SimpleNamespace(http_port=int(printed[1]), password=password, secrets=directory / "data/secrets")
     finally:
         process.terminate()
         process.wait(60)
@@ -146,3 +146,18 @@ def test_a_listener_that_needs_a_certificate_is_not_used_with_the_nodes(page, ma
     visit(page, broker)
     expect(page.get_by_role("alert")).to_contain_text("needs a client certificate")
     assert request(broker, "/api/cluster")[0] == 503
+
+
+def test_a_mirror_reaches_a_secured_source_with_pem_text(page, secured, broker):
+    session = {"x_vltava_session": token_of(secured, "admin", secured.password)}
+    [source] = json.loads(request(secured, "/api/cluster", **session)[1])["brokers"]
+    visit(page, broker, "mirrors")
+    click(page, "Create mirror")
+    form = page.get_by_role("dialog")
+    form.get_by_label("Security protocol").select_option("SASL_SSL")
+    for label, text in [("Name", "old"), ("Source brokers", source["address"]), ("User", "admin"),
+                        ("Password", secured.password),
+                        ("Trusted certificates (PEM)", (secured.secrets / "ca.pem").read_text())]:
+        form.get_by_label(label, exact=True).fill(text)
+    click(form, "Preview")
+    expect(form).to_contain_text("for all replicas")

@@ -50,6 +50,7 @@ def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, make
     click(page, "Pause")
     expect(state).to_have_text("paused")
     click(page, "Resume")
+    expect(state).to_have_text("caught up")
     click(page, "Configure")
     form.get_by_label("Bytes per second").fill("1048576")
     click(form, "Save")
