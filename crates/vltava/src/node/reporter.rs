@@ -97,7 +97,8 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
         problems.push(Problem::critical(
             format!("has corrupt records in the only copy of {}{others}", first.name()),
             "Start any other replica, restore the log from a backup, or run `vltava kafka-delete-records`, which \
-             DELETES all records up to the offset that you give. See docs/operate/disks.md#corrupt-data.",
+             DELETES all records up to the offset that you give. A sole replica then needs a restart. See \
+             docs/operate/disks.md#corrupt-data.",
         ));
     }
     if replicas.slow_log_dirs() > 0 {
