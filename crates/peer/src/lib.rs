@@ -31,7 +31,6 @@ pub mod promises;
 pub mod raft;
 pub mod registry;
 pub mod replica;
-pub mod reports;
 pub mod security;
 pub mod server;
 pub mod shares;

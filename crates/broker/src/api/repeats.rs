@@ -1,13 +1,13 @@
-//! Requests that name a resource more than once.
+//! Requests that name a group more than once. Kafka describes the group each time. The coordinator is asked only once, and
+//! the copies are charged before they are made.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vltava_protocol::messages::{RetainedSize, StrBytes};
 
-use crate::api::memory::Budget;
+use crate::api::admission::Budget;
 
-/// How often a request names each group. Kafka describes the group each time. The coordinator is asked only once, and the
-/// copies are charged before they are made.
+/// How often a request names each id.
 pub struct Repeats<'a> {
     counts: BTreeMap<&'a StrBytes, usize>,
     /// In the order of their first appearance.
@@ -43,10 +43,4 @@ impl<'a> Repeats<'a> {
         };
         results.into_iter().flat_map(copies).collect()
     }
-}
-
-/// Names that appear more than once.
-pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(*name)).collect()
 }

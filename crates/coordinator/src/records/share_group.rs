@@ -19,7 +19,7 @@ const SHARE_PARTITION: i16 = 0x564c;
 
 /// A record of one group. The string is a member id; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShareGroupRecord {
+pub(crate) enum ShareGroupRecord {
     Group(Option<GroupMetadata>),
     Member(String, Option<MemberMetadata>),
     Assignment(String, Option<Assignment>),
@@ -27,14 +27,14 @@ pub enum ShareGroupRecord {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupMetadata {
+pub(crate) struct GroupMetadata {
     pub epoch: i32,
     /// Changes when a subscribed topic is created, deleted or given more partitions.
     pub topics_hash: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberMetadata {
+pub(crate) struct MemberMetadata {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
@@ -42,7 +42,7 @@ pub struct MemberMetadata {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Assignment {
+pub(crate) struct Assignment {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub partitions: Partitions,
@@ -50,7 +50,7 @@ pub struct Assignment {
 
 /// A share partition, with the numbers of its last [`StateWrite`](vltava_types::share::StateWrite).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoredPartition {
+pub(crate) struct StoredPartition {
     pub leader_epoch: LeaderEpoch,
     /// 0 until a leader loads this state.
     pub owner: u64,
@@ -78,7 +78,7 @@ impl ShareGroupRecord {
         Ok(Some((group_id?, decoded)))
     }
 
-    pub(crate) fn encode(&self, group_id: &str) -> LogRecord {
+    pub fn encode(&self, group_id: &str) -> LogRecord {
         let (kind, value) = match self {
             Self::Group(value) => (GROUP_METADATA, value.as_ref().map(encode_value)),
             Self::Member(_, value) => (MEMBER_METADATA, value.as_ref().map(encode_value)),

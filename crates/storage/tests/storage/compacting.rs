@@ -1,6 +1,5 @@
 //! Compaction: which records are retained, and the effect of a crash, truncation, retention or move during a pass.
 
-mod adoption;
 mod copies;
 mod transactions;
 

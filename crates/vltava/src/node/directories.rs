@@ -30,10 +30,7 @@ impl Directories {
                 if error.is_full() || *path == config.metadata_log_dir || failed.len() == paths.len() {
                     bail!("the directory {} cannot be used: {error}", path.display());
                 }
-                tracing::error!(
-                    name: "has-own-check",
-                    path = %path.display(), %error, "a log directory failed; continuing without it"
-                );
+                tracing::error!(path = %path.display(), %error, "a log directory failed; continuing without it");
             }
             let metadata = if paths.contains(&config.metadata_log_dir) {
                 None
@@ -132,10 +129,7 @@ fn set_aside_malformed_identities(config: &BrokerConfig) -> anyhow::Result<()> {
             LogDir::set_aside_meta_properties(path)
                 .with_context(|| format!("{} is malformed, and cannot be set aside", file.display()))?;
         } else {
-            tracing::error!(
-                name: "until-restart",
-                "{} is malformed; if its directory belongs to this node, remove the file", file.display()
-            );
+            tracing::error!("{} is malformed; if its directory belongs to this node, remove the file", file.display());
         }
     }
     Ok(())

@@ -1,13 +1,11 @@
 //! `vltava queues list`, `describe` and `members`. An unknown count is null.
 
 use serde_json::{Value, json};
-use vltava_admin::lag::Lag;
-use vltava_admin::probe::Probe;
-use vltava_admin::queues;
 use vltava_client::admin::{ShareDetails, ShareOffsets};
 use vltava_host::clock;
 
 use super::Queue;
+use crate::commands::probe::Probe;
 use crate::commands::report::Report;
 use crate::commands::{Common, Outcome};
 use crate::console::Console;
@@ -27,7 +25,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
             Some(_) => failures.check(name, admin.share_offsets(name).await).unwrap_or_default(),
             None => ShareOffsets::default(),
         };
-        let lag = Lag::of_queue(&offsets, clock::now().value()).records;
+        let lag = offsets.partitions.values().map(|it| it.lag).reduce(|sum, lag| Some(sum? + lag?)).flatten();
         report.push(row([json!(name), json!(offsets.topics()), json!(members), json!(lag)], offsets.total().as_ref()));
         warn_of_problems(name, &offsets, console)?;
     }
@@ -35,7 +33,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 }
 
 pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
-    let offsets = queues::offsets(&mut queue.common.admin(console).await?, &queue.name).await?;
+    let (_, offsets) = queue.open(console).await?;
     let (mut report, mut failures) =
         (with_counts(&["topic", "partition", "start_offset", "lag"]), Failures::to("describe"));
     for ((topic, index), found) in &offsets.partitions {

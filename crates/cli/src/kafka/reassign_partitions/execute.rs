@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use vltava_admin::moves::throttles;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ApiError};
 use vltava_types::ErrorCode;
 
 use super::current::{directories, live_brokers, moves, replicas};
 use super::directory_moves::{begin, placed_replicas};
-use super::{MoveError, document, failures, name, timeout};
+use super::{MoveError, document, failures, name, throttles, timeout};
 use crate::console::Console;
 use crate::kafka::exceptions;
 use crate::kafka::options::Options;
@@ -68,8 +67,7 @@ pub async fn execute(
         )?;
     }
     if let Some(rate) = throttle {
-        let wanted = targets.iter().map(|target| (target.partition.clone(), target.replicas.clone())).collect();
-        throttles::limit(rate, &throttles::ends(&in_progress, &wanted, &current), admin).await?;
+        throttles::set(rate, &in_progress, &targets, &current, admin).await?;
         console.line(format_args!("The inter-broker throttle limit was set to {rate} B/s"))?;
     }
     if let Some(rate) = directory_throttle {
