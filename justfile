@@ -142,7 +142,7 @@ bench-quotas *arguments:
 
 # Run three brokers on this machine until Ctrl-C.
 cluster *arguments:
-    cargo run --release -- cluster --brokers 3 {{arguments}}
+    cargo run --profile quick -- cluster --brokers 3 {{arguments}}
 
 # Format the code.
 format:

@@ -2,6 +2,7 @@
 #   from the host:       localhost:9092,localhost:9093,localhost:9094
 #   from a container:    broker-1:19092,broker-2:19092,broker-3:19092
 #   schema registry:     http://localhost:8081 (SCHEMA_REGISTRY_PORT changes it), or port 8081 of any broker
+#   web console:         http://localhost:9644, 9645 or 9646, from this machine only
 
 x-broker: &broker
   image: vltava
@@ -19,13 +20,14 @@ x-environment: &environment
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_LOG_DIRS: /var/lib/vltava/data
   KAFKA_VLTAVA_HTTP_LISTENER: 0.0.0.0:9644
+  KAFKA_VLTAVA_CONSOLE_ENABLE: "true"
   KAFKA_VLTAVA_SCHEMA_REGISTRY_LISTENER: 0.0.0.0:8081
 
 services:
   broker-1:
     <<: *broker
     hostname: broker-1
-    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081"]
+    ports: ["9092:9092", "${SCHEMA_REGISTRY_PORT:-8081}:8081", "127.0.0.1:9644:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
@@ -35,7 +37,7 @@ services:
   broker-2:
     <<: *broker
     hostname: broker-2
-    ports: ["9093:9092"]
+    ports: ["9093:9092", "127.0.0.1:9645:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
@@ -45,7 +47,7 @@ services:
   broker-3:
     <<: *broker
     hostname: broker-3
-    ports: ["9094:9092"]
+    ports: ["9094:9092", "127.0.0.1:9646:9644"]
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from harness import doctor
 from harness.history import EAGER
 from harness.log_files import assert_replicas_identical
 from harness.processes import Cluster, wait_for
@@ -116,6 +117,8 @@ class Run:
         self.draw = random.Random(options.seed)
         self.faults = rotation(self.draw, options.only)
         self.measured: list[report.Measured] = []
+        #: The kinds of fault that the doctor has named.
+        self.named: set[str] = set()
         self.ends = time.monotonic() + options.minutes * 60
         self.totals = {"acknowledged": 0, "read": 0, "commits": 0, "bytes compared": 0, "rounds": 0, "quiet": 0,
                        "transactions": 0, "queue deliveries": 0, "dead letters": 0}
@@ -192,8 +195,13 @@ class Run:
         begin, held = FAULTS[kind]
         time.sleep(CALM)
         begun, monotonic = time.time(), time.monotonic()
-        what, undo = begin(world)
-        time.sleep(self.draw.uniform(*held))
+        what, undo, finding = begin(world)
+        ends = time.monotonic() + self.draw.uniform(*held)
+        # Only the first fault of a kind waits for the doctor, so that the others can be brief.
+        if finding is not None and kind not in self.named:
+            doctor.wait_named(world.cluster, finding)
+            self.named.add(kind)
+        time.sleep(max(0.0, ends - time.monotonic()))
         undo()
         over = time.time()
         world.cluster.wait_in_sync(world.topic, pulse.topic, "__consumer_offsets", "__transaction_state",
@@ -206,6 +214,8 @@ class Run:
         wait_for(f"a transaction to commit after {what}", lambda: clients.transactional.committed_since(healed), 120)
         wait_for(f"the queue to deliver after {what}",
                  lambda: clients.queue.confirmed_since(healed, world.partitions), 120)
+        # A truncation may set records aside, which only an operator drops.
+        doctor.wait_cleared(world.cluster, doctor.ANY_FAULT + "(?!.*set-aside data)")
         clients.check_alive()
         time.sleep(CALM)
         history.note(Fault(kind, what, begun, over, healed))

@@ -29,6 +29,17 @@ class World(NamedTuple):
 class Begun(NamedTuple):
     what: str
     undo: Callable[[], None]
+    #: What the doctor must find. None if the fault is already over, or may affect no replica.
+    finding: str | None = None
+
+
+NO_QUORUM = "the metadata quorum is lost|has no contact with a majority|critical connection"
+
+
+def absent(*brokers: Broker) -> str:
+    if len(brokers) > 1:
+        return NO_QUORUM
+    return f"(broker|voter|node) {brokers[0].node_id} (is fenced|is down|is not reachable|has no contact)"
 
 
 def leader(world: World) -> Broker:
@@ -51,7 +62,7 @@ def kill(brokers: list[Broker]) -> Begun:
         for broker in brokers:
             broker.start()
 
-    return Begun(f"SIGKILL {names(brokers)}", start)
+    return Begun(f"SIGKILL {names(brokers)}", start, absent(*brokers))
 
 
 def pause(brokers: list[Broker]) -> Begun:
@@ -62,7 +73,7 @@ def pause(brokers: list[Broker]) -> Begun:
         for broker in brokers:
             broker.resume()
 
-    return Begun(f"SIGSTOP {names(brokers)}", resume)
+    return Begun(f"SIGSTOP {names(brokers)}", resume, absent(*brokers))
 
 
 def kill_leader(world: World) -> Begun:
@@ -101,7 +112,7 @@ def isolate(world: World) -> Begun:
     """One broker hears and reaches nobody."""
     victim = world.draw.choice((leader, controller, any_of))(world)
     world.network.isolate(victim.node_id)
-    return Begun(f"isolate {victim.node_id}", world.network.heal)
+    return Begun(f"isolate {victim.node_id}", world.network.heal, absent(victim))
 
 
 def isolate_from_brokers(world: World) -> Begun:
@@ -109,7 +120,7 @@ def isolate_from_brokers(world: World) -> Begun:
     victim = world.draw.choice((leader, controller))(world)
     for other in world.cluster.others(victim):
         world.network.cut_both_ways(victim.node_id, other.node_id)
-    return Begun(f"cut {victim.node_id} from the others, not from clients", world.network.heal)
+    return Begun(f"cut {victim.node_id} from the others, not from clients", world.network.heal, absent(victim))
 
 
 def cut_one_way(world: World) -> Begun:
@@ -119,7 +130,8 @@ def cut_one_way(world: World) -> Begun:
     for other in world.cluster.others(victim):
         pair = (other.node_id, victim.node_id) if is_deaf else (victim.node_id, other.node_id)
         world.network.cut(*pair)
-    return Begun(f"{victim.node_id} {'hears' if is_deaf else 'reaches'} no other broker", world.network.heal)
+    return Begun(f"{victim.node_id} {'hears' if is_deaf else 'reaches'} no other broker", world.network.heal,
+                 absent(victim))
 
 
 def cut_link(world: World) -> Begun:
@@ -134,7 +146,7 @@ def cut_everything(world: World) -> Begun:
     for broker in world.cluster.brokers:
         for other in world.cluster.others(broker):
             world.network.cut(other.node_id, broker.node_id)
-    return Begun("cut all links between brokers", world.network.heal)
+    return Begun("cut all links between brokers", world.network.heal, NO_QUORUM)
 
 
 def flaky_link(world: World) -> Begun:
@@ -152,7 +164,7 @@ def full_disk(world: World) -> Begun:
     victim = leader(world)
     disk = world.disks[victim.node_id]
     disk.fill()
-    return Begun(f"the disk of {victim.node_id} is full", disk.empty)
+    return Begun(f"the disk of {victim.node_id} is full", disk.empty, f"of broker {victim.node_id} is full")
 
 
 def full_disks(world: World) -> Begun:
@@ -163,7 +175,7 @@ def full_disks(world: World) -> Begun:
         for disk in world.disks.values():
             disk.empty()
 
-    return Begun("all disks are full", empty)
+    return Begun("all disks are full", empty, "is full and refuses writes")
 
 
 def restart_storm(world: World) -> Begun:
@@ -191,7 +203,7 @@ def wiped_directory(world: World) -> Begun:
     victim.kill()
     for entry in victim.data.iterdir():
         world.disks[victim.node_id].remove(entry)
-    return Begun(f"SIGKILL {victim.node_id} and empty its directory", victim.start)
+    return Begun(f"SIGKILL {victim.node_id} and empty its directory", victim.start, absent(victim))
 
 
 def kill_while_cut(world: World) -> Begun:
@@ -206,7 +218,7 @@ def kill_while_cut(world: World) -> Begun:
         world.network.heal()
         victim.start()
 
-    return Begun(f"cut the link {one.node_id}-{other.node_id}, then SIGKILL {victim.node_id}", undo)
+    return Begun(f"cut the link {one.node_id}-{other.node_id}, then SIGKILL {victim.node_id}", undo, NO_QUORUM)
 
 
 def kill_after_pause(world: World) -> Begun:
@@ -219,7 +231,8 @@ def kill_after_pause(world: World) -> Begun:
     successor.signal(signal.SIGKILL)
     victim.resume()
     successor.kill()
-    return Begun(f"SIGSTOP {victim.node_id}, then SIGKILL {successor.node_id} and SIGCONT", successor.start)
+    return Begun(f"SIGSTOP {victim.node_id}, then SIGKILL {successor.node_id} and SIGCONT", successor.start,
+                 absent(successor))
 
 
 #: By name: what to do, and for how many seconds to leave it so.

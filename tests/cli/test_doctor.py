@@ -108,7 +108,7 @@ def test_voters_brokers_and_partitions(tmp_path):
         found = findings(shell)
         assert [(row["severity"], row["check"]) for row in found] == [
             *[("critical", "partitions")] * 2, *[("warning", "quorum")] * 2, ("warning", "brokers"),
-            ("warning", "partitions"), ("warning", "reassignments")], found
+            *[("warning", "partitions")] * 2, ("warning", "reassignments")], found
         assert "without a leader: alone-0" in found[0]["problem"] and "acks=all writes: pair-0" in found[1]["problem"]
         assert found[0]["fix"].startswith("Start broker 4") and found[3]["command"] == down["command"]
         follow(down)
@@ -118,6 +118,9 @@ def test_voters_brokers_and_partitions(tmp_path):
         cluster.start()
         follow(wait_for("the advice to elect",
                         lambda: [row for row in findings(shell) if "elect unclean" in (row["command"] or "")])[0])
+        find(shell, "only one replica, so one failed disk can lose records: alone-0, moved-0")
+        shell.run("reassign move alone 0 --replicas 4,1")
+        shell.run("reassign move moved 0 --replicas 1,2")
         wait_healthy(shell)
 
         for topic in ("alone", "pair", "triple"):
@@ -171,7 +174,7 @@ def test_certificates_and_permissions(tmp_path):
         admin.run("topics create secret")
         unchecked = bob.rows("doctor", code=4)
         assert {row["check"] for row in unchecked} == {"quorum", "disks", "partitions", "transactions", "reassignments",
-                                                       "throttles", "mirrors", "tiered-storage"}
+                                                       "throttles", "mirrors", "tiered-storage", "nodes"}
         assert all("permission denied" in row["problem"] for row in unchecked)
         admin.run("acls allow bob describe,describe-configs --cluster")
         assert find(bob, "not checked for secret")["fix"].endswith("Describe on all topics.")

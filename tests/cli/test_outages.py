@@ -74,7 +74,7 @@ def command_lines(path: tuple[str, ...] = ()) -> list[str]:
     listed = re.search(r"^Commands:\n((?: .*\n)+)", text, re.MULTILINE)
     names = re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []
     name = " ".join(path)
-    connects = re.search(r"^ +(-b, )?--bootstrap-server", text, re.MULTILINE)
+    connects = re.search(r"^ +(-b, )?--bootstrap-server", text, re.MULTILINE) and path[0] != "profile"
     own = [f"{name} {arguments}".strip() for arguments in ARGUMENTS.get(name, [""])] if connects else []
     return own + [line for child in names if child != "help" for line in command_lines((*path, child))]
 

@@ -66,9 +66,6 @@ def test_wrong_commands_name_their_cause_and_create_nothing(cluster):
         ("consume taken --queue readers", 1, "not a share group"),
         ("consume taken --queue taken --where a=b", 2, "cannot be used"),
         ("consume taken --queue taken --set auto.offset.reset=earliest", 1, "cannot be set"),
-        ("groups describe taken", 1, "vltava queues"),
-        ("groups members taken", 1, "vltava queues"),
-        ("groups reset taken --to earliest", 1, "vltava queues"),
     ]:
         assert cause in shell.run(line, code).stderr, line
     assert [shell.rows("topics list"), shell.rows("groups list")] == before

@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Broker, Cluster, Home, wait_for
@@ -80,6 +80,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset.with_suffix(".new").write_text(f"{days:+}d")
     offset.with_suffix(".new").replace(offset)
     wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
+    doctor.wait_named(cluster, f"the clock of node 1 is 8 days {'ahead' if days > 0 else 'behind'}")
     assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
     await_retention(cluster)
 
@@ -106,12 +107,14 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "disputed"))
 
 
-def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_path, request):
+@pytest.fixture
+def sole_voter(tmp_path, request):
+    """Two brokers, of which only the first is a voter, and the file that shifts its clock."""
     offset = tmp_path / "clock-offset"
     homes = [with_clock_offset(offset), Home("127.0.0.1")]
-    cluster = Cluster(tmp_path, 2, homes=homes, offsets_topic_num_partitions="1")
+    cluster = Cluster(tmp_path, 2, homes=homes, offsets_topic_num_partitions="1", log_retention_check_interval_ms="100")
     request.addfinalizer(cluster.destroy)
-    voter, other = cluster.brokers
+    other = cluster.broker(2)
     other.settings["process.roles"] = "broker"
     other.settings["listeners"] = other.settings["listeners"].split(",")[0]
     for broker in cluster.brokers:
@@ -121,6 +124,28 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_p
         topic = NewTopic(kind, 3, replica_assignment=[[1]] * 3, config={"message.timestamp.type": kind})
         admin.create_topics([topic])[kind].result(30)
         produce(cluster, kind)
+    return cluster, offset
+
+
+@pytest.mark.long
+def test_a_sole_voter_expires_records_by_its_last_readings(sole_voter):
+    cluster, offset = sole_voter
+    # Longer than the interval between readings, and then than their lifetime.
+    time.sleep(15)
+    cluster.broker(2).stop()
+    offset.with_suffix(".new").write_text("+8d")
+    offset.with_suffix(".new").replace(offset)
+    time.sleep(75)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    admin.create_topics([NewTopic("expired", 3, replica_assignment=[[1]] * 3)])["expired"].result(30)
+    cluster.wait_in_sync("expired")
+    await_retention(cluster)
+    assert len(read_all(cluster.bootstrap, "LogAppendTime", 3)) == 3
+
+
+def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_voter):
+    cluster, offset = sole_voter
+    voter, other = cluster.brokers
     other.stop()
     voter.stop()
 
@@ -130,5 +155,7 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(tmp_p
     with voter.connect(30) as connection:
         error, _ = wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))
     assert error == "NOT_LEADER_OR_FOLLOWER"
+    doctor.wait_named(cluster, "node 1 cannot read another node's clock", "8 days behind this machine's")
     other.start()
     assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "LogAppendTime"))
+    doctor.wait_cleared(cluster, "cannot read another")

@@ -5,6 +5,7 @@ import time
 import pytest
 
 from conftest import create_topic
+from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.processes import Broker, wait_for
@@ -50,6 +51,7 @@ def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, ro
     moment = time.monotonic()
     wait_for("records", lambda: producer.produced_after(moment, 0))
     producer.stop()
+    doctor.wait_cleared(cluster)
     acknowledged = producer.known_offsets()
     for consumer in consumers:
         wait_for("the group to read everything", lambda: acknowledged <= consumer.seen.keys())

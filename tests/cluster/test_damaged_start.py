@@ -4,10 +4,11 @@ import os
 import shutil
 import subprocess
 
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Cluster, wait_for
@@ -36,9 +37,11 @@ def test_a_log_that_lacked_inodes_at_start_up_serves_when_they_return(make_clust
     subprocess.run(["mount", "-o", f"remount,nr_inodes={status.f_files - status.f_ffree}", disk.path], check=True)
     cluster.start()
     wait_for("the advice", lambda: "Free space and inodes" in broker.get("/readyz")[1])
+    doctor.wait_named(cluster, "node 1 logged an error for t-0")
     subprocess.run(["mount", "-o", "remount,nr_inodes=1000", disk.path], check=True)
     cluster.leader("t")
     assert len(read_all(cluster.bootstrap, "t", 1)) == 20
+    doctor.wait_cleared(cluster)
 
 
 def test_a_copy_in_two_passes_serves_every_record(make_cluster, tmp_path):
@@ -70,7 +73,26 @@ def test_a_changed_digit_in_a_log_start_offset_does_not_spread(cluster):
     assert "t 0 0" in checkpoint.read_text()
     checkpoint.write_text(checkpoint.read_text().replace("t 0 0", "t 0 8"))
     cluster.start().wait_in_sync("t")
+    doctor.wait_named(cluster, f"node {leader.node_id} logged an error: a checkpoint file or its limits are damaged")
     cluster.ask(lambda connection: wire.elect_preferred(connection, "t", 0))
     wait_for("the former leader", lambda: cluster.leader("t") is leader)
     cluster.wait_in_sync("t")
     assert len(read_all(cluster.bootstrap, "t", 1)) == 10
+
+
+def test_deleted_records_do_not_return_without_the_checkpoints(cluster):
+    create_topic(cluster, "t", 1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER})
+    for _ in range(10):
+        producer.produce("t", b"value")
+    assert producer.flush(30) == 0
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    (deletion,) = admin.delete_records([TopicPartition("t", 0, 7)]).values()
+    assert deletion.result(60).low_watermark == 7
+    leader = cluster.leader("t")
+    for broker in [leader, *cluster.others(leader)]:
+        broker.stop()
+        for checkpoint in broker.data.glob("*-offset-checkpoint"):
+            checkpoint.unlink()
+    cluster.start().wait_in_sync("t")
+    assert sorted(read_all(cluster.bootstrap, "t", 1)) == [(0, 7), (0, 8), (0, 9)]

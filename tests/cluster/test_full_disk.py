@@ -10,6 +10,7 @@ from confluent_kafka.admin import (
 )
 
 from conftest import create_topic
+from harness import doctor
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import Cluster, binary, wait_for
@@ -76,6 +77,7 @@ def test_disks_that_are_really_full_refuse_records_and_nothing_else(small_disks,
     begun = NewTopic("begun-while-full", 1, 3, config=LARGE_CONFIG)
     admin.create_topics([begun], operation_timeout=20)[begun.topic].result(30)
     wait_for("every reserve", lambda: all("released the space reserved" in it.log_text() for it in cluster.brokers))
+    doctor.wait_named(cluster, "critical disks: .* is full and refuses writes")
 
     for disk in disks.values():
         disk.empty()
@@ -85,6 +87,7 @@ def test_disks_that_are_really_full_refuse_records_and_nothing_else(small_disks,
     cluster.wait_in_sync(TOPIC, "begun-while-full")
     produced(producer, 1)
     producer.stop()
+    doctor.wait_cleared(cluster, "critical|nodes:|partitions:")
     assert not producer.failures
     report(check(producer, read_all(cluster.bootstrap, TOPIC, 3), []))
     cluster.wait_in_sync(TOPIC)

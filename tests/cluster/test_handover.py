@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.links import Links, linked_cluster
 from harness.processes import Cluster, binary, wait_for
@@ -101,16 +101,17 @@ def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
     with scene.writing():
         scene.links.cut(scene.leader, scene.followers)
         report(f"writes resumed after {scene.seconds_until_writes_avoid(scene.leader):.1f} s")
-        doctor = [binary(), "doctor", "--bootstrap-server", scene.cluster.bootstrap, "--output", "json"]
+        command = [binary(), "doctor", "--bootstrap-server", scene.cluster.bootstrap, "--output", "json"]
 
         def advice() -> list[str]:
-            findings = json.loads(subprocess.run(doctor, capture_output=True, check=False).stdout)
+            findings = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
             return [finding["fix"] for finding in findings if finding["problem"].startswith("under-replicated")]
 
         assert f"check broker {scene.leader} for" in wait_for("the doctor's finding", advice)[0]
     scene.cluster.wait_in_sync(TOPIC)
     assert scene.metric("leader_handovers_total") == {scene.leader: 1}
     assert not scene.set_aside(), "nobody got an acknowledgement for the truncated records"
+    doctor.wait_cleared(scene.cluster)
 
 
 @pytest.mark.parametrize("restarts", [True, pytest.param(False, marks=pytest.mark.long)])
@@ -167,11 +168,13 @@ def test_a_slow_follower_stays_out_until_its_disk_recovers(scene, report):
     with scene.writing():
         scene.disks.delay(slow, 500)
         report(f"writes avoided the disk after {scene.seconds_until_writes_avoid(slow):.1f} s")
+        doctor.wait_named(scene.cluster, f"node {slow} has a log directory that flushes much more slowly")
         time.sleep(2 * QUIET_SECONDS)
         assert scene.cluster.broker(scene.leader).log_text().count("isr changed") == 1
         scene.disks.delay(slow, 0)
         scene.cluster.wait_in_sync(TOPIC)
         assert scene.metric("slow_log_dirs") == {}
+        doctor.wait_cleared(scene.cluster)
 
 
 @pytest.mark.long

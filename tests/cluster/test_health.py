@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from test_log_output import write_to_new_topic
 
-from harness import wire
+from harness import doctor, wire
 from harness.processes import Cluster, binary, kill_together, wait_for
 from harness.small_disk import SmallDisk
 
@@ -57,6 +57,7 @@ def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster,
     kill_together(victims)
     for broker in survivors:
         assert_lost(broker)
+    doctor.wait_named(cluster, "critical quorum: the metadata quorum is lost")
 
     victims[0].start()
     for broker in survivors:
@@ -64,6 +65,7 @@ def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster,
         assert gauges(broker)["quorum_lost"] == 0
         wait_for("the log line", lambda broker=broker: "the metadata quorum is back" in broker.log_text())
     assert cluster.controller() > 0
+    doctor.wait_cleared(cluster, "critical quorum|nodes:")
 
 
 def test_a_broker_that_is_cut_off_is_not_ready(make_cluster):
@@ -146,11 +148,15 @@ def test_the_advice_for_missing_logs_works(cluster, tmp_path):
         (first.data / name).rename(tmp_path / name)
     first.start()
     assert readiness(first, "no leader for deleted-0, restored-0: the only replica is on this broker")[0] == 503
+    doctor.wait_named(cluster, "node 1 logged an error for .*restored-0.*: the directory of a replica is missing")
     follow_advice(cluster, first, "no leader for pair-0: the last in-sync replica is on this broker")
     write_to_new_topic(second, "pair")
+    wait_for("the node's findings", lambda: "warning: node 1 has logged errors" in health(first).stderr)
     delete(cluster, "deleted")
+    doctor.wait_cleared(cluster, "deleted-0|nodes: .*pair-0")
     first.stop()
     (tmp_path / "restored-0").rename(first.data / "restored-0")
     first.start()
     wait_for("readiness", lambda: all(broker.get("/readyz") == (200, "ready\n") for broker in cluster.brokers), 60)
     write_to_new_topic(first, "restored")
+    doctor.wait_cleared(cluster, "restored-0.*:|critical")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import batches
 from harness.processes import Cluster, wait_for
@@ -118,6 +118,7 @@ def test_without_one_of_its_directories_a_broker_serves_the_others(two_directori
         (victim.node_id in cluster.topic(TOPIC)[p]["isr"]) == (p in in_a) for p in range(4)
     ))
     assert describe_log_dirs(victim)["b"][0] == 56
+    doctor.wait_named(cluster, "critical disks: .*/b of broker 1 is offline")
     moment = time.monotonic()
     wait_for("records", lambda: all(producer.produced_after(moment, partition) for partition in range(4)))
     victim.stop()
@@ -126,5 +127,6 @@ def test_without_one_of_its_directories_a_broker_serves_the_others(two_directori
     victim.start()
     cluster.wait_in_sync(TOPIC)
     producer.stop()
+    doctor.wait_cleared(cluster)
     assert not producer.failures
     report(check(producer, read_all(cluster.bootstrap, TOPIC, 4), []))

@@ -3,6 +3,7 @@
 import time
 
 from conftest import create_topic
+from harness import doctor
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
@@ -22,6 +23,7 @@ def test_a_broker_with_an_emptied_directory_is_refilled(cluster, report):
     victim = cluster.leader(TOPIC)
     victim.kill()
     victim.wipe()
+    doctor.wait_named(cluster, f"broker {victim.node_id} is fenced", f"under-replicated: {TOPIC}")
     produced(producer, 1)
     victim.start()
     started = time.monotonic()
@@ -36,6 +38,7 @@ def test_a_broker_with_an_emptied_directory_is_refilled(cluster, report):
     other.start()
     cluster.wait_in_sync(TOPIC)
     producer.stop()
+    doctor.wait_cleared(cluster)
     report(check(producer, read_all(cluster.bootstrap, TOPIC, 3), []))
     cluster.wait_in_sync(TOPIC)
     cluster.stop()
@@ -54,6 +57,7 @@ def test_a_broker_restarted_after_sigkill_recovers_and_rejoins(cluster, report):
         cluster.wait_in_sync(TOPIC)
         report(f"broker {broker.node_id} back in sync {time.monotonic() - started:.1f} s after its restart")
     producer.stop()
+    doctor.wait_cleared(cluster)
     report(check(producer, read_all(cluster.bootstrap, TOPIC, 3), []))
     cluster.wait_in_sync(TOPIC)
     cluster.stop()

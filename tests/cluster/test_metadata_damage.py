@@ -3,6 +3,7 @@
 import shutil
 
 from conftest import create_topic
+from harness import doctor
 from harness.processes import wait_for
 from harness.startup import command, fingerprint, refusal
 
@@ -45,6 +46,7 @@ def test_a_damaged_voter_waits_for_a_leader_and_then_rejoins(make_cluster):
     (kept,) = victim.data.glob(f"{METADATA}.*-stray")
     assert damaged[victim.data / METADATA / f"{0:020}.log"] in fingerprint(kept).values()
     assert "orders" in command(victim, "topics", "list")
+    doctor.wait_cleared(cluster, "quorum:|nodes:")
 
 
 def test_voters_from_backups_of_different_ages_elect_the_newest(make_cluster):

@@ -3,6 +3,7 @@
 import time
 
 from conftest import create_topic
+from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
@@ -28,6 +29,7 @@ def test_brokers_beside_a_controller_survive_each_others_death(make_cluster, rep
         moment = time.monotonic()
         broker.kill()
         wait_for_writes(producer, moment)
+        doctor.wait_named(cluster, "only one in-sync replica, so one failed disk")
         report(f"a broker of two killed: paused "
                f"{max(producer.pause_after(moment, partition) for partition in range(PARTITIONS)) * 1000:.0f} ms")
         broker.start()
@@ -43,6 +45,7 @@ def test_brokers_beside_a_controller_survive_each_others_death(make_cluster, rep
     wait_for_writes(producer, time.monotonic())
 
     producer.stop()
+    doctor.wait_cleared(cluster)
     log = read_all(cluster.bootstrap, TOPIC, PARTITIONS)
     wait_for("the group to have seen everything", lambda: log.keys() <= consumer.seen.keys(), timeout=60)
     consumer.stop()

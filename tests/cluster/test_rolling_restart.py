@@ -3,6 +3,7 @@
 import time
 
 from conftest import create_topic
+from harness import doctor
 from harness.history import RunningProducer, check, read_all, summary
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
@@ -31,6 +32,7 @@ def test_each_broker_stops_in_order_and_nobody_notices(cluster, report):
         wait_for("the broker to serve", lambda: len(cluster.live_brokers(broker)) == 3, timeout=60)
         cluster.wait_in_sync(TOPIC)
     producer.stop()
+    doctor.wait_cleared(cluster)
     report(check(producer, read_all(cluster.bootstrap, TOPIC, PARTITIONS), []))
     report(f"pause of acknowledged writes: {summary(pauses)}")
     cluster.stop()

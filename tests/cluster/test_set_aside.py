@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from conftest import create_topic
+from harness import doctor
 from harness.history import EAGER, read_all
 from harness.processes import binary, wait_for
 from harness.startup import command
@@ -162,8 +163,8 @@ def test_a_stray_log_is_reported_exported_adopted_and_dropped(make_cluster):
     item = shutil.copytree(broker.data / "orders-0", broker.data / f"orders-0.{7:032x}-stray")
     cluster.start()
     wait_for("the metric", lambda: last_copies(broker) == {"unknown": 1})
-    doctor = subprocess.run([binary(), "doctor", "-b", broker.address], capture_output=True, text=True, check=False)
-    assert f"vltava set-aside list {broker.data}" in doctor.stdout
+    advice = subprocess.run([binary(), "doctor", "-b", broker.address], capture_output=True, text=True, check=False)
+    assert f"vltava set-aside list {broker.data}" in advice.stdout
 
     records = export(item)
     assert [record["transaction"] for record in records] == ["aborted", "committed", "open"]
@@ -174,6 +175,7 @@ def test_a_stray_log_is_reported_exported_adopted_and_dropped(make_cluster):
     assert "not a set-aside directory" in set_aside("drop", item, broker.data / "orders-0", code=1)
     set_aside("drop", item)
     wait_for("the end of the alert", lambda: last_copies(broker) == {})
+    doctor.wait_cleared(cluster)
     cluster.stop()
     first, adopted = export(broker.data / "target-0")
     assert first["value"] == "target"

@@ -3,7 +3,7 @@
 import time
 
 from conftest import create_topic
-from harness import wire
+from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
@@ -27,6 +27,7 @@ def test_a_stopped_leader_acknowledges_nothing_truncates_and_rejoins(cluster, re
         connection.send(wire.PRODUCE, 3, body)
     wait_for("writes to resume at a new leader", lambda: producer.produced_after(stopped, 0), timeout=30)
     report(f"writes paused for {producer.pause_after(stopped, 0) * 1000:.0f} ms when the leader stood still")
+    doctor.wait_named(cluster, f"broker {zombie.node_id} is fenced")
     time.sleep(max(0.0, stopped + 30 - time.monotonic()))
     zombie.resume()
     answers = {}
@@ -40,6 +41,7 @@ def test_a_stopped_leader_acknowledges_nothing_truncates_and_rejoins(cluster, re
     cluster.wait_in_sync(TOPIC)
     assert cluster.leader(TOPIC) is not zombie
     producer.stop()
+    doctor.wait_cleared(cluster, "quorum:|brokers:|nodes:|partitions:")
     cluster.wait_in_sync(TOPIC)
     log = read_all(cluster.bootstrap, TOPIC, 1)
     assert b"zombie:all" not in log.values(), "a record that was refused is in the log"

@@ -37,6 +37,11 @@ def row(page: Page | Locator, text: str) -> Locator:
     return page.get_by_role("row").filter(has_text=text).get_by_role("cell")
 
 
+def actions(page: Page) -> Locator:
+    """The buttons beside the page's title."""
+    return page.locator(".heading").get_by_role("button")
+
+
 def offsets(page: Page) -> Locator:
     """The offsets of the records shown."""
     return page.locator("tr.record td:nth-child(4)")
@@ -56,6 +61,19 @@ def request(broker: Broker, path: str, body: object = None, **headers: str) -> t
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
+
+
+def wait_healthy(page: Page, broker: Broker) -> None:
+    """Waits until the badge says so, or warns only of this machine's own disk."""
+    def is_healthy() -> bool:
+        status, text = broker.get("/api/findings", 60)
+        if status != 200 or not (verdict := json.loads(text)["verdict"]):
+            return False
+        expected = verdict["summary"] if verdict["findings"] else "Healthy"
+        return (all("is nearly full" in finding["problem"] for finding in verdict["findings"])
+                and page.locator("a.health").text_content() == expected)
+
+    wait_for("a healthy cluster", is_healthy, 90)
 
 
 def read_pages(broker: Broker, **query: object) -> Iterator[list[dict[str, Any]]]:

@@ -5,7 +5,7 @@ import subprocess
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, produce, visit
+from console.pages import create_topic, produce, visit, wait_healthy
 from harness.processes import binary, wait_for
 
 
@@ -17,7 +17,7 @@ def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, make_clus
     visit(page, watcher)
     cell, timeline = page.locator(".map .chip"), page.get_by_role("region", name="Timeline")
     expect(cell).to_have_text(str(leader.node_id))
-    expect(page.get_by_text("Healthy")).to_be_visible()
+    wait_healthy(page, watcher)
     expect(page.get_by_text(f"Node {cluster.controller()}", exact=True)).to_be_visible()
     chart = page.get_by_role("region", name="Records written per second")
     rate = chart.locator(".u-series").filter(has_text=f"Broker {leader.node_id}").locator(".u-value")
@@ -34,7 +34,7 @@ def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, make_clus
     expect(cell).to_have_text(str(successor.node_id))
     expect(timeline).to_contain_text(f"Broker {successor.node_id} elected leader of orders-0")
     expect(timeline).to_contain_text(f"Broker {leader.node_id} is down")
-    expect(page.get_by_text("1 broker down")).to_be_visible()
+    expect(page.locator(".worst.warn")).to_contain_text(f"voter {leader.node_id} is down")
     leader.start()
     expect(timeline).to_contain_text(f"Broker {leader.node_id} joined the ISR of orders-0")
 

@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 from playwright.sync_api import expect
 
-from console.pages import click, commit, committed, create_topic, produce, row, visit
+from console.pages import click, commit, committed, create_topic, produce, request, row, visit
 from harness.processes import wait_for
 
 NAME = '../<img src=x onerror=alert(1)>?a=b&c#d'
@@ -59,12 +59,12 @@ def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):
     visit(page, broker, f"group?name={name}")
     members = page.get_by_role("region", name="Members")
     expect(row(members, "reader").last).to_have_text(re.compile(f"{name}: (0, 1|1, 0)"))
-    click(page, "Reset offsets")
-    form = page.get_by_role("dialog")
-    click(form, "Preview")
-    click(form, "Reset offsets")
-    expect(form.get_by_role("alert")).to_have_text("The group has members: stop its consumers first.")
+    for label in ("Reset offsets", "Delete group"):
+        expect(page.get_by_role("button", name=label)).to_be_disabled()
+    status, text = request(broker, "/api/group/reset", {"name": name, "offsets": [[name, 0, "0"]]})
+    assert status == 409 and "members" in text, text
     consumer.close()
+    expect(page.get_by_role("button", name="Reset offsets")).to_be_enabled()
 
 
 def test_a_marker_is_no_lag_and_an_open_transaction_can_be_aborted(page, cluster, broker):

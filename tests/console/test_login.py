@@ -17,11 +17,16 @@ ROUTES = {
     None: ["cluster", "throughput", "topics", "topics/lag?names=a", "topic?name=a", "topic/configs?name=a", "groups",
            "group?name=a", "transactions", "users", "acls", "quotas", "broker/configs?id=1",
            "broker/directories?id=1", "subjects", "subject?name=a", "mirrors", "queues", "queue?name=a",
-           "queue/configs?name=a"],
+           "queue/configs?name=a", "mirror?name=a", "job?job=a", "schema?id=1", "cluster/offers",
+           "topic/offers?name=a", "group/offers?name=a", "findings"],
     "POST": ["topics/create", "topic/configs", "topic/partitions", "topic/delete", "records", "produce",
              "group/preview", "group/reset", "group/delete", "transactions/abort", "users", "acls", "acls/delete",
              "connect", "connect/plugins", "connect/plugin", "connector/status", "connector/config", "connector/topics",
-             "connector/offsets", "connector/change", "broker/configs", "topic/purge/preview", "topic/purge"],
+             "connector/offsets", "connector/change", "broker/configs", "topic/purge/preview", "topic/purge",
+             "subject/check", "subject/register", "subject/delete", "subject/delete/preview", "compatibility",
+             "queues/create", "queue/configure", "queue/delete", "queue/redrive", "mirrors/assess", "mirrors/create",
+             "mirror/update", "mirror/pause", "mirror/resume", "mirror/delete", "mirror/verify", "mirror/promote",
+             "mirror/promote/preview"],
 }
 
 
@@ -42,7 +47,7 @@ def secured(tmp_path_factory):
         printed = re.search(r"console at http://127.0.0.1:(\d+)/", output.read_text())
         assert printed, output.read_text()
         password = (directory / "data/secrets/admin.password").read_text().strip()
-        yield SimpleNamespace(http_port=int(printed[1]), password=password)
+        yield SimpleNamespace(http_port=int(printed[1]), password=password, secrets=directory / "data/secrets")
     finally:
         process.terminate()
         process.wait(60)
@@ -110,11 +115,15 @@ def test_a_user_can_do_what_the_acls_allow_and_no_more(page, secured):
     visit(page, secured)
     expect(page.locator(".map a")).to_have_text(["shared", "unreadable"])
     expect(page.get_by_text("not authorized")).to_be_visible()
+    page.get_by_role("link", name="Not fully checked").click()
+    expect(page.locator(".finding").filter(has_text="disks").first).to_contain_text("permission denied")
     visit(page, secured, "topic?name=shared")
     expect(page.locator("tr.record")).to_contain_text("secret")
-    click(page, "Produce record")
-    click(form, "Produce")
-    expect(form.get_by_role("alert")).to_contain_text("TOPIC_AUTHORIZATION_FAILED")
+    session = {"x_vltava_session": page.evaluate("localStorage['vltava-session']")}
+    assert not any(json.loads(request(secured, "/api/topic/offers?name=shared", **session)[1]).values())
+    expect(page.get_by_role("button", name="Produce record")).to_have_count(0)
+    status, text = request(secured, "/api/produce", {"topic": "shared", "value": "", "headers": []}, **session)
+    assert status == 403 and "TOPIC_AUTHORIZATION_FAILED" in text, text
     for topic in ("unreadable", "hidden"):
         visit(page, secured, f"topic?name={topic}")
         expect(page.get_by_role("heading", name=topic)).to_be_visible()
@@ -137,3 +146,18 @@ def test_a_listener_that_needs_a_certificate_is_not_used_with_the_nodes(page, ma
     visit(page, broker)
     expect(page.get_by_role("alert")).to_contain_text("needs a client certificate")
     assert request(broker, "/api/cluster")[0] == 503
+
+
+def test_a_mirror_reaches_a_secured_source_with_pem_text(page, secured, broker):
+    session = {"x_vltava_session": token_of(secured, "admin", secured.password)}
+    [source] = json.loads(request(secured, "/api/cluster", **session)[1])["brokers"]
+    visit(page, broker, "mirrors")
+    click(page, "Create mirror")
+    form = page.get_by_role("dialog")
+    form.get_by_label("Security protocol").select_option("SASL_SSL")
+    for label, text in [("Name", "old"), ("Source brokers", source["address"]), ("User", "admin"),
+                        ("Password", secured.password),
+                        ("Trusted certificates (PEM)", (secured.secrets / "ca.pem").read_text())]:
+        form.get_by_label(label, exact=True).fill(text)
+    click(form, "Preview")
+    expect(form).to_contain_text("for all replicas")

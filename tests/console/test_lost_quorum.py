@@ -2,10 +2,10 @@
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, visit
+from console.pages import create_topic, visit, wait_healthy
 from harness.processes import kill_together
 
-ROUTES = ["topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
+ROUTES = ["findings", "topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 
 
 def test_every_page_says_that_it_is_stale(page, make_cluster):
@@ -13,7 +13,7 @@ def test_every_page_says_that_it_is_stale(page, make_cluster):
     create_topic(cluster, "orders")
     watcher = cluster.broker(cluster.controller())
     visit(page, watcher)
-    expect(page.get_by_text("Healthy")).to_be_visible()
+    wait_healthy(page, watcher)
     kill_together(cluster.others(watcher))
 
     banner = page.locator(".banner")

@@ -43,6 +43,8 @@ def test_every_page_and_form_fits_390_pixels(page, make_cluster, tmp_path):
             (f"topic?name={TOPIC}&tab=configuration", "retention.ms", []),
             ("groups", "_readers", []),
             (f"group?name={TOPIC}_readers", "Committed", ["Reset offsets"]),
+            ("queues", "no queues", ["Create queue"]),
+            ("mirrors", "No other cluster", ["Create mirror"]),
             ("transactions", "No transaction", []),
             ("security?tab=users", "No SCRAM users", ["Add user"]),
             ("connect", "RUNNING", ["Create connector"]),

@@ -42,9 +42,12 @@ def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
     create_topic(cluster, "queried")
     produce(cluster, "queried", [{"value": json.dumps({"id": 2**53 + index, "city": "Plzeň"})} for index in range(3)])
     visit(page, broker, "topic?name=queried")
-    page.get_by_label("Filter").fill("id = 1")
+    page.get_by_label("Filter").fill("id >")
     click(page, "Read")
-    expect(page.get_by_role("alert")).to_contain_text("The filter needs a field such as value.status")
+    expect(page.get_by_role("alert")).to_contain_text("The filter needs a number")
+    page.get_by_label("Filter").fill("town = Plzeň")
+    click(page, "Read")
+    expect(page.get_by_text("No searched record has the field town")).to_be_visible()
     page.get_by_label("Filter").fill(f"value.id = {2**53 + 1}")
     page.get_by_label("Search").fill("plzeň")
     click(page, "Read")
@@ -83,8 +86,11 @@ def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
     visit(page, broker, "topic?name=keyed")
     click(page, "Produce record")
     form = page.get_by_role("dialog")
+    form.get_by_placeholder("Needed for compaction").fill("k" * 300)
     click(form, "Produce")
-    expect(form.get_by_role("alert")).to_contain_text("Compacted topic cannot accept message without key")
+    expect(form.get_by_role("alert")).to_contain_text("MESSAGE_TOO_LARGE")
+    status, text = request(broker, "/api/produce", {"topic": "keyed", "key": None, "value": "", "headers": []})
+    assert status == 400 and "Compacted topic cannot accept message without key" in text, text
     large = {"topic": "keyed", "key": "aw==", "value": "AAAA" * 100, "headers": []}
     status, text = request(broker, "/api/produce", large)
     assert status == 400 and "200" in text and text.endswith("(MESSAGE_TOO_LARGE)"), text

@@ -6,9 +6,9 @@ import time
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, produce, row, visit
+from console.pages import click, create_topic, produce, row, visit, watermarks
 from console.test_narrow import OUTSIDE
-from harness.processes import binary
+from harness.processes import binary, wait_for
 
 NAME = "<img/src=x/onerror=alert(1)>?a=b&c#d"
 
@@ -51,7 +51,7 @@ def test_records_by_state_and_blocked_dead_letters(page, make_cluster, tmp_path)
         finally:
             member.kill()
     visit(page, broker, "groups")
-    expect(page.get_by_role("main")).to_contain_text("There are no groups yet.")
+    expect(row(page, "jobs").nth(2)).to_have_text("share")
     visit(page, broker, "queue?name=absent")
     expect(page.get_by_role("alert")).to_contain_text("group")
 
@@ -69,3 +69,61 @@ def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, make_clust
     page.get_by_role("link", name="workers").click()
     expect(row(page, "jobs")).to_have_text(["jobs", *"0000000", "none", "jobs", "1", "0", *"––––––"])
     expect(page.locator(".tile strong")).to_have_text([*"–––––"])
+
+
+def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, make_cluster, tmp_path):
+    cluster = make_cluster().start()
+    [broker], form = cluster.brokers, page.get_by_role("dialog")
+    create_topic(cluster, "jobs")
+    produce(cluster, "jobs", [{"value": "x"}] * 3)
+    visit(page, broker, "queues")
+    click(page, "Create queue")
+    form.get_by_label("Name").fill("workers")
+    form.get_by_label("Topics").fill("absent")
+    form.get_by_label("Delivery limit").fill("3")
+    click(form, "Create")
+    expect(form.get_by_role("alert")).to_contain_text("absent")
+    page.screenshot(path=tmp_path / "create.png")
+    form.get_by_label("Topics").fill("jobs")
+    click(form, "Create")
+    expect(page.get_by_text("Created dead-letter topic dlq.workers")).to_be_visible()
+    expect(page.get_by_role("button", name="Redrive")).to_be_visible()
+    click(page, "Configure")
+    form.get_by_label("Lock (ms)").fill("55000")
+    click(form, "Save")
+    expect(row(page, "read_committed")).to_have_text(["3", "55 s", "none", "read_committed", "dlq.workers"])
+
+    run(broker, "kafka-console-share-consumer --topic jobs --group workers --max-messages 3 --reject")
+    visit(page, broker, "topic?name=jobs&tab=consumers")
+    expect(row(page, "workers").nth(1)).to_have_text("share")
+    page.get_by_role("link", name="workers").click()
+    expect(page.locator(".tile strong").nth(3)).to_have_text("3")
+    click(page, "Redrive")
+    form.get_by_label("Skip for good").fill("0:1")
+    click(form, "Preview")
+    expect(row(form, "jobs-0")).to_have_text(["jobs-0", "2", "0", "1", "0"])
+    assert watermarks(cluster, "jobs", 1) == [(0, 3)]
+    with page.expect_response("**/queue/redrive"):
+        click(form, "Send")
+    page.goto("about:blank")
+    wait_for("two records and a marker", lambda: watermarks(cluster, "jobs", 1)[0][1] >= 6, 60)
+    visit(page, broker, "group?name=workers")
+    expect(row(page.get_by_role("region", name="Your last redrive"), "jobs-0")).to_have_text(["jobs-0", *"2010"])
+    page.screenshot(path=tmp_path / "redriven.png")
+    click(page, "Redrive")
+    click(form, "Preview")
+    expect(form).to_contain_text("There are no new dead letters.")
+    click(form, "Cancel")
+
+    click(page, "Reset offsets")
+    form.get_by_label("Reset to").select_option("An offset")
+    form.get_by_label("Number").fill("1")
+    click(form, "Preview")
+    expect(row(form, "jobs-0").nth(2)).to_have_text("1")
+    click(form, "Reset offsets")
+    expect(row(page.get_by_role("region", name="Partitions"), "jobs").nth(2)).to_have_text("1")
+    expect(page.locator(".tile strong").first).to_have_text(re.compile("^[1-9]$"))
+    click(page, "Delete queue")
+    expect(form).to_contain_text("It has unfinished records")
+    click(form, "Delete")
+    expect(page.get_by_text("There are no queues yet.")).to_be_visible()

@@ -23,7 +23,7 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_clu
     produce(cluster, "orders", [{"value": "visible"}])
     commit(cluster, "readers", "orders", [0])
     posts = set(re.findall(r'\.route\("/api/([^"]+)".*post\(', ROUTER.read_text()))
-    assert {"produce", "topic/purge", "connector/change", *READS} <= posts
+    assert {"produce", "topic/purge", "connector/change", "mirror/promote", "queue/redrive", *READS} <= posts
     for route in posts:
         answer = request(broker, f"/api/{route}", {"name": "orders", "confirmation": "orders"})
         assert (answer == (403, "this console is read-only (vltava.console.read.only)")) == (route not in READS), route
@@ -37,7 +37,7 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_clu
             ("topic?name=orders&tab=configuration", "retention.ms"), ("broker?id=1", "node.id"),
             ("group?name=readers", "Committed"), ("security?tab=users", "No SCRAM users"), ("connect", "RUNNING"),
             ("connector?name=lines", "Task 0"), ("connector?name=lines&tab=configuration", "connector.class"),
-            ("connector?name=lines&tab=offsets", '"offsets"'),
+            ("connector?name=lines&tab=offsets", '"offsets"'), ("queues", "no queues"), ("mirrors", "No other"),
         ]:
             visit(page, broker, route)
             expect(page.get_by_role("main")).to_contain_text(text)
@@ -72,14 +72,28 @@ def test_each_action_needs_its_acl(make_cluster, tmp_path):
         status, text = ask()
         assert status == 403 and "AUTHORIZATION_FAILED" in text, (route, text)
         acl = {"principal": "User:alice", "host": "*", "permission": "ALLOW", "operation": operation,
-               "resource_type": "TOPIC" if resource == "orders" else "CLUSTER", "resource_name": resource,
-               "pattern_type": "LITERAL"}
+               "resource_type": {"orders": "TOPIC", "workers": "GROUP"}.get(resource, "CLUSTER"),
+               "resource_name": resource, "pattern_type": "LITERAL"}
         assert request(broker, "/api/acls", acl, x_vltava_session=admin)[0] == 200
         return json.loads(wait_for(route, lambda: (answer := ask())[0] == 200 and answer[1], 60))
 
     preview = needs("DESCRIBE", "orders", "topic/purge/preview", {"name": "orders", "before": "end"})
     needs("DELETE", "orders", "topic/purge",
           {"name": "orders", "confirmation": "orders", "topic_id": preview["topic_id"], "offsets": [[0, "1"]]})
+    queue = {"name": "workers", "topics": ["orders"], "to": "earliest", "settings": {}}
+    assert request(broker, "/api/queues/create", queue, x_vltava_session=admin)[0] == 200
+    anything = queue | {"dry_run": False, "force": True, "quiet_seconds": 0, "confirmation": "workers", "job": ""}
+    for route in ("queues/create", "queue/configure", "queue/redrive", "mirror/pause", "mirror/resume", "mirror/delete",
+                  "mirror/verify", "mirror/promote/preview", "mirror/promote"):
+        body = anything | {"topics": None} if route.startswith("mirror") else anything
+        assert request(broker, f"/api/{route}", body, x_vltava_session=alice)[0] == 403, route
+    for route in ("mirrors/assess", "mirrors/create", "mirror/update"):
+        assert request(broker, f"/api/{route}", {"name": "old"}, x_vltava_session=alice)[0] == 403, route
+    job = json.loads(request(broker, "/api/queue/redrive", anything | {"dry_run": True}, x_vltava_session=admin)[1])
+    polls = [request(broker, f"/api/job?job={job['job']}", x_vltava_session=user)[0] for user in (admin, alice)]
+    assert polls == [200, 404]
+    assert not any(needs("DESCRIBE", "workers", "group/offers?name=workers").values())
+    needs("DELETE", "workers", "queue/delete", {"name": "workers"})
     with running_worker(tmp_path, cluster.bootstrap, port):
         assert not needs("DESCRIBE", "kafka-cluster", "connector/status", {"name": "lines"})["may_change"]
         assert request(broker, "/api/broker/configs?id=1", x_vltava_session=alice)[0] == 403

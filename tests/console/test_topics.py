@@ -68,7 +68,7 @@ def test_the_keyboard_is_enough_and_the_theme_is_kept(page, cluster, broker):
 
     page.emulate_media(color_scheme="dark")
     visit(page, broker)
-    expect(page.get_by_text("Healthy")).to_be_visible()
+    expect(page.get_by_role("region", name="Timeline")).to_be_visible()
     expect(page.locator("html")).to_have_attribute("data-theme", "dark")
     tab_to("Topics")
     tab_to("Theme")

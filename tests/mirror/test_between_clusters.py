@@ -9,6 +9,7 @@ from mirroring import (
     status, wait_message, wait_status, write,
 )
 
+from harness import doctor
 from harness.processes import wait_for
 from harness.secure import SecureCluster, password
 
@@ -54,11 +55,13 @@ def test_a_forced_promotion_aborts_open_transactions_and_lists_what_may_be_missi
     wait_status(target, "t", end_offset=5)
     assert "no progress" in run(target, "mirror promote m --yes --quiet-period 0 --wait 1", 1).stderr
     source.destroy()
+    doctor.wait_named(target, "mirror m is failing")
     said = run(target, "mirror promote m --yes --force").stderr
     assert "from offset 3 is aborted" in said and "records from offset 5 may be missing" in said
     assert "rewind it" in said
     write(producer(target), "t", 1)
     assert list(read(target, "t")) == [0, 1, 2, 6]
+    doctor.wait_cleared(target)
 
 
 def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
@@ -94,6 +97,7 @@ def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
     said = run(target, "mirror promote m --yes --force").stderr
     assert "recreated-0: group offsets" in said and "overtaken-0: group offsets" not in said
     assert committed(target, "late", "overtaken") == 3 and committed(target, "late", "recreated") < 0
+    doctor.wait_cleared(target)
 
 
 def test_a_purge_of_a_repartition_topic_is_followed_across_an_open_transaction(start):

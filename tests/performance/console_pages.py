@@ -119,7 +119,7 @@ def measure_pages(broker: Broker, repeats: int) -> float:
     with sync_playwright() as playwright:
         page = launch(playwright).new_page()
         visit(page, broker, "none")
-        page.get_by_text("Healthy").wait_for(timeout=120_000)
+        page.locator("a.health", has_not_text="Checking").wait_for(timeout=120_000)
         for route, selector, path in PAGES:
             loads = []
             for _ in range(repeats):

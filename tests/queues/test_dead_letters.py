@@ -8,6 +8,7 @@ import pytest
 
 from compare import errors
 from endpoint import BROKER, TOPIC
+from harness import doctor
 from harness.processes import wait_for
 from harness.startup import command
 from share_group import ACCEPTS_DEAD_LETTERS, DEAD_LETTER_TOPIC, ShareGroup, configure, connect, create_topic, require
@@ -19,11 +20,13 @@ def block(group, problem):
     group.produce(b"poison", b"fine")
     member = group.member().process(REJECT)
     group.await_details(problem, pending_dead_letters=1, waiting=1)
+    doctor.wait_named(group.cluster, f"queue {group.name} are blocked .*{problem}")
     member.process(ACCEPT).close()
 
 
 def assert_written(group):
     group.await_details(dead_lettered=1)
+    doctor.wait_cleared(group.cluster, f"queue {group.name} are|nodes:")
     assert group.dead_letters() == [{
         "value": b"poison", "topic": group.name, "partition": "0", "offset": "0", "group": group.name,
         "delivery.count": "1", "message": "Offset rejected by client.", "vltava.copied": "true",

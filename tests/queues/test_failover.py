@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from endpoint import TOPIC
+from harness import doctor
 from harness.processes import wait_for
 from share_group import ShareGroup, configure, create_topic
 from shares import ACCEPT, REJECT, RELEASE
@@ -25,6 +26,8 @@ def test_the_leader_is_killed(make_cluster, coordinators):
     group.cluster.broker(1).kill()
     assert group.member().take() == {0: 1, 2: 2, 4: 1, 5: 1}
     group.await_details(in_flight=4, discarded=1)
+    doctor.wait_named(group.cluster, "broker 1 is fenced")
+    doctor.wait_cleared(group.cluster.start())
 
 
 def test_members_keep_their_records_and_epochs_when_the_coordinator_is_killed(make_cluster):
@@ -76,3 +79,5 @@ def test_records_are_delivered_and_accepted_while_the_quorum_is_away(make_cluste
     assert member.take() == {0: 1, 1: 1}
     member.acknowledge(0, ACCEPT)
     group.await_details(in_flight=1)
+    doctor.wait_named(group.cluster, "the metadata quorum is lost")
+    doctor.wait_cleared(group.cluster.start())

@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 #: Other stages of CI run these, or the container and Kubernetes suites do.
 RUN_ELSEWHERE = ("cargo test --workspace", "docker ", "kubectl ")
-CARGO_RUN = "cargo run --release --"
+CARGO_RUN = "cargo run --profile quick --"
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def type_page(machine, pytestconfig):
         if block.startswith(CARGO_RUN) and pytestconfig.getoption("built"):
             machine.start(block.replace(CARGO_RUN, f"'{binary().resolve()}'"))
         elif block.startswith(CARGO_RUN):
-            subprocess.run(["cargo", "build", "--release"], cwd=ROOT, check=True)
+            subprocess.run(["cargo", "build", "--profile", "quick"], cwd=ROOT, check=True)
             # The command runs in the checkout, but must leave no data there.
             machine.start(f"{block.strip()} --data-dir '{machine.directory}/vltava-cluster'", cwd=ROOT, env=os.environ)
         elif block.startswith("cargo install") and pytestconfig.getoption("built"):

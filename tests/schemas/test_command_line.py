@@ -157,7 +157,7 @@ def test_usual_mistakes_get_advice(cluster, registry):
     assert "schemas register" in failure(cluster, "produce", "advised", "--schema", '{"type": "object"}')
     assert "did you mean advised-value" in failure(cluster, "schemas", "get", "advised")
     vltava(cluster, "produce", "advised", "--schema", '{"type": "click"}')
-    for path, is_unknown in {"type": False, "value.type": True}.items():
+    for path, is_unknown in {"type": False, "value.type": False, "value.kind": True}.items():
         assert ("has the field" in attempt(cluster, "consume", "advised", "--where", f"{path}=x").stderr) == is_unknown
 
 

@@ -160,6 +160,10 @@ def test_the_console_decodes_with_its_users_rights(secured):
     assert base64.b64decode(seen["json"]["base64"]) == b'{"n":1}'
     assert "User:bob is denied" in unseen["error"] and any("denied" in line.get("warning", "") for line in lines)
     assert request(broker, "/api/subject?name=unseen", **session)[0] == 403
+    change = {"name": "seen-value", "confirmation": "seen-value", "versions": [1], "permanent": True, "level": "NONE",
+              "format": "AVRO", "text": record("seen", "m", n="int")["schema"], "references": [], "normalize": False}
+    for route in ("subject/register", "subject/delete", "compatibility"):
+        assert request(broker, f"/api/{route}", change, **session)[0] == 403, route
 
 
 def test_a_token_or_a_certificate_identifies_the_user(tmp_path):

@@ -10,6 +10,7 @@ from pathlib import Path
 from harness.processes import binary, free_ports, wait_for
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("KAFKA_", "VLTAVA_"))}
+ENVIRONMENT["VLTAVA_PROFILE"] = ""
 
 
 def consecutive_free_ports(count):

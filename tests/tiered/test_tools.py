@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from tiering import EARLIEST_LOCAL, MIB, Topic, alter, findings, metric, rows, spawn, vltava, wait_finding
 
+from harness import doctor
 from harness.processes import wait_for
 
 RECORDS = 400
@@ -101,7 +102,7 @@ def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, fi
     assert follower.communicate(timeout=60)[0].split() == [str(offset) for offset in range(RECORDS)]
     topic.wait_uploaded()
     assert metric(broker, "vltava_remote_upload_lag_bytes") == 0
-    wait_finding(cluster, "")
+    doctor.wait_cleared(cluster)
 
 
 def test_a_corrupt_and_a_missing_object_are_named(topic, files):
@@ -129,7 +130,7 @@ def test_failing_uploads_and_deletions(topic, files):
         vltava(cluster, "topics", "delete", "events")
         wait_finding(cluster, "warning: obsolete objects are not deleted: .*")
         assert metric(broker, "vltava_remote_deletions_failing") == 1
-    wait_finding(cluster, "")
+    doctor.wait_cleared(cluster)
 
 
 def test_a_broker_without_the_setting_is_reported_only_while_a_topic_is_tiered(topic):
@@ -140,5 +141,5 @@ def test_a_broker_without_the_setting_is_reported_only_while_a_topic_is_tiered(t
     wait_finding(cluster, "critical: there is no object store on broker 1: remote.log.storage.system.enable .*")
     assert metric(broker, "vltava_remote_store_available") == 0
     vltava(cluster, "topics", "delete", "events")
-    wait_finding(cluster, "")
+    doctor.wait_cleared(cluster)
     assert not re.findall(r"^\w*remote\w*", broker.get("/metrics", 30)[1], re.MULTILINE)

@@ -42,7 +42,7 @@ pub fn build_dist() -> anyhow::Result<PathBuf> {
 /// The README's command for running the program from a clone.
 pub fn cargo_run() -> Command {
     let mut command = cargo();
-    command.args(["run", "--release", "--"]);
+    command.args(["run", "--profile", "quick", "--"]);
     command
 }
 

@@ -73,7 +73,7 @@ pub enum Suite {
     FranzGo,
     /// A local cluster, the quick start's client, and the failover demo.
     Smoke,
-    /// The README's `cargo run --release` and `cargo install`, and the suite `cluster` on a release build.
+    /// The README's `cargo run` and `cargo install`, and the suite `cluster` on a release build.
     Release,
     /// More simulator seeds than CI runs.
     LongSim,

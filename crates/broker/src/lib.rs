@@ -46,7 +46,7 @@ use vltava_peer::pacer::Pacer;
 use vltava_replica::memory::MemoryBudget;
 use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::admission::RequestMemory;
+use crate::api::memory::RequestMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::fetch::sessions::FetchSessions;
@@ -83,6 +83,8 @@ pub struct Broker {
     pub quotas: Quotas,
     pub metrics: Metrics,
     pub logins: metrics::Logins,
+    /// Answers the doctor. The node sets it before the listeners open.
+    pub reporter: OnceLock<Arc<dyn vltava_peer::reports::ReportsHandler>>,
     counters: metrics::Counters,
     /// `None` allows everything.
     authorizer: Option<Authorizer>,
@@ -145,6 +147,7 @@ impl Broker {
             unsent_records,
             request_memory: RequestMemory::new(memory.request_bytes()),
             security: OnceLock::new(),
+            reporter: OnceLock::new(),
             frames: FramePools::new(memory.frame_bytes(), memory.spare_buffer_bytes()),
             login_frames: FramePools::for_logins(memory.login_bytes()),
             login_pacer: Pacer::default(),

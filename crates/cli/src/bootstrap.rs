@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use vltava_client::{Admin, ClientError, Options, Security, SettingError, Settings};
 use vltava_security::SecurityProtocol;
+use vltava_types::HostPort;
 
 use crate::console::Console;
 use crate::error::Failure;
@@ -51,7 +52,7 @@ impl Target {
             options.timeout = timeout;
         }
         let limit = milliseconds(settings, "default.api.timeout.ms")?.unwrap_or(DEFAULT_TIMEOUT);
-        check_addresses(bootstrap)?;
+        parse_addresses(bootstrap)?;
         Ok(Self { bootstrap: bootstrap.to_owned(), options, limit, security })
     }
 
@@ -75,6 +76,7 @@ impl Target {
     pub fn explain(&self, error: &ClientError) -> String {
         let advice = match error {
             ClientError::Authentication(cause) => return format!("cannot authenticate to {}: {cause}", self.bootstrap),
+            _ if error.is_http_port() => return format!("no broker answered at {}: {error}", self.bootstrap),
             // Brokers close the connection of a client that skips the login.
             ClientError::Closed if !self.security.protocol().uses_sasl() => {
                 "if the listener needs TLS or SASL, give the client's settings with --command-config"
@@ -116,18 +118,18 @@ fn milliseconds(settings: &BTreeMap<String, String>, name: &str) -> Result<Optio
 }
 
 /// Rejects a malformed address before the client spends its timeout on it.
-fn check_addresses(bootstrap: &str) -> Result<(), Failure> {
-    let mut addresses = bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()).peekable();
-    if addresses.peek().is_none() {
-        return Err(Failure::Message("No resolvable bootstrap urls given in bootstrap.servers".to_owned()));
-    }
-    for address in addresses {
-        let port = address.rsplit_once(':').and_then(|(host, port)| (!host.is_empty()).then_some(port));
-        if port.and_then(|port| port.parse::<u16>().ok()).is_none() {
-            return Err(Failure::Message(format!("Invalid url in bootstrap.servers: {address}")));
-        }
-    }
-    Ok(())
+fn parse_addresses(bootstrap: &str) -> Result<Vec<HostPort>, Failure> {
+    HostPort::parse_bootstrap(bootstrap).map_err(|error| Failure::Message(error.to_string()))
+}
+
+/// Whether both lists are valid, and `brokers` has each of `addresses`. No name is resolved.
+pub(crate) fn is_subset(addresses: &str, brokers: &str) -> bool {
+    let identity = |address: &HostPort| match address.host.to_ascii_lowercase() {
+        host if host == "localhost" => ("127.0.0.1".to_owned(), address.port),
+        host => (host, address.port),
+    };
+    let (Ok(addresses), Ok(brokers)) = (parse_addresses(addresses), parse_addresses(brokers)) else { return false };
+    addresses.iter().all(|address| brokers.iter().any(|broker| identity(broker) == identity(address)))
 }
 
 #[cfg(test)]

@@ -49,3 +49,9 @@ impl<'a> Console<'a> {
         writeln!(self.err, "{text}")
     }
 }
+
+impl vltava_admin::Notices for Console<'_> {
+    fn notice(&mut self, line: String) -> io::Result<()> {
+        self.complain(line)
+    }
+}

@@ -16,15 +16,14 @@ pub mod commands;
 mod compat;
 pub mod console;
 mod error;
-mod failures;
 pub mod formatted;
 mod input;
 pub mod install_links;
 pub mod kafka;
-mod lookup;
 mod password;
 mod performance;
 mod place;
+mod profiles;
 mod progress;
 pub mod properties;
 pub mod providers;
@@ -35,6 +34,8 @@ mod time;
 mod watchdog;
 mod writer;
 pub mod zookeeper;
+
+use vltava_admin::{failures, lookup};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

@@ -1,38 +1,13 @@
-//! A position in a partition, as given to `--from`, `--until` and `--to`.
+//! Parses a position in a partition, as given to `--from`, `--until` and `--to`.
 
 use jiff::{Span, SpanRelativeTo};
-use vltava_client::admin::{EARLIEST, LATEST};
+pub use vltava_admin::place::Place;
 use vltava_host::clock;
 
 use crate::time::{parse_datetime, parse_iso_8601};
 
 const EXPECTED: &str = "expected earliest, latest, an offset, a time such as 2025-01-31T09:30:00Z or @1738315800000, \
                         or an age such as 15m";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    Offset(i64),
-    /// A timestamp, or one of the special values of ListOffsets.
-    Time(i64),
-}
-
-impl Place {
-    pub const EARLIEST: Self = Self::Time(EARLIEST);
-    pub const LATEST: Self = Self::Time(LATEST);
-
-    /// A warning if this is an offset beyond all `ends`. That is often a timestamp without its `@`.
-    pub fn warning(self, mut ends: impl Iterator<Item = i64>) -> Option<String> {
-        let Self::Offset(offset) = self else { return None };
-        let advice =
-            if self.resembles_unix_time() { format!("; a Unix time is written @{offset}") } else { String::new() };
-        ends.all(|end| end < offset)
-            .then(|| format!("warning: offset {offset} is past the end of every partition{advice}"))
-    }
-
-    pub fn resembles_unix_time(self) -> bool {
-        matches!(self, Self::Offset(offset) if unix_time(&format!("@{offset}")).is_some())
-    }
-}
 
 pub fn place(text: &str) -> Result<Place, String> {
     parse(text, clock::now().value()).ok_or_else(|| EXPECTED.to_owned())

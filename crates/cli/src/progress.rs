@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use tokio::time::Instant;
+use vltava_admin::{Monitor, Notices};
 
 use crate::console::Console;
 
@@ -20,6 +21,30 @@ pub struct Progress {
     last_line: Option<Instant>,
     /// Created at the first update on a terminal.
     bar: Option<ProgressBar>,
+}
+
+/// Shows an action of `vltava_admin`.
+pub struct ConsoleMonitor<'a, 'b>(pub Progress, pub &'a mut Console<'b>);
+
+impl Notices for ConsoleMonitor<'_, '_> {
+    fn notice(&mut self, line: String) -> io::Result<()> {
+        self.1.complain(line)
+    }
+}
+
+impl Monitor for ConsoleMonitor<'_, '_> {
+    fn left(&mut self, steps: u64) -> io::Result<()> {
+        self.0.show_left(steps, self.1)
+    }
+
+    fn skip(&mut self, steps: u64) {
+        self.0.skip(steps);
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        let next = Progress::new(self.0.what, 0);
+        std::mem::replace(&mut self.0, next).finish(self.1)
+    }
 }
 
 impl Progress {

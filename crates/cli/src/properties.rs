@@ -50,6 +50,20 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
     Ok(properties)
 }
 
+/// Writes ASCII, because Java reads other bytes as Latin-1.
+pub(crate) fn write(properties: &BTreeMap<String, String>) -> String {
+    let escape = |text: &str, special: &[u8]| -> String {
+        let units = text.encode_utf16().enumerate().map(|(index, unit)| match u8::try_from(unit) {
+            Ok(byte) if special.contains(&byte) || (index == 0 && byte == b' ') => format!("\\{}", char::from(byte)),
+            Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+            Ok(b'\n') => "\\n".to_owned(),
+            _ => format!("\\u{unit:04x}"),
+        });
+        units.collect()
+    };
+    properties.iter().map(|(name, value)| escape(name, b"\\ =:#!") + "=" + &escape(value, b"\\") + "\n").collect()
+}
+
 /// Bytes that are not UTF-8 are Latin-1, which is how Java reads them.
 fn decode(bytes: &[u8]) -> String {
     text_file::decode(bytes).unwrap_or_else(|_| {
@@ -182,6 +196,15 @@ mod tests {
             "path" "C:\\"
         "#]],
         );
+    }
+
+    #[test]
+    fn what_is_written_is_read_back() {
+        let texts = ["", "  a b ", "#a", "!", "=:", "a\\", "\\u12", "a\r\nb=c", "\t\0\u{feff}é😀"];
+        for value in texts {
+            let properties = texts.map(|name| (name.to_owned(), value.to_owned())).into();
+            assert_eq!(parse_bytes(super::write(&properties).as_bytes()), Ok(properties));
+        }
     }
 
     #[test]

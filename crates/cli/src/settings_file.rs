@@ -1,8 +1,12 @@
-//! Reads a client's properties file, as named by `--command-config`.
+//! Reads and writes a client's properties file, as named by `--command-config`.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use anyhow::Context as _;
 use vltava_host::fs;
 
 use crate::error::Failure;
@@ -22,8 +26,26 @@ pub(crate) fn read_unresolved(file: &str) -> Result<BTreeMap<String, String>, Fa
     properties::parse_bytes(&bytes).map_err(|error| unreadable(error.to_string()))
 }
 
+/// Replaces a file with one that only its owner can read.
+pub fn write_private(path: &Path, contents: &str) -> anyhow::Result<()> {
+    // An unchanged file is left alone, since the disk may be full.
+    let is_private = std::fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 == 0);
+    if is_private && fs::read(path).is_ok_and(|old| old == contents.as_bytes()) {
+        return Ok(());
+    }
+    let write = || -> io::Result<()> {
+        let temporary = path.with_added_extension("tmp");
+        fs::remove_if_present(&temporary)?;
+        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        file.write_all(contents.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(temporary, path)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
 /// A pipe, such as `/dev/stdin` or a shell's `<(…)`, can be read only once, and a command may ask for its settings again.
-fn read_file_or_pipe(file: &str) -> std::io::Result<Vec<u8>> {
+fn read_file_or_pipe(file: &str) -> io::Result<Vec<u8>> {
     static PIPES: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
     if fs::metadata(file)?.is_file() {
         return fs::read(file);

@@ -17,7 +17,7 @@ use vltava_protocol::messages::{
     CreateTopicsRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse,
     ProduceRequest, RequestResponsePair,
 };
-use vltava_types::{Offset, ProducerEpoch, ProducerId};
+use vltava_types::{HostPort, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::check;
 use crate::{ClientError, Connection, MAX_UNCOMPRESSED_BYTES, Options, Security};
@@ -75,7 +75,7 @@ impl Client {
     #[must_use]
     pub fn with_security(bootstrap: &str, options: Options, security: Security) -> Self {
         Self {
-            bootstrap: bootstrap.split(',').map(|address| address.trim().to_owned()).collect(),
+            bootstrap: HostPort::normalize_list(bootstrap).collect(),
             options,
             security,
             brokers: BTreeMap::new(),
@@ -117,6 +117,12 @@ impl Client {
                 self.leaders.insert((name.to_string(), partition.partition_index), partition.leader_id);
             }
         }
+    }
+
+    /// The bootstrap servers, as `host:port`.
+    #[must_use]
+    pub fn bootstrap(&self) -> &[String] {
+        &self.bootstrap
     }
 
     /// Sends a request to any broker. Tries the known brokers one after another, then the bootstrap addresses.

@@ -12,6 +12,7 @@ use vltava_protocol::messages::{
 };
 use vltava_security::sasl;
 use vltava_security::tls::CertificateInfo;
+use vltava_types::HostPort;
 
 use crate::transport::Transport;
 use crate::{ClientError, Options, Security};
@@ -37,7 +38,7 @@ const LENGTH_BYTES: usize = 4;
 const RENEWAL_FACTOR: f64 = 0.85;
 
 impl Connection {
-    /// Connects to `host:port`. An IPv6 address must be in brackets.
+    /// Connects to an address that [`HostPort::parse`] reads.
     pub async fn connect(address: &str, options: Options) -> Result<Self, ClientError> {
         Self::connect_with_security(address, options, &Security::default()).await
     }
@@ -48,15 +49,13 @@ impl Connection {
         options: Options,
         security: &Security,
     ) -> Result<Self, ClientError> {
-        let bad_address = || ClientError::BadAddress(address.to_owned());
-        let (host, port) = address.rsplit_once(':').ok_or_else(bad_address)?;
-        let port = port.parse().map_err(|_| bad_address())?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let stream = tokio::time::timeout(options.connect_timeout, net::connect(host, port))
+        let HostPort { host, port } =
+            HostPort::parse(address).ok_or_else(|| ClientError::BadAddress(address.to_owned()))?;
+        let stream = tokio::time::timeout(options.connect_timeout, net::connect(&host, port))
             .await
             .map_err(|_| ClientError::TimedOut)??;
         stream.set_nodelay(true)?;
-        let transport = tokio::time::timeout(options.timeout, Transport::new(stream, host, security.tls.as_ref()))
+        let transport = tokio::time::timeout(options.timeout, Transport::new(stream, &host, security.tls.as_ref()))
             .await
             .map_err(|_| ClientError::TimedOut)??;
         let next_login = security.sasl.clone().map(|config| (Instant::now(), config));
@@ -180,7 +179,7 @@ impl Connection {
             if let Some(length) = self.received.first_chunk::<LENGTH_BYTES>() {
                 // Treat a negative length as one that exceeds the limit.
                 let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-                if length > self.options.max_frame_bytes {
+                if length > self.options.max_frame_bytes || self.received.starts_with(b"HTTP/1.") {
                     if self.transport.is_tls_alert(&self.received) {
                         let cause = "the listener uses TLS; set security.protocol to SSL or SASL_SSL";
                         return Err(ClientError::Authentication(cause.to_owned()));

@@ -21,7 +21,7 @@ pub enum ClientError {
     /// The TLS handshake or the SASL login was refused, by either side. The request was not processed.
     #[error("{0}")]
     Authentication(String),
-    #[error("response of {length} bytes exceeds the limit of {limit}")]
+    #[error("{}", describe_length(*.length, *.limit))]
     AnswerTooLarge { length: usize, limit: usize },
     #[error("response has correlation id {found}, expected {expected}")]
     WrongCorrelation { expected: i32, found: i32 },
@@ -43,7 +43,23 @@ pub enum ClientError {
     UnknownErrorCode(i16),
 }
 
+/// The start of an HTTP response, read as the length of a frame.
+const HTTP_AS_LENGTH: usize = u32::from_be_bytes(*b"HTTP") as usize;
+
+fn describe_length(length: usize, limit: usize) -> String {
+    if length == HTTP_AS_LENGTH {
+        return "the port serves HTTP, not the Kafka protocol; use a port of the broker's `listeners`".to_owned();
+    }
+    format!("response of {length} bytes exceeds the limit of {limit}")
+}
+
 impl ClientError {
+    /// Whether an HTTP server answered in place of a broker.
+    #[must_use]
+    pub const fn is_http_port(&self) -> bool {
+        matches!(self, Self::AnswerTooLarge { length: HTTP_AS_LENGTH, .. })
+    }
+
     /// Whether the same request may succeed later. The outcome of this one may be unknown.
     #[must_use]
     pub const fn is_retriable(&self) -> bool {

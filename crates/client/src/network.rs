@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestResponsePair};
+use vltava_types::HostPort;
 
 use crate::error::check;
 use crate::link::{Link, PendingResponse};
@@ -74,7 +75,7 @@ struct State {
 impl Network {
     /// `bootstrap` lists `host:port` pairs, separated by commas. Connections open on first use.
     pub(crate) fn new(bootstrap: &str, options: Options, security: Security) -> Self {
-        let bootstrap = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty()).map(str::to_owned).collect();
+        let bootstrap = HostPort::normalize_list(bootstrap).collect();
         Self { bootstrap, options, security, state: Arc::default() }
     }
 
@@ -120,6 +121,7 @@ impl Network {
         request: &R,
     ) -> Result<R::Response, ClientError> {
         let mut last_error = ClientError::NoBroker;
+        let mut http_ports = 0;
         let mut attempts = FuturesUnordered::new();
         for peer in self.rotated_peers() {
             let deadline = Instant::now() + self.options.timeout;
@@ -131,7 +133,10 @@ impl Network {
                 match tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await {
                     Ok(Some(Ok(response))) => return Ok(response),
                     Ok(Some(Err(error @ ClientError::Authentication(_)))) => return Err(self.rotate_after(error)),
-                    Ok(Some(Err(error))) => last_error = error,
+                    Ok(Some(Err(error))) => {
+                        http_ports += usize::from(error.is_http_port());
+                        last_error = error;
+                    }
                     Ok(None) | Err(_) => break,
                 }
             }
@@ -141,8 +146,15 @@ impl Network {
             match response {
                 Ok(response) => return Ok(response),
                 Err(error @ ClientError::Authentication(_)) => return Err(error),
-                Err(error) => last_error = error,
+                Err(error) => {
+                    http_ports += usize::from(error.is_http_port());
+                    last_error = error;
+                }
             }
+        }
+        // Producers and consumers retry every other failure in silence. Like a TLS listener, this is a wrong setting.
+        if last_error.is_http_port() && http_ports == self.bootstrap.len() && self.state.lock().addresses.is_empty() {
+            return Err(ClientError::Authentication(last_error.to_string()));
         }
         Err(last_error)
     }

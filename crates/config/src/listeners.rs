@@ -1,8 +1,9 @@
 //! Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
+
+pub use vltava_types::HostPort;
 
 use super::reader::Reader;
 use crate::{BrokerConfig, Roles};
@@ -18,13 +19,6 @@ pub struct Listener {
     /// The address that is advertised to clients or other nodes.
     pub advertised: HostPort,
     pub security_protocol: SecurityProtocol,
-}
-
-/// A host name or address, and a port. IPv6 addresses are held without brackets.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostPort {
-    pub host: String,
-    pub port: u16,
 }
 
 /// How a listener is secured.
@@ -53,65 +47,11 @@ impl SecurityProtocol {
     }
 }
 
-impl HostPort {
-    /// Reads `host:port`, with an IPv6 address in brackets.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        bare_host_port(text)
-    }
-
-    /// The text to bind a socket to: an empty host becomes all interfaces.
-    #[must_use]
-    pub fn bind_address(&self) -> String {
-        if self.host.is_empty() { format!("0.0.0.0:{}", self.port) } else { self.to_string() }
-    }
-
-    /// Whether the host is the wildcard address, which can be bound but not connected to.
-    #[must_use]
-    pub fn is_wildcard(&self) -> bool {
-        matches!(self.host.as_str(), "" | "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0")
-    }
-
-    /// Whether the host always means the machine that looks it up.
-    #[must_use]
-    pub fn is_loopback(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost")
-            || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-    }
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(formatter, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(formatter, "{}:{}", self.host, self.port)
-        }
-    }
-}
-
-/// `host:port`, `:port` or `[v6]:port`. As in Kafka, a leading `NAME://` is skipped.
-pub(super) fn bare_host_port(text: &str) -> Option<HostPort> {
-    let text = text.split_once("://").map_or(text, |(_, address)| address);
-    let (host, port) = text.trim().rsplit_once(':')?;
-    let port = port.parse().ok()?;
-    let host = match host.strip_prefix('[') {
-        Some(rest) => rest.strip_suffix(']')?,
-        None if host.contains(':') && host.parse::<Ipv6Addr>().is_err() => return None,
-        None => host,
-    };
-    Some(HostPort { host: host.to_owned(), port })
-}
-
 /// `NAME://host:port`, in order, each name once. Names are upper-cased as Kafka does.
 pub(super) fn parse_listeners(reader: &mut Reader, property: &str) -> Vec<(String, HostPort)> {
     let mut listeners: Vec<(String, HostPort)> = Vec::new();
     for text in reader.values().list(property) {
-        let parsed = text
-            .split_once("://")
-            .and_then(|(name, address)| Some((name.trim().to_ascii_uppercase(), bare_host_port(address)?)))
-            .filter(|(name, _)| !name.is_empty());
-        match parsed {
+        match HostPort::parse_listener(&text) {
             Some((name, _)) if listeners.iter().any(|(other, _)| *other == name) => {
                 reader.problem(format!("{property} names listener {name} twice"));
             }

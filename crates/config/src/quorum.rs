@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use vltava_types::BrokerId;
 
-use crate::listeners::bare_host_port;
 use crate::reader::Reader;
 use crate::{HostPort, Listener, QuorumSettings, Roles};
 
@@ -13,7 +12,7 @@ pub(super) fn read_voters(reader: &mut Reader) -> BTreeMap<BrokerId, HostPort> {
     for voter in reader.values().list("controller.quorum.voters") {
         let parsed = voter
             .split_once('@')
-            .and_then(|(id, address)| Some((BrokerId(id.trim().parse().ok()?), bare_host_port(address)?)));
+            .and_then(|(id, address)| Some((BrokerId(id.trim().parse().ok()?), HostPort::parse(address)?)));
         match parsed {
             Some((id, address)) => {
                 if voters.insert(id, address).is_some() {
@@ -43,7 +42,7 @@ pub(super) fn read_quorum(
             if without_id.is_some() {
                 reader.warning(format!("controller.quorum.bootstrap.servers has {server:?}; the node id is ignored"));
             }
-            let address = bare_host_port(without_id.unwrap_or(server));
+            let address = HostPort::parse(without_id.unwrap_or(server));
             if address.is_none() {
                 reader.problem(format!("controller.quorum.bootstrap.servers has {server:?}; it is written host:port"));
             }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use vltava_types::BrokerId;
 
 use crate::listeners::{
-    bare_host_port, client_listeners, controller_listener_names, parse_listeners, peer_listener,
-    read_inter_broker_listener, security_protocols,
+    HostPort, client_listeners, controller_listener_names, parse_listeners, peer_listener, read_inter_broker_listener,
+    security_protocols,
 };
 use crate::quorum::{read_quorum, read_voters};
 use crate::reader::Reader;
@@ -100,7 +100,7 @@ fn read_http(reader: &mut Reader) -> Option<HttpListener> {
     let name = "vltava.http.listener";
     let is_default = reader.raw(name).is_none();
     let text = reader.values().text(name)?;
-    let address = bare_host_port(&text);
+    let address = HostPort::parse(&text);
     if address.is_none() {
         reader.problem(format!("{name} is {text:?}; it is written host:port"));
     }

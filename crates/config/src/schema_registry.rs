@@ -1,6 +1,5 @@
 //! Where a broker serves the schema registry, and which client listener secures it.
 
-use crate::listeners::bare_host_port;
 use crate::{BrokerConfig, HostPort, Listener, SecurityProtocol};
 
 const ADDRESS: &str = "vltava.schema.registry.listener";
@@ -20,7 +19,7 @@ impl BrokerConfig {
     pub fn schema_registry(&self) -> Result<Option<SchemaRegistryListener>, String> {
         let Some(text) = self.values().text(ADDRESS).filter(|_| self.roles.broker) else { return Ok(None) };
         // A scheme would suggest that it selects TLS.
-        let address = bare_host_port(&text).filter(|_| !text.contains("://"));
+        let address = HostPort::parse(&text).filter(|_| !text.contains("://"));
         let address = address.ok_or_else(|| format!("{ADDRESS} is {text:?}; it is written host:port"))?;
         let listener = match self.values().text(LISTENER_NAME) {
             Some(name) => Some(

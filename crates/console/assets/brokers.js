@@ -73,8 +73,8 @@ function brokerConfigsTab(view) {
       broker: `Broker ${id} will use the cluster's value, or else that of its properties file or the default.`,
       cluster: "Every broker without a value of its own will use that of its properties file, or the default.",
     },
-    fields: ({ source }) =>
-      field("Applies to", select({ name: "scope" }, [["broker", `Broker ${id}`], ["cluster", "All brokers"]], source),
+    fields: ({ source, scopes }) =>
+      field("Applies to", select({ name: "scope" }, scopes.map((scope) => [scope, scope === "broker" ? `Broker ${id}` : "All brokers"]), source),
         "A broker's own value overrides the one for all."),
   });
 }

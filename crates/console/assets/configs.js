@@ -48,9 +48,11 @@ export function configsTab(view, { load, change, resets, fields }) {
       ],
       Value: ({ value, sensitive }) => (sensitive ? h("em.muted", "hidden") : value ? h("code", value) : null),
       Source: ({ source }) => badge(source, source in resets && "accent"),
-      "#": (config) => h("span.row.actions",
+      "#": (config) => h("span.row.actions", config.scopes && [
         config.source in resets && changeButton("Reset", () => reset(config), { "aria-label": `Reset ${config.name}` }),
-        !config.read_only && changeButton("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` })),
+        !config.read_only && config.scopes.length > 0 &&
+          changeButton("Edit", () => edit(config), { "aria-label": `Edit ${config.name}` }),
+      ]),
     }, "No config matches."));
   });
   return [h("div.row", filter(view, "Filter configs", list.refresh)), list];

@@ -1,7 +1,8 @@
 // Groups: the list, one group's members and lag, and resetting its offsets.
 
 import { get, post } from "./api.js";
-import { h, render } from "./dom.js";
+import { offered, previewDialog } from "./changes.js";
+import { h } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some } from "./format.js";
 import { parseTime, timeField } from "./times.js";
 import {
@@ -9,16 +10,16 @@ import {
   select, stateBadge, table, tile, toast, topicLink,
 } from "./widgets.js";
 
-const TARGETS = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"], ["shift", "Shift by"]];
+export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset", "An offset"], ["time", "A time"]];
 
 export function groupsPage(view) {
   const list = live(view, 2000, async () => {
     const { q = "", page } = view.parameters;
     const found = await get("groups", { q, page: page || 0 }, view.signal);
     return [found.warnings.map((warning) => notice(warning)), h("div.card", table(found.groups, {
-      Name: (group) => groupLink(group.name),
+      Name: (group) => groupLink(group),
       State: (group) => stateBadge(group.state),
-      Protocol: (group) => group.protocol,
+      Kind: (group) => group.kind,
       Topics: (group) => some(group.topics) || UNKNOWN,
       Coordinator: (group) => brokerChip(group.coordinator),
       "#Lag in records": (group) => count(group.lag),
@@ -30,19 +31,24 @@ export function groupsPage(view) {
 
 export function groupPage(view) {
   const name = view.parameters.name ?? "";
-  let topics = [];
+  const actions = offered(view, "group", name, (offers, group) => group && [
+    offers.delete && changeButton("Delete group", () => deleteGroup(name), { class: "danger", ...whileEmpty(group) }),
+    offers.reset && group.has_offsets && group.topics.length > 0 &&
+      changeButton("Reset offsets", () => resetOffsets(name, group.topics, content.refresh), { class: "primary", ...whileEmpty(group) }),
+  ]);
   const content = live(view, 1500, async () => {
     const { group, coordinator, partitions, lag, lag_ms } = await get("group", { name }, view.signal);
-    topics = [...new Set(partitions.map((row) => row.topic))];
+    if (group.kind === "share") location.replace(href("queue", { name }));
+    actions.update({ ...group, topics: [...new Set(partitions.map((row) => row.topic))] });
     const unread = ({ topic, partition, offset }) =>
       href("topic", { name: topic, partition: String(partition), from: "offset", at: offset });
     return [
       h("div.tiles",
         tile("State", group.state, `coordinated by broker ${coordinator}`),
-        tile("Members", count(group.members.length), [group.protocol, group.assignor].filter(Boolean).join(", ")),
-        tile("Lag in records", count(lag), `in ${plural(partitions.length, "partition")}`),
-        tile("Lag in time", duration(lag_ms), "age of the oldest unread record")),
-      card("Offsets", pagedTable(view, content.refresh, partitions, {
+        tile("Members", count(group.members.length), [group.kind, group.assignor].filter(Boolean).join(", ")),
+        group.has_offsets && tile("Lag in records", count(lag), `in ${plural(partitions.length, "partition")}`),
+        group.has_offsets && tile("Lag in time", duration(lag_ms), "age of the oldest unread record")),
+      group.has_offsets && card("Offsets", pagedTable(view, content.refresh, partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
         "#Committed": (row) => row.offset && h("a", { href: unread(row), title: "Read from here" }, count(row.offset)),
@@ -61,62 +67,58 @@ export function groupPage(view) {
       }, "The group has no members.")),
     ];
   });
-  const actions = [
-    changeButton("Delete group", () => deleteGroup(name), { class: "danger" }),
-    changeButton("Reset offsets", () => resetOffsets(name, topics, content.refresh), { class: "primary" }),
-  ];
   return [heading(name, { parent: "Groups", actions }), content];
 }
 
-/** The first submit previews. The second commits the previewed offsets, unless the form changed in between. */
-function resetOffsets(name, topics, refresh) {
-  const preview = h("div.preview");
-  const number = field("Number", h("input", { name: "number", placeholder: "A negative shift goes back" }));
-  const moment = timeField();
-  let [previewed, edits] = [null, 0];
-  const target = (values) => {
-    if (values.to === "time") return parseTime(values.time);
-    return number.hidden ? undefined : integer(values.number, values.to);
+/** The attributes of a button whose change the coordinator refuses while the group has members. */
+export function whileEmpty({ members }) {
+  return members.length > 0 && { disabled: true, title: "Stop its members first" };
+}
+
+/** The fields for the offset or time that the control `to` asks for. `read` gives the position as the API takes it. */
+export function positionFields() {
+  const [number, moment] = [field("Number", h("input", { name: "number" })), timeField()];
+  number.hidden = moment.hidden = true;
+  return {
+    content: [number, moment],
+    adjust: (controls) => {
+      const to = controls.to.value;
+      [number.hidden, moment.hidden] = [!["offset", "shift"].includes(to), to !== "time"];
+      controls.number.placeholder = to === "shift" ? "A negative shift goes back" : "";
+    },
+    read: ({ to, ...values }) =>
+      ({ to, value: to === "time" ? parseTime(values.time) : number.hidden ? undefined : integer(values.number, to) }),
   };
-  const form = dialog({
+}
+
+/** Commits the previewed offsets of a group or a queue. */
+export function resetOffsets(name, topics, refresh, note) {
+  const position = positionFields();
+  previewDialog({
     title: `Reset the offsets of ${name}`,
-    action: "Preview",
+    action: "Reset offsets",
     content: [
+      note && h("p", note),
       h("div.columns",
         field("Topic", select({ name: "topic" }, [["", "All with offsets"], ...topics])),
-        field("Reset to", select({ name: "to" }, TARGETS))),
-      number, moment, preview,
+        field("Reset to", select({ name: "to" }, [...PLACES, ["shift", "Shift by"]]))),
+      position.content,
     ],
-    submit: async (values) => {
-      if (previewed) {
-        await post("group/reset", { name, offsets: previewed.map((row) => [row.topic, row.partition, row.new]) });
-        toast(`Reset the offsets of ${plural(previewed.length, "partition")}.`);
-        return refresh();
-      }
-      const asked = edits;
-      const { partitions } = await post("group/preview", { name, topic: values.topic || null, to: values.to, value: target(values) });
-      if (asked === edits) showPreview(partitions);
-      return false;
-    },
-  });
-  const showPreview = (rows) => {
-    previewed = rows;
-    form.querySelector(".primary").textContent = rows ? "Reset offsets" : "Preview";
-    number.hidden = !["offset", "shift"].includes(form.elements.to.value);
-    moment.hidden = form.elements.to.value !== "time";
-    render(preview, rows && table(rows, {
+    adjust: position.adjust,
+    preview: (values) => post("group/preview", { name, topic: values.topic || null, ...position.read(values) }),
+    show: ({ partitions, warnings }) => [warnings.map((warning) => notice(warning)), h("div.preview", table(partitions, {
       Partition: (row) => `${row.topic}-${row.partition}`,
       "#Now": (row) => count(row.old),
       "#New": (row) => h("strong", count(row.new)),
       "#Change": (row) => row.old && (BigInt(row.new) - BigInt(row.old)).toLocaleString("en-US", { signDisplay: "exceptZero" }),
       "#New lag": (row) => count(BigInt(row.end) - BigInt(row.new)),
-    }, "Nothing would change."));
-  };
-  form.oninput = () => {
-    edits++;
-    showPreview(null);
-  };
-  showPreview(null);
+    }, "Nothing would change."))],
+    apply: async (_, { partitions }) => {
+      await post("group/reset", { name, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
+      toast(`Reset the offsets of ${plural(partitions.length, "partition")}.`);
+      await refresh();
+    },
+  });
 }
 
 function deleteGroup(name) {

@@ -5,10 +5,11 @@ import { brokerPage, brokersPage } from "./brokers.js";
 import { connectPage } from "./connect.js";
 import { connectorPage } from "./connector.js";
 import { h, render } from "./dom.js";
+import { Findings, findingsPage, healthBadge } from "./findings.js";
 import { sentence } from "./format.js";
 import { groupPage, groupsPage } from "./groups.js";
 import { loginPage, standalone } from "./login.js";
-import { mirrorsPage } from "./mirrors.js";
+import { mirrorPage, mirrorsPage } from "./mirrors.js";
 import { Monitor } from "./monitor.js";
 import { overviewPage } from "./overview.js";
 import { queuePage, queuesPage } from "./queues.js";
@@ -27,6 +28,7 @@ const QUORUM_LOST = "The metadata quorum is lost: a majority of its voters is do
 /** By path: the navigation entry and the page. */
 const ROUTES = new Map([
   ["", ["Overview", overviewPage]],
+  ["findings", ["Findings", findingsPage]],
   ["brokers", ["Brokers", brokersPage]],
   ["broker", ["Brokers", brokerPage]],
   ["topics", ["Topics", topicsPage]],
@@ -42,6 +44,7 @@ const ROUTES = new Map([
   ["connect", ["Connect", connectPage]],
   ["connector", ["Connect", connectorPage]],
   ["mirrors", ["Mirrors", mirrorsPage]],
+  ["mirror", ["Mirrors", mirrorPage]],
 ]);
 const NOT_FOUND = [null, () => [heading("Not found"), h("p.empty", "The console has no such page.")]];
 
@@ -74,7 +77,7 @@ async function start() {
 function shell(session) {
   const [navigation, health, banner] = [h("nav", { "aria-label": "Main" }), h("div.badges"), h("div")];
   const main = h("main.stack", { tabindex: -1 });
-  const monitor = new Monitor();
+  const [monitor, findings] = [new Monitor(), new Findings()];
   let page = new AbortController();
   setReadOnly(session.read_only);
 
@@ -90,9 +93,10 @@ function shell(session) {
     button("Skip to content", () => main.focus(), { class: "skip" }),
     h("div.shell", h("aside", brand, health, navigation, footer), h("div.content", banner, main)));
 
+  const showHealth = () => render(health, healthBadge(findings), session.read_only && badge("Read-only"));
+  findings.addEventListener("change", showHealth);
+  monitor.addEventListener("event", () => findings.refresh());
   monitor.addEventListener("change", () => {
-    const { text, tone } = monitor.health();
-    render(health, badge(text, `health ${tone}`), session.read_only && badge("Read-only"));
     const noContact = monitor.error && `${sentence(monitor.error.message)} This page shows old data and keeps trying.`;
     const message = [monitor.isQuorumLost && QUORUM_LOST, noContact].filter(Boolean).join(" ");
     main.classList.toggle("stale", monitor.isQuorumLost);
@@ -110,7 +114,7 @@ function shell(session) {
       h("a", { href: href(target), "aria-current": name === section && "page" }, name)));
     const parameters = Object.fromEntries(new URLSearchParams(query));
     monitor.setDetailed(open === overviewPage);
-    main.replaceChildren(h("div.stack", open({ path, parameters, signal: page.signal, monitor })));
+    main.replaceChildren(h("div.stack", open({ path, parameters, signal: page.signal, monitor, findings })));
   };
   addEventListener("hashchange", () => {
     route();
@@ -122,7 +126,9 @@ function shell(session) {
     if (session.user) location.reload();
   }, { once: true });
   route();
+  showHealth();
   monitor.run();
+  findings.run();
 }
 
 function switchTheme() {

@@ -1,17 +1,25 @@
 // The mirrors of other clusters, and their lag.
-import { get } from "./api.js";
+
+import { get, post } from "./api.js";
+import { jobCard, offered, verbatim } from "./changes.js";
 import { h } from "./dom.js";
-import { UNKNOWN, count, duration } from "./format.js";
-import { badge, card, heading, live, notice, pagedTable, table, topicLink } from "./widgets.js";
+import { UNKNOWN, bytes, count, duration, plural, sentence } from "./format.js";
+import { createMirror, deleteMirror, promoteMirror, updateMirror, verifyMirror } from "./mirror-forms.js";
+import { badge, card, changeButton, heading, href, live, notice, pagedTable, table, tile, toast, topicLink } from "./widgets.js";
 
 const TONES = { "caught up": "good", promoted: "good", paused: "warn", promoting: "warn", failing: "bad", offline: "bad", stopped: "bad" };
 
 const LAG_COLUMNS = {
   State: ({ lag, state = lag.state }) => badge(state, TONES[state] ?? "accent"),
   "#Records behind": ({ lag }) => count(lag.records),
-  "#Time behind": ({ lag }) => (lag.ms === null ? UNKNOWN : duration(lag.ms)),
-  Copied: ({ name, lag }) => (lag.percent === null ? UNKNOWN
+  "#Time behind": ({ lag }) => duration(lag.ms),
+  Copied: ({ name, lag }) => (lag.percent == null ? UNKNOWN
     : h("span.row", h("progress", { max: 100, value: lag.percent, "aria-label": `Copied of ${name}` }), `${lag.percent} %`)),
+};
+
+const JOB_RESULTS = {
+  verification: ({ equal, records }) => h("p", `Equal on both sides: ${plural(equal, "partition")} with ${plural(records, "record")}.`),
+  promotion: ({ topics, groups }) => h("p", `Now writable: ${plural(topics, "topic")}, with the last offsets of ${plural(groups, "group")}.`),
 };
 
 export function mirrorsPage(view) {
@@ -23,11 +31,11 @@ export function mirrorsPage(view) {
       notices("problems", "bad"),
       notices("warnings", "warn"),
       h("div.card", table(mirrors, {
-        Mirror: ({ name }) => h("span.name", name),
+        Mirror: ({ name }) => h("a.name", { href: href("mirror", { name }) }, name),
         Source: ({ source }) => source,
         "#Promoted topics": ({ promoted }) => count(promoted),
         ...LAG_COLUMNS,
-      }, "No other cluster is mirrored. Start with: vltava mirror create")),
+      }, "No other cluster is mirrored.")),
       topics.length > 0 && card("Read-only topics", pagedTable(view, list.refresh, topics, {
         Topic: ({ name }) => topicLink(name),
         Mirror: ({ mirror }) => mirror,
@@ -36,5 +44,59 @@ export function mirrorsPage(view) {
       })),
     ];
   });
-  return [heading("Mirrors"), list];
+  const actions = offered(view, "cluster", "", ({ alter }) => alter && changeButton("Create mirror", createMirror, { class: "primary" }));
+  return [heading("Mirrors", { actions }), list];
+}
+
+export function mirrorPage(view) {
+  const name = view.parameters.name ?? "";
+  const actions = offered(view, "cluster", "", ({ alter }, mirror) => alter && mirror && buttons(name, mirror, content.refresh));
+  const content = live(view, 1000, async () => {
+    const mirror = await get("mirror", { name }, view.signal);
+    const { state, lag } = mirror;
+    actions.update(mirror);
+    return [
+      mirror.problems.map((text) => verbatim(text, "bad")),
+      mirror.warnings.map((text) => verbatim(text, "warn")),
+      h("div.tiles", tile("State", state, plural(mirror.read_only_topics, "read-only topic"), TONES[state] === "bad" && "bad"),
+        !mirror.is_finished && [
+          tile("Records behind", count(lag.records)),
+          tile("Time behind", duration(lag.ms)),
+          tile("Group offsets", duration(mirror.offsets_age_ms), "since they were read"),
+        ]),
+      mirror.jobs.map((job) => jobCard(`Your last ${job.kind}`, job, JOB_RESULTS[job.kind])),
+      card("Settings", table([mirror.settings], {
+        Source: () => mirror.source,
+        Topics: ({ topics }) => h("code", topics),
+        "Left out": ({ exclude }) => (exclude ? h("code", exclude) : "none"),
+        Throttle: ({ throttle }) => (Number(throttle) ? `${bytes(throttle)}/s` : "none"),
+        "Also follows": ({ acls, quotas }) => [acls && "ACLs", quotas && "quotas"].filter(Boolean).join(", ") || "nothing",
+      })),
+      card("Partitions", pagedTable(view, content.refresh, mirror.partitions, {
+        Topic: (row) => topicLink(row.name),
+        "#Partition": (row) => row.partition,
+        "#Copied up to": (row) => count(row.end),
+        ...LAG_COLUMNS,
+      }, "The mirror has no topics.")),
+    ];
+  });
+  return [heading(name, { parent: "Mirrors", actions }), content];
+}
+
+function buttons(name, mirror, refresh) {
+  const offer = (label, act, attributes) => changeButton(label, () => act(name, mirror, refresh), { "data-key": label, ...attributes });
+  const now = (path) => () => post(path, { name }).then(refresh, (error) => toast(sentence(error.message)));
+  const isRunning = (kind) => mirror.jobs.some((job) => job.kind === kind && !job.result && !job.error);
+  const isHalted = mirror.is_paused || mirror.partitions.some(({ lag }) => ["stopped", "promoting"].includes(lag.state));
+  const hasCopies = mirror.read_only_topics > 0;
+  return [
+    !hasCopies && offer("Delete mirror", deleteMirror, { class: "danger" }),
+    !mirror.is_finished && !isRunning("promotion") && [
+      !mirror.is_paused && offer("Pause", now("mirror/pause")),
+      isHalted && offer("Resume", now("mirror/resume")),
+      offer("Configure", updateMirror),
+      hasCopies && offer("Verify", verifyMirror, { disabled: isRunning("verification") }),
+      mirror.partitions.length > 0 && offer("Promote", promoteMirror, { class: "primary" }),
+    ],
+  ];
 }

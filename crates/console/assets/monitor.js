@@ -1,7 +1,7 @@
 // Samples the cluster while the tab is visible, and derives the timeline and the rates from successive samples.
 
 import { get, nodeHasLostQuorum, pause } from "./api.js";
-import { plural, some } from "./format.js";
+import { some } from "./format.js";
 
 const DETAILED_MS = 400;
 const BACKGROUND_MS = 3000;
@@ -11,7 +11,7 @@ const MAX_EVENTS = 200;
 /** The time that the charts cover. */
 export const HISTORY_SECONDS = 300;
 
-/** Emits "change" after each sample of the cluster, and "throughput" after each sample of the logs. */
+/** Emits "change" after each sample of the cluster, "throughput" after each of the logs, and "event" for the timeline. */
 export class Monitor extends EventTarget {
   cluster = null;
   error = null;
@@ -50,17 +50,6 @@ export class Monitor extends EventTarget {
     }
   }
 
-  health() {
-    if (this.isQuorumLost) return { text: "Quorum lost", tone: "bad" };
-    if (this.error) return { text: "No contact", tone: "bad" };
-    const { brokers, offline, underReplicated } = this.cluster;
-    const down = brokers.filter((broker) => !broker.live).length;
-    if (offline) return { text: `${plural(offline, "partition")} offline`, tone: "bad" };
-    if (down) return { text: `${plural(down, "broker")} down`, tone: "warn" };
-    if (underReplicated) return { text: "Under-replicated", tone: "warn" };
-    return { text: "Healthy", tone: "good" };
-  }
-
   #accept(sample) {
     const before = this.cluster;
     const cluster = { ...before, ...sample, ...(sample.topics ? summarize(sample.topics) : { topics: before.topics }) };
@@ -85,6 +74,7 @@ export class Monitor extends EventTarget {
 
   #note(tone, text) {
     this.events = [{ id: ++this.#eventCount, time: Date.now(), tone, text }, ...this.events.slice(0, MAX_EVENTS - 1)];
+    if (tone) this.dispatchEvent(new Event("event"));
   }
 
   async #sampleThroughput() {

@@ -3,6 +3,7 @@
 import { brokerTable } from "./brokers.js";
 import { chart } from "./chart.js";
 import { h, render } from "./dom.js";
+import { worstFinding } from "./findings.js";
 import { UNKNOWN, bytes, compact, count, plural, time } from "./format.js";
 import { brokerColor, card, heading, href, tile, topicLink } from "./widgets.js";
 
@@ -11,8 +12,9 @@ const MAX_MAP_PARTITIONS = 64;
 const POWERS_OF_TWO = Array.from({ length: 44 }, (_, power) => 2 ** power);
 
 export function overviewPage(view) {
-  const { monitor, signal } = view;
+  const { monitor, findings, signal } = view;
   const [identity, tiles, brokers, leaders] = [h("span.muted"), h("div.tiles"), h("div"), h("div")];
+  const worst = h("div");
   const timeline = h("ol.timeline", { tabindex: 0, "aria-label": "Events, newest first" });
   const [records, volume] = [chart(view, compact), chart(view, bytes, POWERS_OF_TWO)];
   const volumeCard = card("Bytes written per second", volume);
@@ -24,12 +26,13 @@ export function overviewPage(view) {
 
   const showCluster = () => {
     const { cluster } = monitor;
+    render(worst, worstFinding(findings));
     body.hidden = !cluster;
     if (!cluster) return;
     body.classList.toggle("stale", monitor.error != null);
     volumeCard.hidden = !cluster.may_describe;
     render(identity, "Cluster ", h("code", cluster.id));
-    render(tiles, summary(cluster, monitor.isQuorumLost));
+    render(tiles, summary(cluster, monitor.isQuorumLost, findings));
     render(brokers, brokerTable(monitor, { "#Stored": ({ id }) => bytes(monitor.stored[id]) }));
     render(leaders, leaderMap(cluster));
     render(timeline, monitor.events.map(({ time: at, tone, text }) =>
@@ -42,25 +45,26 @@ export function overviewPage(view) {
     volume.show(ids, monitor.rates.map((point) => [point.time, point.bytes]));
   };
   monitor.addEventListener("change", showCluster, { signal });
+  findings.addEventListener("change", showCluster, { signal });
   monitor.addEventListener("throughput", showRates, { signal });
   showCluster();
   requestAnimationFrame(() => signal.aborted || showRates());
-  return [heading("Overview", { actions: identity }), body];
+  return [heading("Overview", { actions: identity }), worst, body];
 }
 
-function summary({ brokers, quorum, may_describe, topics, partitions, underReplicated, offline }, isQuorumLost) {
+function summary({ brokers, quorum, may_describe, topics, partitions, underReplicated, offline }, isQuorumLost, findings) {
   const live = brokers.filter((broker) => broker.live).length;
   const internal = [...topics.values()].filter((topic) => topic.internal).length;
   const term = quorum ? `term ${quorum.term}` : may_describe ? "no answer yet" : "not authorized";
   // Only the controller notices a failure, so without it these figures would go on saying that all is well.
   const status = (label, ...known) => (isQuorumLost ? tile(label, UNKNOWN, "unknown") : tile(label, ...known));
   return [
-    status("Brokers", `${live} of ${brokers.length}`, "up", live < brokers.length && "warn"),
+    status("Brokers", `${live} of ${brokers.length}`, "up", live < brokers.length && findings.toneOf("brokers")),
     isQuorumLost ? tile("Controller", "None", "quorum lost", "bad") : tile("Controller", quorum ? `Node ${quorum.leader}` : UNKNOWN, term),
     tile("Topics", count(topics.size - internal), `and ${internal} internal`),
     tile("Partitions", count(partitions), "in all topics"),
-    status("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && "warn"),
-    status("Offline", count(offline), "partitions", offline > 0 && "bad"),
+    status("Under-replicated", count(underReplicated), "partitions", underReplicated > 0 && findings.toneOf("partitions")),
+    status("Offline", count(offline), "partitions", offline > 0 && findings.toneOf("partitions")),
   ];
 }
 

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { isJson, toBase64 } from "./payload.js";
 import { dialog, field, pairs, select, toast } from "./widgets.js";
 
-export function produceRecord(topic, produced) {
+export function produceRecord(topic, { needs_keys }, produced) {
   const formats = [["text", "Text"], ["json", "JSON"], ["hex", "Hex"], ["schema", "JSON, encoded with a schema"]];
   const [keySchema, valueSchema] = [h("div.stack", { hidden: true }), h("div.stack", { hidden: true })];
   const offerSchema = (element, part) => (event) => {
@@ -17,7 +17,7 @@ export function produceRecord(topic, produced) {
     action: "Produce",
     content: [
       h("div.columns",
-        field("Key", h("input", { name: "key", placeholder: "null" })),
+        field("Key", h("input", { name: "key", required: needs_keys, placeholder: needs_keys ? "Needed for compaction" : "null" })),
         field("Key format", select({ name: "keyFormat", onchange: offerSchema(keySchema, "key") }, formats))),
       keySchema,
       field("Value", h("textarea", { name: "value", rows: 7, spellcheck: "false" })),

@@ -1,9 +1,12 @@
 // Queues (share groups): their records by state, their members and their settings.
 
 import { get } from "./api.js";
+import { jobCard, offered } from "./changes.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some } from "./format.js";
-import { card, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
+import { resetOffsets, whileEmpty } from "./groups.js";
+import { DEAD_LETTER_TOPIC, configureQueue, createQueue, deleteQueue, redrive, redriveTable } from "./queue-forms.js";
+import { card, changeButton, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
 
 const oldest = (counts) => (counts?.is_empty ? "none" : duration(counts?.oldest_ms));
 
@@ -28,19 +31,34 @@ export function queuesPage(view) {
         Topics: ({ topics }) => some(topics) || UNKNOWN,
         "#Members": ({ members }) => count(members),
         ...COUNT_COLUMNS,
-      }, q ? "No queue matches." : "There are no queues yet. Start with: vltava queues create"), pager(view, found.page, list.refresh)),
+      }, q ? "No queue matches." : "There are no queues yet."), pager(view, found.page, list.refresh)),
     ];
   });
-  return [heading("Queues"), h("div.row", filter(view, "Filter queues", list.refresh)), list];
+  const actions = changeButton("Create queue", createQueue, { class: "primary" });
+  return [heading("Queues", { actions }), h("div.row", filter(view, "Filter queues", list.refresh)), list];
 }
 
 export function queuePage(view) {
   const name = view.parameters.name ?? "";
   const unfinished = ({ topic, partition, start }) =>
     href("topic", { name: topic, partition: String(partition), from: "offset", at: start });
+  let configs = {};
+  const actions = offered(view, "group", name, (offers, queue) => queue && [
+    offers.delete && changeButton("Delete queue", () => deleteQueue(name, queue), { class: "danger", ...whileEmpty(queue) }),
+    offers.reset && queue.topics.length > 0 && changeButton("Reset offsets",
+      () => resetOffsets(name, queue.topics, content.refresh, "The queue also forgets its delivery counts."), { ...whileEmpty(queue) }),
+    offers.configure && changeButton("Configure", () => configureQueue(name, configs, settings.firstChild.refresh)),
+    offers.redrive && (Number(queue.counts?.dead) > 0 || Boolean(configs[DEAD_LETTER_TOPIC])) &&
+      changeButton("Redrive", () => redrive(name, configs[DEAD_LETTER_TOPIC], content.refresh), { class: "primary" }),
+  ]);
+  const loadSettings = async () => {
+    configs = await get("queue/configs", { name }, view.signal);
+    return settingsCard(configs);
+  };
   const content = live(view, 1500, async () => {
-    const { counts, problems, partitions, members } = await get("queue", { name }, view.signal);
-    if (!settings.hasChildNodes()) settings.append(live(view, 5000, () => settingsCard(view, name)));
+    const { counts, problems, partitions, members, jobs } = await get("queue", { name }, view.signal);
+    if (!settings.hasChildNodes()) settings.append(live(view, 5000, loadSettings));
+    actions.update({ counts, members, topics: [...new Set(partitions.map((row) => row.topic))] });
     return [
       notices({ name, counts, problems }),
       h("div.tiles",
@@ -49,6 +67,7 @@ export function queuePage(view) {
         tile("Delayed", count(counts?.delayed), "in their back-off"),
         tile("Dead", count(counts?.dead), counts && `${count(counts.dead_pending)} more pending`, problems.length > 0 && "bad"),
         tile("Oldest", oldest(counts), "unfinished record")),
+      jobs.map((job) => jobCard("Your last redrive", job, (result) => redriveTable(result, "Sent"))),
       card("Partitions", pagedTable(view, content.refresh, partitions, {
         Topic: (row) => topicLink(row.topic),
         "#Partition": (row) => row.partition,
@@ -66,12 +85,11 @@ export function queuePage(view) {
   });
   // Brokers describe the default configs for any name, so these wait until the queue is known to exist.
   const settings = h("div");
-  return [heading(name, { parent: "Queues" }), content, settings];
+  return [heading(name, { parent: "Queues", actions }), content, settings];
 }
 
-async function settingsCard(view, name) {
-  const configs = await get("queue/configs", { name }, view.signal);
-  const [topic, backoff] = [configs["errors.deadletterqueue.topic.name"], configs["vltava.share.redelivery.backoff.ms"]];
+function settingsCard(configs) {
+  const [topic, backoff] = [configs[DEAD_LETTER_TOPIC], configs["vltava.share.redelivery.backoff.ms"]];
   const first = Number(backoff) < 1000 ? `${backoff} ms` : duration(backoff);
   return card("Settings", table([configs], {
     "Delivery limit": () => configs["share.delivery.count.limit"],

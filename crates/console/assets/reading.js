@@ -94,6 +94,8 @@ class Reading {
   wasCancelled = false;
   total = null;
   remaining = null;
+  /** Those that every response has given. */
+  filterWarnings = null;
   #pages;
   #from;
   #controller = null;
@@ -141,7 +143,7 @@ class Reading {
 
   /** One response. Records count only with the cursor that follows them, so continuing neither skips nor repeats any. */
   async #read(signal) {
-    const { scanned, matched, cursor } = this;
+    const { scanned, matched, cursor, filterWarnings } = this;
     const { query, isTail } = this.#pages;
     const limit = isTail ? MAX_TAIL : PAGE - this.records.length;
     const value = this.#from === query.from ? query.value : undefined;
@@ -157,6 +159,7 @@ class Reading {
         [this.scanned, this.matched] = [scanned + line.progress.scanned, matched + line.progress.matched];
         [this.cursor, this.isFull, this.remaining] = [cursor, full && cursor != null, BigInt(remaining)];
         [this.isFinished, this.error] = [cursor == null, null];
+        if (line.progress.scanned) this.filterWarnings = line.progress.filter_warnings.filter((text) => filterWarnings?.includes(text) ?? true);
         this.total ??= this.remaining;
         this.#add(arrived.splice(0));
         this.#changed();

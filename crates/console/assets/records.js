@@ -9,8 +9,8 @@ import { parseTime, timeField } from "./times.js";
 import { badge, button, checkbox, failure, field, href, integer, notice, remember, select, toast } from "./widgets.js";
 
 const ORIGINS = [["", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"], ["tail", "Live tail"]];
-const FILTER_HELP = `Fields: key, value.customer.id, value.items[0], value.items[*].sku, value["a.b"], headers.name
-Tests: =, !=, <, <=, >, >=, contains, exists
+const FILTER_HELP = `Fields: customer.id, key, value.customer.id, value.items[0], value.items[*].sku, value["a.b"], headers.name
+Tests: =, !=, <, <=, >, >=, ~, contains, exists
 Combine with and, or, not and parentheses.`;
 
 export function recordsTab(view) {
@@ -24,7 +24,8 @@ export function recordsTab(view) {
     render(status, statusLine(pages));
     render(steps, !pages.isTail && [step("Previous page", -1), step("Next page", 1)]);
     render(problems, pages.current.error && failure(pages.current.error), unavailable.length > 0 &&
-      notice(`records are missing: no leader answers for partition ${some(unavailable)}`), pages.warning && notice(pages.warning));
+      notice(`records are missing: no leader answers for partition ${some(unavailable)}`), pages.warning && notice(pages.warning),
+      !pages.current.matched && pages.current.filterWarnings?.map((text) => notice(text)));
     render(list, recordTable(pages, parameters, opened, show));
   };
   // A disabled button would lose the keyboard's focus while a page loads.
@@ -168,7 +169,7 @@ function details(pages, record, format, show) {
   const { partition, offset } = record;
   const part = (name, content) => h("section", { "aria-label": name },
     h("h3", name, content && h("span.muted", ` ${bytes(content.size)}`)), h("pre", { tabindex: 0 }, expanded(content, format)),
-    schemaNote(content?.schema));
+    content?.schema?.id && schemaNote(content.schema));
   const whole = (content) => preview(content, format === "hex" ? format : "", Infinity);
   const headers = record.headers.map(([name, value]) => [h("dt", preview(name, "", Infinity)), h("dd", whole(value))]);
   const load = () => pages.complete(record).then(show, (error) => toast(sentence(error.message)));

@@ -1,29 +1,38 @@
 // The subjects of the schema registry, and one subject's versions with their differences.
 
 import { get } from "./api.js";
-import { h } from "./dom.js";
+import { offered } from "./changes.js";
+import { h, render } from "./dom.js";
 import { count, sentence } from "./format.js";
-import { badge, card, field, filter, heading, href, live, pager, remember, select, table, tile } from "./widgets.js";
+import { FORMAT_NAMES, deleteSchemas, findSchema, registerSchema, setCompatibility } from "./schema-forms.js";
+import {
+  badge, button, card, changeButton, checkbox, field, filter, heading, href, live, notice, pager, remember, select, table, tile,
+} from "./widgets.js";
 
-const FORMAT_NAMES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 const RUN_TAGS = { "+": "ins", "-": "del", " ": "span" };
 const REFRESH_MS = 5000;
 const CONTEXT_LINES = 10;
 
-const subjectLink = (name, version) => h("a.name", { href: href("subject", { name, version }) }, name);
+const subjectLink = (name, version, deleted) => h("a.name", { href: href("subject", { name, version, deleted }) }, name);
 
 export function schemasPage(view) {
+  const actions = offered(view, "cluster", "", ({ configure }, found) => found && [
+    button("Find by id", findSchema),
+    configure && found.offers.change && changeButton("Default compatibility", () => setCompatibility(null, found.compatibility, list.refresh)),
+    found.offers.register && changeButton("Register schema", () => registerSchema({}, (name) => location.assign(href("subject", { name }))), { class: "primary" }),
+  ]);
   const list = live(view, REFRESH_MS, async () => {
-    const { q = "", page } = view.parameters;
-    const found = await get("subjects", { q, page: page || 0 }, view.signal);
+    const { q = "", page, deleted } = view.parameters;
+    const found = await get("subjects", { q, page: page || 0, deleted: Boolean(deleted) }, view.signal);
+    actions.update(found);
     return h("div.card", table(found.subjects, {
-      Subject: ({ name }) => subjectLink(name),
+      Subject: (row) => h("span.row", subjectLink(row.name, null, deleted), row.deleted && badge("deleted", "warn")),
       Format: ({ format }) => FORMAT_NAMES[format],
       "#Latest version": ({ version }) => version,
       "#Schema id": ({ id }) => id,
     }, q ? "No subject matches." : "There are no schemas yet."), pager(view, found.page, list.refresh));
   });
-  return [heading("Schemas"), h("div.row.gaps", filter(view, "Filter subjects", list.refresh)), list];
+  return [heading("Schemas", { actions }), h("div.row.gaps", filter(view, "Filter subjects", list.refresh), showDeleted(view, list.refresh)), list];
 }
 
 export function subjectPage(view) {
@@ -32,23 +41,26 @@ export function subjectPage(view) {
     remember(view, changes);
     content.refresh();
   };
+  const actions = h("div.offered");
   const content = live(view, REFRESH_MS, async () => {
-    const { version, base } = view.parameters;
-    const query = { name, ...(version && version !== "latest" && { version }), ...(base && { base }) };
+    const { version, base, deleted } = view.parameters;
+    const query = { name, deleted: Boolean(deleted), ...(version && version !== "latest" && { version }), ...(base && { base }) };
     const found = await get("subject", query, view.signal);
+    render(actions, subjectButtons({ name, ...found }, () => choose({ version: null, base: null })));
     const isUnchanged = found.base && found.runs.every(([sign]) => sign === " ");
     const title = found.base ? `Changes from version ${found.base} to ${found.version}` : `Version ${found.version}`;
     return [
       h("div.tiles", tile("Format", FORMAT_NAMES[found.format]), tile("Schema id", found.id),
         tile("Versions", count(found.versions.length)), tile("Compatibility", found.compatibility.replace("_", " "))),
       versionChoice(found, choose),
+      found.deleted && notice(`version ${found.version} is soft-deleted; its records can still be decoded`),
       isUnchanged && h("p.muted", "The texts are equal. The versions can differ in references, metadata or rules."),
       card(title, h("pre.document.diff", { tabindex: 0 }, found.runs.map(([sign, text]) =>
         h(RUN_TAGS[sign], found.base ? folded(sign, text).replace(/[^\n]*\n/g, `${sign} $&`) : text)))),
       references(found),
     ];
   });
-  return [heading(name, { parent: "Schemas" }), content];
+  return [heading(name, { parent: "Schemas", actions: [showDeleted(view, content.refresh), actions] }), content];
 }
 
 /** The line under a key or value that carries a schema id. */
@@ -56,6 +68,24 @@ export function schemaNote(schema) {
   if (!schema) return null;
   const { id, format, error } = schema;
   return h("p.muted", error ? sentence(`not decoded with schema ${id}: ${error}`) : `${FORMAT_NAMES[format]}, schema ${id}`);
+}
+
+function showDeleted(view, refresh) {
+  const onchange = ({ target }) => {
+    remember(view, { deleted: target.checked, page: null, version: null });
+    refresh();
+  };
+  return checkbox("Show deleted", { checked: Boolean(view.parameters.deleted), onchange });
+}
+
+function subjectButtons(subject, showLatest) {
+  const { name, offers, compatibility, runs } = subject;
+  const text = runs.filter(([sign]) => sign !== "-").map(([, lines]) => lines).join("");
+  return offers.change && [
+    changeButton("Delete", () => deleteSchemas(subject, showLatest), { class: "danger" }),
+    changeButton("Set compatibility", () => setCompatibility(name, compatibility, showLatest)),
+    offers.register && changeButton("New version", () => registerSchema({ ...subject, text }, showLatest), { class: "primary" }),
+  ];
 }
 
 /** A long unchanged run keeps only its ends. */

@@ -9,12 +9,12 @@ export function securityPage(view) {
 }
 
 function aclsTab(view) {
-  let operations = new Map();
+  const add = h("div");
   const describe = (acl) => `${acl.permission} ${acl.operation} on ${acl.resource_type} ${acl.resource_name} for ${acl.principal}`;
   const list = live(view, 0, async () => {
-    const found = await get("acls", {}, view.signal);
-    operations = new Map(found.operations);
-    add.disabled = false;
+    const [found, { alter }] = await Promise.all(["acls", "cluster/offers"].map((path) => get(path, {}, view.signal)));
+    const open = () => addAcl(new Map(found.operations), (acl) => change(view, list, "acls", acl));
+    render(add, alter && changeButton("Add ACL", open, { class: "primary" }));
     return h("div.card", pagedTable(view, list.refresh, matching(view, found.acls), {
       Principal: (acl) => h("span.name", acl.principal),
       Permission: (acl) => badge(acl.permission, acl.permission === "ALLOW" ? "good" : "bad"),
@@ -22,10 +22,9 @@ function aclsTab(view) {
       Type: (acl) => acl.resource_type,
       Resource: (acl) => h("span.row", h("code", acl.resource_name), acl.pattern_type === "PREFIXED" && badge("prefix")),
       Host: (acl) => acl.host,
-      "#": (acl) => removal(view, list, describe(acl), "acls/delete", acl),
+      "#": (acl) => alter && removal(view, list, describe(acl), "acls/delete", acl),
     }, "No ACLs found."));
   });
-  const add = changeButton("Add ACL", () => addAcl(operations, (acl) => change(view, list, "acls", acl)), { class: "primary", disabled: true });
   return [h("div.row.apart", filter(view, "Filter ACLs", list.refresh), add), list];
 }
 
@@ -52,14 +51,16 @@ function addAcl(operations, submit) {
 }
 
 function usersTab(view) {
+  const add = h("div");
   const list = live(view, 0, async () => {
-    const { users } = await get("users", {}, view.signal);
+    const [{ users }, { alter }] = await Promise.all(["users", "cluster/offers"].map((path) => get(path, {}, view.signal)));
+    render(add, alter && changeButton("Add user", setPassword, { class: "primary" }));
     return h("div.card", pagedTable(view, list.refresh, matching(view, users), {
       User: (user) => h("span.name", user.name),
       Mechanism: (user) => user.mechanism,
       "#Iterations": (user) => user.iterations,
       "#": ({ name, mechanism }) =>
-        removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
+        alter && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
     }, "No SCRAM users found."));
   });
   const setPassword = () => dialog({
@@ -72,7 +73,7 @@ function usersTab(view) {
     ],
     submit: (credential) => change(view, list, "users", credential),
   });
-  return [h("div.row.apart", filter(view, "Filter users", list.refresh), changeButton("Add user", setPassword, { class: "primary" })), list];
+  return [h("div.row.apart", filter(view, "Filter users", list.refresh), add), list];
 }
 
 function quotasTab(view) {

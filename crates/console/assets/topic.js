@@ -1,6 +1,7 @@
 // One topic: its records, partitions, consumers and configuration.
 
 import { get, post } from "./api.js";
+import { offered } from "./changes.js";
 import { configsTab } from "./configs.js";
 import { h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
@@ -16,18 +17,22 @@ export function topicPage(view) {
   const name = (view.parameters.name ??= "");
   const pages = { Records: recordsTab, Partitions: partitionsTab, Consumers: consumersTab, Configuration: topicConfigsTab };
   const [navigation, content] = tabs(view, { name }, pages);
-  const actions = [
-    changeButton("Delete topic", () => deleteTopic(name), { class: "danger" }),
-    changeButton("Purge records", () => purgeRecords(name, view.parameters.partition, () => content.restart?.()), { class: "danger" }),
-    changeButton("Produce record", () => produceRecord(name, () => content.refresh?.()), { class: "primary" }),
-  ];
+  const actions = offered(view, "topic", name, (offers) => [
+    offers.mirror && h("a", { href: href("mirror", { name: offers.mirror }) }, `Read-only copy in mirror ${offers.mirror}`),
+    offers.delete && changeButton("Delete topic", () => deleteTopic(name, offers), { class: "danger" }),
+    offers.purge && changeButton("Purge records", () => purgeRecords(name, view.parameters.partition, () => content.restart?.()), { class: "danger" }),
+    offers.produce && changeButton("Produce record", () => produceRecord(name, offers, () => content.refresh?.()), { class: "primary" }),
+  ]);
   return [heading(name, { parent: "Topics", actions }), navigation, content];
 }
 
 function partitionsTab(view) {
   const { name } = view.parameters;
+  const add = offered(view, "topic", name, (offers, current) =>
+    offers.add_partitions && current && changeButton("Add partitions", () => addPartitions(name, current)));
   const list = live(view, 1000, async () => {
     const { partitions, warnings } = await get("topic", { name }, view.signal);
+    add.update(partitions.length);
     const size = (partition) => bytes(partition.size);
     const sizes = partitions.every((partition) => partition.remote_size === null) ? { "#Size": size } : {
       "#Local start offset": (partition) => count(partition.local_start),
@@ -44,21 +49,21 @@ function partitionsTab(view) {
       "#High watermark": (partition) => count(partition.end),
       ...sizes,
     });
-    return [warnings.map((warning) => notice(warning)), h("div.card", rows),
-      h("div", changeButton("Add partitions", () => addPartitions(name, partitions.length)))];
+    return [warnings.map((warning) => notice(warning)), h("div.card", rows)];
   });
-  return list;
+  return [list, h("div", add)];
 }
 
 function consumersTab(view) {
   const list = live(view, 3000, async () => {
     const { groups, warnings } = await get("topics/lag", { names: view.parameters.name }, view.signal);
     return [warnings.map((warning) => notice(warning)), h("div.card", pagedTable(view, list.refresh, groups, {
-      Group: (group) => groupLink(group.name),
+      Group: (group) => groupLink(group),
+      Kind: (group) => group.kind,
       State: (group) => stateBadge(group.state),
       "#Lag in records": (group) => count(group.lag),
       "#Lag in time": (group) => duration(group.lag_ms),
-    }, "No group has committed offsets for this topic."))];
+    }, "No group or queue has offsets in this topic."))];
   });
   return list;
 }
@@ -82,13 +87,14 @@ function addPartitions(name, current) {
   });
 }
 
-function deleteTopic(name) {
+function deleteTopic(name, { mirror }) {
   dialog({
     title: "Delete topic",
     action: "Delete",
     isDangerous: true,
     content: [
       h("p", "This deletes ", h("strong.name", name), " and all its records. It cannot be undone."),
+      mirror && h("p", `While mirror ${mirror} runs and selects it, it is copied again from what the source still has.`),
       name === "_schemas" && h("p", "It holds the schema registry. Records with a schema can then no longer be decoded."),
       field("Type the topic's name", h("input", { name: "confirmation", required: true, autocapitalize: "off" })),
     ],

@@ -21,7 +21,8 @@ export function href(path, parameters = {}) {
 }
 
 export const topicLink = (name) => h("a.name", { href: href("topic", { name }) }, name);
-export const groupLink = (name) => h("a.name", { href: href("group", { name }) }, name || "(empty name)");
+export const groupLink = ({ name, kind }) =>
+  h("a.name", { href: href(kind === "share" ? "queue" : "group", { name }) }, name || "(empty name)");
 
 /** Changes parameters in the address without loading the page again. */
 export function remember(view, changes) {

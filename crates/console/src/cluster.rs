@@ -10,6 +10,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_acl::Operation;
+use vltava_admin::health::{self, Verdict};
+use vltava_admin::lag::RecordTimes;
+use vltava_admin::queues::redrive::Clients;
 use vltava_client::{Admin, ClientError, Connection, Consumer, ConsumerConfig, GroupProtocol, Options, Security};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -18,9 +21,10 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, ListOffsetsRequest, MetadataRequest, RequestResponsePair,
 };
-use vltava_types::TopicId;
+use vltava_types::HostPort;
 
 use crate::Error;
+use crate::findings::Findings;
 
 const METADATA_VERSION: i16 = 12;
 const DESCRIBE_CLUSTER_VERSION: i16 = 2;
@@ -28,6 +32,7 @@ const LIST_OFFSETS_VERSION: i16 = 7;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 const MAX_IDLE_CONNECTIONS_PER_BROKER: usize = 6;
@@ -38,13 +43,13 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// A value for each partition, by topic and index.
 pub type ByPartition<T> = BTreeMap<String, BTreeMap<i32, T>>;
 
-/// One user's pooled connections and cached record timestamps.
+/// One user's pooled connections, cached record timestamps and findings.
 pub struct Cluster {
     bootstrap: String,
     security: Security,
     state: Mutex<State>,
-    /// The timestamps of the records that `api::lag` has fetched.
-    pub record_times: Mutex<HashMap<Position, i64>>,
+    pub record_times: Mutex<RecordTimes>,
+    pub findings: Mutex<Findings>,
 }
 
 /// The live brokers and some topics, from one Metadata response.
@@ -65,19 +70,49 @@ struct State {
 
 impl Cluster {
     pub fn new(bootstrap: &str, security: Security) -> Self {
-        Self { bootstrap: bootstrap.to_owned(), security, state: Mutex::default(), record_times: Mutex::default() }
+        Self {
+            bootstrap: bootstrap.to_owned(),
+            security,
+            state: Mutex::default(),
+            record_times: Mutex::default(),
+            findings: Mutex::default(),
+        }
     }
 
     pub fn disconnect(&self) {
         self.state.lock().idle.clear();
-        *self.record_times.lock() = HashMap::new();
+        *self.record_times.lock() = RecordTimes::default();
     }
 
     pub async fn admin(&self) -> Result<Admin, Error> {
-        let mut admin =
-            Admin::with_security(&self.bootstrap, options(CHANGE_TIMEOUT), self.security.clone(), CHANGE_TIMEOUT);
+        self.admin_within(CHANGE_TIMEOUT).await
+    }
+
+    /// `limit` applies to each operation.
+    pub async fn admin_within(&self, limit: Duration) -> Result<Admin, Error> {
+        let mut admin = Admin::with_security(&self.bootstrap, options(limit), self.security.clone(), limit);
         admin.reach_within(READ_TIMEOUT).await.map_err(|error| unreachable(&self.bootstrap, error))?;
         Ok(admin)
+    }
+
+    /// Runs the doctor's checks.
+    pub async fn examine(&self) -> Verdict {
+        let target = health::Target {
+            options: options(EXAMINATION_TIMEOUT),
+            security: self.security.clone(),
+            quorum_wait: READ_TIMEOUT,
+            max_transaction_age: Duration::from_secs(health::MAX_TRANSACTION_AGE_SECONDS.into()),
+        };
+        let mut admin =
+            Admin::with_security(&self.bootstrap, target.options.clone(), self.security.clone(), EXAMINATION_TIMEOUT);
+        let reached =
+            admin.reach_any(Duration::ZERO).await.map_err(|error| unreachable(&self.bootstrap, error).message);
+        Verdict::of(&health::collect(reached.and(Ok(&mut admin)), &target).await)
+    }
+
+    pub fn clients(&self) -> Clients {
+        let settings = [("bootstrap.servers", self.bootstrap.as_str()), ("client.id", "vltava-console")];
+        Clients { settings: settings.into_iter().collect(), security: self.security.clone(), limit: CHANGE_TIMEOUT }
     }
 
     /// A consumer without a group, which creates no topics.
@@ -103,9 +138,11 @@ impl Cluster {
 
     /// The named topics, or all that the user may describe.
     pub async fn layout(&self, topics: Option<Vec<String>>) -> Result<Layout, Error> {
+        let include_topic_authorized_operations = topics.as_ref().is_some_and(|names| names.len() == 1);
         let named = |name: String| make!(MetadataRequestTopic { name: Some(name.as_str().into()) });
         let topics = topics.map(|names| names.into_iter().map(named).collect());
-        let request = make!(MetadataRequest { topics, allow_auto_topic_creation: false });
+        let request =
+            make!(MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations });
         let response = self.call_any(METADATA_VERSION, &request).await?;
         let brokers = response.brokers.iter().map(|broker| (broker.node_id, address(&broker.host, broker.port)));
         let brokers: BTreeMap<i32, String> = brokers.collect();
@@ -119,7 +156,7 @@ impl Cluster {
         Ok(Layout { brokers, topics: topics.collect() })
     }
 
-    /// One topic, which must exist.
+    /// One topic, which must exist, with what the user may do with it.
     pub async fn layout_of(&self, topic: &str) -> Result<Layout, Error> {
         let layout = self.layout(Some(vec![topic.to_owned()])).await?;
         Error::check(layout.topics.get(topic).ok_or(ClientError::Incomplete)?.error_code)?;
@@ -185,7 +222,7 @@ impl Cluster {
 
     pub async fn call_any<R: RequestResponsePair>(&self, version: i16, request: &R) -> Result<R::Response, Error> {
         let mut addresses = self.state.lock().addresses.clone();
-        addresses.extend(self.bootstrap.split(',').map(str::to_owned));
+        addresses.extend(HostPort::normalize_list(&self.bootstrap));
         let mut failed: Vec<(String, ClientError)> = Vec::new();
         for address in addresses {
             if failed.iter().any(|(tried, _)| *tried == address) {
@@ -272,7 +309,7 @@ pub fn lookup<T: Copy>(values: &ByPartition<T>, topic: &str, partition: i32) -> 
 }
 
 pub fn address(host: &str, port: i32) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    HostPort::join(host, port)
 }
 
 fn options(timeout: Duration) -> Options {
@@ -284,12 +321,4 @@ fn unreachable(address: &str, error: ClientError) -> Error {
         ClientError::Authentication(_) => error.into(),
         other => Error::unavailable(format!("the broker at {address} does not answer ({other})")),
     }
-}
-
-/// An offset in a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    pub topic: TopicId,
-    pub partition: i32,
-    pub offset: i64,
 }

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use vltava_admin::failures::Failed;
 use vltava_client::{AdminError, ApiError, ClientError, ConsumeError};
 use vltava_types::ErrorCode;
 
@@ -84,6 +85,21 @@ impl From<AdminError> for Error {
         match error {
             AdminError::Client(error) => error.into(),
             AdminError::Api(error) => error.into(),
+        }
+    }
+}
+
+impl From<anyhow::Error> for Error {
+    /// An action of `vltava_admin` has failed. Unless a request is the cause, the action was invalid.
+    fn from(error: anyhow::Error) -> Self {
+        let message = format!("{error:#}");
+        match error.downcast::<Failed>() {
+            Ok(Failed { what, cause: AdminError::Api(ApiError { code, message: None }) }) => {
+                let Self { status, message } = code.into();
+                Self::new(status, format!("cannot {what}: {message}"))
+            }
+            Ok(failed) => Self::new(Self::from(failed.cause).status, message),
+            Err(_) => Self::invalid(message),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The console is an ordinary Kafka client. It has no access to the broker that serves it and no credentials of its
 //! own, so the brokers authorize everything as the user who logged in. It starts a thread at the first API request, and
-//! talks to brokers only while it answers one.
+//! talks to brokers only for a request, or for a job or an examination that one has started.
 //!
 //! The API serves these pages only and may change with any release. Its 64-bit numbers are decimal strings, because
 //! JavaScript would round them. An error is a status with a message in plain text.
@@ -12,7 +12,9 @@ mod assets;
 mod cluster;
 mod config;
 mod error;
+mod findings;
 mod guard;
+mod jobs;
 mod registry;
 mod sessions;
 
@@ -31,6 +33,7 @@ use vltava_host::net::TcpListener;
 
 pub use config::{Access, Config, ConnectUrl, Hosts, Listener, RegistryAccess};
 use error::Error;
+use jobs::Jobs;
 use sessions::Sessions;
 
 /// API requests in progress. More are refused.
@@ -38,6 +41,9 @@ const MAX_REQUESTS: usize = 64;
 
 /// Searches and tails in progress. More are refused.
 const MAX_READS: usize = 8;
+
+/// Examinations of the cluster in progress. Others wait, at most one for each session.
+const MAX_EXAMINATIONS: usize = 4;
 
 /// The time in which an API request must have its response's head.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
@@ -49,10 +55,12 @@ pub struct Console(Arc<Shared>);
 struct Shared {
     config: Config,
     sessions: Sessions,
+    jobs: Jobs,
     /// Starts the task that ends idle sessions, with the first session.
     sweeper: Once,
     requests: Arc<Semaphore>,
     reads: Arc<Semaphore>,
+    examinations: Semaphore,
 }
 
 impl Console {
@@ -62,9 +70,11 @@ impl Console {
         Self(Arc::new(Shared {
             config,
             sessions: Sessions::default(),
+            jobs: Jobs::default(),
             sweeper: Once::new(),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             reads: Arc::new(Semaphore::new(MAX_READS)),
+            examinations: Semaphore::new(MAX_EXAMINATIONS),
         }))
     }
 

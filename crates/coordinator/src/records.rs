@@ -5,9 +5,12 @@
 //! offsets in version 4 (1 if they carry an explicit expiry), and groups in version 3.
 
 pub(crate) mod codec;
-pub(crate) mod consumer_group;
+// The hidden modules are public for the tools that show their records. They are not a stable interface.
+#[doc(hidden)]
+pub mod consumer_group;
 mod flexible;
-pub(crate) mod share_group;
+#[doc(hidden)]
+pub mod share_group;
 
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};

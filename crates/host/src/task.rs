@@ -1,6 +1,7 @@
 //! Tasks, blocking work and separate runtimes.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -17,13 +18,19 @@ const MAX_DISK_DELAY_MS: u64 = 4;
 #[cfg(vltava_sim)]
 const LATE_OUTCOME_CHANCE: u64 = 3;
 
+/// A future that is compiled once, in the crate that boxes it. The body of an `async fn` is compiled again in every
+/// optimized crate that awaits it.
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// Runs a task on the current runtime.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(pausable(task))
+    // Tokio's task code is compiled four times for each type of future. Boxed tasks with the same output share it.
+    let task: Boxed<'static, F::Output> = Box::pin(pausable(task));
+    tokio::spawn(task)
 }
 
 /// Lets the simulator pause a task that passes through neither [`spawn`] nor [`critical`], such as one in a `JoinSet`.
@@ -72,8 +79,9 @@ where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
+    // Boxed for the same reason as in `spawn`.
     #[cfg(not(vltava_sim))]
-    return match tokio::task::spawn_blocking(work).await {
+    return match tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>).await {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),

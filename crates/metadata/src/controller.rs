@@ -46,7 +46,7 @@ use sessions::Sessions;
 
 pub use crate::configs::operation::ConfigOperation;
 pub use crate::error::ControllerError;
-pub use configs::check_topic_operations;
+pub use configs::{check_topic_operations, is_broker_config_settable};
 pub use election::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
 pub use log_evidence::{LogEvidence, LogHistory};

@@ -22,6 +22,8 @@ pub struct ElectionState {
     pub sole_copy: Option<BrokerId>,
     /// The last epoch that began with a handover. Its leader may lack earlier records that were acknowledged with acks=1.
     pub handover_epoch: LeaderEpoch,
+    /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
+    pub deleted: Option<(LeaderEpoch, Offset)>,
 }
 
 impl ElectionState {
@@ -34,6 +36,12 @@ impl ElectionState {
     #[must_use]
     pub fn of(image: &ClusterImage, partition: TopicPartition) -> Self {
         image.elections.get(&partition).cloned().unwrap_or_default()
+    }
+
+    /// Whether `deletion` should replace [`ElectionState::deleted`]. An epoch above the partition's is corruption.
+    #[must_use]
+    pub fn lacks_deletion(&self, partition: &PartitionImage, deletion: (LeaderEpoch, Offset)) -> bool {
+        partition.replicas.len() > 1 && deletion.0 <= partition.leader_epoch && self.deleted < Some(deletion)
     }
 
     /// Whether the other replicas can stand in for a lost log. If not, the partition waits for that log to return.

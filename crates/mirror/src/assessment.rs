@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use vltava_admin::mirrors::messages::{Assessment, Finding};
+use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, broker_config};
-use vltava_mirror_admin::messages::{Assessment, Finding};
-use vltava_mirror_admin::{Failure, TopicPattern};
 use vltava_protocol::make;
 use vltava_protocol::messages::{
     DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeUserScramCredentialsRequest,

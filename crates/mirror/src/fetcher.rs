@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use vltava_admin::mirrors::Failure;
 use vltava_host::task;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
-use vltava_mirror_admin::Failure;
 use vltava_protocol::batch::BatchHeader;
 use vltava_protocol::messages::fetch_response::PartitionData;
 use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition};

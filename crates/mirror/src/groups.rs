@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
+use vltava_admin::mirrors::Failure;
+use vltava_admin::mirrors::messages::CopiedOffsets;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
-use vltava_mirror_admin::Failure;
-use vltava_mirror_admin::messages::CopiedOffsets;
 use vltava_peer::positions::Position;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;

@@ -26,7 +26,10 @@ pub async fn run(link: Arc<Link>) {
                 Some(state.wanted_flag(position.offsets.high_watermark)).filter(|wanted| *wanted != state.flag)
             };
             if let Some(Some(PartitionFlag::Stopped { reason, .. })) = &changed {
-                tracing::error!(mirror = link.name, partition = %partition.replica.name(), "stopped mirroring: {reason}");
+                tracing::error!(
+                    name: "has-own-check",
+                    mirror = link.name, partition = %partition.replica.name(), "stopped mirroring: {reason}"
+                );
             }
             flags.extend(changed.map(|flag| (id, partition.leader_epoch, flag)));
             if position.phase == Phase::Aborting {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use vltava_admin::mirrors::Failure;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::Configs;
 use vltava_metadata::controller::mirrors::{MirrorChange, MirrorChanged};
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
-use vltava_mirror_admin::Failure;
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
 

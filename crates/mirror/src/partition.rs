@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_admin::mirrors::messages;
+use vltava_admin::mirrors::status::{PartitionStatus, State, Verification};
 use vltava_host::clock;
 use vltava_metadata::mirrors::{MirroredTopic, PartitionFlag, Phase};
-use vltava_mirror_admin::messages;
-use vltava_mirror_admin::status::{PartitionStatus, State, Verification};
 use vltava_replica::partition::{MirrorPosition, Partition};
 use vltava_types::{LeaderEpoch, Offset};
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
+use vltava_admin::mirrors::messages::{self, Action, Request, Settings};
+use vltava_admin::mirrors::status::{Description, MirrorStatus};
+use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::{MirrorChange, check_enabled, check_new, settings_of};
 use vltava_metadata::mirrors::{MirrorImage, MirrorSettings, Phase, SourceConfig};
-use vltava_mirror_admin::messages::{self, Action, Request, Settings};
-use vltava_mirror_admin::status::{Description, MirrorStatus};
-use vltava_mirror_admin::{Failure, TopicPattern};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::Offset;
 

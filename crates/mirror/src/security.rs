@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use vltava_acl::{AclBinding, Permission};
+use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::mirrors::{MirrorImage, Owned};
 use vltava_metadata::quotas::{QuotaEntity, QuotaValues};
-use vltava_mirror_admin::{Failure, TopicPattern};
 
 use crate::link::{Link, Notes};
 use crate::node::Node;

@@ -9,16 +9,16 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_admin::mirrors::Failure;
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;
-use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_request::MetadataRequestTopic;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_protocol::messages::{ApiVersionsRequest, MetadataRequest, RequestResponsePair};
 use vltava_protocol::versions::ApiKey;
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, HostPort};
 
 /// For the connection, the handshake and the login together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -120,10 +120,9 @@ impl Source {
 
     /// The known brokers and the bootstrap addresses, from the preferred one on.
     fn addresses(&self) -> Vec<String> {
-        let bootstrap = self.settings.source.split(',').map(str::trim).filter(|address| !address.is_empty());
+        let bootstrap = HostPort::normalize_list(&self.settings.source);
         let stored = self.settings.source_brokers.iter().filter(|_| self.brokers.is_empty());
-        let mut all: Vec<String> =
-            self.brokers.values().chain(stored).cloned().chain(bootstrap.map(str::to_owned)).collect();
+        let mut all: Vec<String> = self.brokers.values().chain(stored).cloned().chain(bootstrap).collect();
         all.sort();
         all.dedup();
         let first = all.partition_point(|address| *address < self.preferred);

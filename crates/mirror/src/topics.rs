@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vltava_admin::mirrors::messages::{SourceOffsets, Survey};
+use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::controller::mirrors::{MirrorChange, SourceTopic};
 use vltava_metadata::mirrors::{Phase, with_local_configs};
 use vltava_metadata::{ClusterImage, ConfigResource};
-use vltava_mirror_admin::messages::{SourceOffsets, Survey};
-use vltava_mirror_admin::{Failure, TopicPattern};
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::{Offset, TopicId};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use vltava_admin::mirrors::Failure;
+use vltava_admin::mirrors::status::Verification;
 use vltava_host::task;
-use vltava_mirror_admin::Failure;
-use vltava_mirror_admin::status::Verification;
 use vltava_replica::partition::{Isolation, ReadRequest};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 

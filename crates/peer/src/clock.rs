@@ -1,13 +1,12 @@
 //! Reads another node's wall clock. The call is rare, so it opens its own control connection.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use vltava_metadata::Endpoint;
 use vltava_types::TimestampMs;
 
 use crate::client::{connect, unary};
-use crate::features::if_implemented;
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
@@ -20,11 +19,22 @@ pub fn add_routes(routes: Routes) -> Routes {
     routes.with(ClockServer::new(Service))
 }
 
-/// The node's wall clock. `None` if its release does not report it.
-pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<Option<TimestampMs>, CallError> {
+/// The node's wall clock. For a release without the service, it is rounded down to the second.
+pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<TimestampMs, CallError> {
     let mut client = ClockClient::new(connect(endpoint, Plane::Control));
-    let call = |request| async move { if_implemented(client.read(request).await) };
-    Ok(unary(deadline, ReadRequest {}, call).await?.map(|response| TimestampMs(response.timestamp_ms)))
+    let call = |request| async move {
+        match client.read(request).await {
+            Err(status) if status.code() == Code::Unimplemented => date_of(&status).map(Response::new).ok_or(status),
+            answer => answer.map(|response| response.map(|response| response.timestamp_ms)),
+        }
+    };
+    unary(deadline, ReadRequest {}, call).await.map(TimestampMs)
+}
+
+/// HTTP's `Date` header, which every release sends.
+fn date_of(status: &Status) -> Option<i64> {
+    let date = httpdate::parse_http_date(status.metadata().get("date")?.to_str().ok()?).ok()?;
+    date.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }
 
 struct Service;

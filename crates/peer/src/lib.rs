@@ -31,6 +31,7 @@ pub mod promises;
 pub mod raft;
 pub mod registry;
 pub mod replica;
+pub mod reports;
 pub mod security;
 pub mod server;
 pub mod shares;

@@ -260,7 +260,7 @@ async fn run(
         _ = stopped.wait_for(|stopped| *stopped) => {}
         served = served => {
             if let Err(error) = served {
-                tracing::error!(?plane, %error, "the server for other nodes failed");
+                tracing::error!(name: "until-restart", ?plane, %error, "the server for other nodes failed");
             }
         }
     }

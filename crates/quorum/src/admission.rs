@@ -141,7 +141,7 @@ impl Admission {
         let mut reported_at = self.reported_at.lock();
         if reported_at.is_none_or(|reported_at| reported_at.elapsed() >= REPORT_INTERVAL) {
             *reported_at = Some(Instant::now());
-            tracing::error!("{conflict}; {REMEDY}");
+            tracing::error!(name: "every-30-seconds", "{conflict}; {REMEDY}");
         }
     }
 }

@@ -85,6 +85,7 @@ pub(crate) async fn open_or_replace(config: &QuorumConfig, node_id: u64) -> io::
         }
         if polls.is_multiple_of(POLLS_PER_REPORT) {
             tracing::error!(
+                name: "has-own-check",
                 "{problem}; this node waits to copy the metadata from a leader of cluster {}. Start the other voters; \
                  if they cannot form a majority, see `vltava quorum recover`",
                 owner.cluster_id

@@ -94,7 +94,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
         {
             match &refusal {
                 JoinRefusal::HistoryConflict(reason) => {
-                    tracing::error!("this node cannot join the metadata quorum: {reason}")
+                    tracing::error!(name: "every-30-seconds", "this node cannot join the metadata quorum: {reason}")
                 }
                 JoinRefusal::Pending(reason) => tracing::info!(reason, "waiting for the metadata quorum"),
             }

@@ -236,7 +236,10 @@ async fn catch_up(log: &mut Log, known: Arc<Snapshot>) -> Result<Arc<Snapshot>, 
     }
     let removed = log.offset(leader, EARLIEST).await?.value();
     if removed > 0 {
-        tracing::error!("_schemas has lost its first {removed} records: import the missing schemas with their ids");
+        tracing::error!(
+            name: "has-own-check",
+            "_schemas has lost its first {removed} records: import the missing schemas with their ids"
+        );
     }
     let start = Snapshot { state: State::after_loss(removed), leader: Some(leader), end: removed };
     let loaded = read_to(log, leader, start, end).await?;

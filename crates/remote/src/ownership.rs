@@ -50,7 +50,10 @@ pub async fn run(node: &Node, store: &dyn Store) {
         *node.access.lock() = checked.clone().ok().flatten();
         match &checked {
             Err(error) if node.problems.set(Job::Check, error) => {
-                tracing::error!(url, %error, "cannot use the object store; uploads wait, and the records stay on disk");
+                tracing::error!(
+                    name: "has-own-check",
+                    url, %error, "cannot use the object store; uploads wait, and the records stay on disk"
+                );
             }
             Ok(_) if node.problems.clear(Job::Check) => tracing::info!(url, "the object store is available again"),
             _ => {}

@@ -247,7 +247,10 @@ impl Reader {
         if !is_of_object || sweeper::is_obsolete(&self.node.image(), partition.id(), *generation, *id) {
             tracing::debug!(partition = %partition.name(), %error, "a download failed");
         } else if self.node.problems.set(Job::Read(partition.id()), error) {
-            tracing::error!(partition = %partition.name(), %error, "cannot read uploaded records");
+            tracing::error!(
+                name: "has-own-check",
+                partition = %partition.name(), %error, "cannot read uploaded records"
+            );
         }
         if let StoreError::Corrupt(_) = error {
             self.node.counters.corrupt_reads.fetch_add(1, Ordering::Relaxed);

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use vltava_admin::tiering::Failure;
+use vltava_admin::tiering::restore::{PartitionReport, Plan, Source, State};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{RestoreState, StoreId};
-use vltava_remote_admin::Failure;
-use vltava_remote_admin::restore::{PartitionReport, Plan, Source, State};
 use vltava_types::{Offset, TopicId};
 
 use crate::catalog::topics::TopicDocument;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+pub use vltava_admin::tiering::{PartitionStatus, Status};
 use vltava_host::task;
 use vltava_metadata::remote::RestoreState;
-pub use vltava_remote_admin::{PartitionStatus, Status};
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_types::{Offset, TopicPartition};
 

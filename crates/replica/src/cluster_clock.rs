@@ -77,6 +77,12 @@ impl ClusterClock {
         self.read().deletion_time
     }
 
+    /// Whether nothing expires, for lack of a recent reading of another node's clock.
+    #[must_use]
+    pub fn is_unchecked(&self) -> bool {
+        self.deletion_time() == NOTHING_EXPIRED
+    }
+
     pub(crate) fn monotonic_ms(&self) -> i64 {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }

@@ -84,6 +84,7 @@ impl CoordinatorLog for Partition {
                 Err(ErrorCode::CorruptMessage) if self.is_corruption_final() => {
                     let (from, to) = (request.offset, self.end_of_corruption(request.offset)?);
                     tracing::error!(
+                        name: "until-repaired",
                         partition = %Self::name(self), %from, %to,
                         "a coordinator skips corrupt records: there is no other copy"
                     );

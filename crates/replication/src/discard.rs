@@ -24,6 +24,8 @@ pub struct DiscardPolicy {
     pub is_overruled: bool,
     /// A handover may have left out records of an earlier epoch that were acknowledged with acks=1.
     pub handover_epoch: LeaderEpoch,
+    /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
+    pub deleted: Option<(LeaderEpoch, Offset)>,
 }
 
 /// What must happen before a [`FollowerAction`] removes records.
@@ -90,6 +92,15 @@ impl DiscardPolicy {
         Discard::Allowed
     }
 
+    /// The offset at which the log should start, if it still has the last deleted record. Its epoch proves that the
+    /// records before it are the deleted ones, and not others that an unclean election has put at their offsets.
+    #[must_use]
+    pub fn forgotten_deletion(&self, offsets: LogOffsets, epochs: &EpochCache) -> Option<Offset> {
+        let (epoch, end) = self.deleted?;
+        let is_in_log = offsets.log_start_offset < end && end <= offsets.log_end_offset;
+        (is_in_log && epochs.epoch_of(end.plus(-1)) == Some(epoch)).then_some(end)
+    }
+
     /// Whether the record at `offset` may be committed whatever the high watermarks say.
     fn predates_unverified_election(&self, offset: Offset, epochs: &EpochCache) -> bool {
         epochs.epoch_of(offset).is_some_and(|epoch| epoch < self.unverified_epoch)
@@ -109,14 +120,31 @@ mod tests {
         may_refuse: true,
         is_overruled: false,
         handover_epoch: LeaderEpoch(0),
+        deleted: None,
     };
 
     /// The log has offsets 10 to 29 of epoch 3, and its high watermark is 20.
-    fn check(policy: DiscardPolicy, action: FollowerAction, leader_high_watermark: i64) -> Discard {
+    fn log() -> (LogOffsets, EpochCache) {
         let [log_start_offset, high_watermark, durable_offset, log_end_offset] = [10, 20, 30, 30].map(Offset);
         let offsets = LogOffsets { log_start_offset, high_watermark, durable_offset, log_end_offset };
         let epochs = EpochCache::from_entries([EpochEntry { epoch: LeaderEpoch(3), start_offset: Offset(10) }]);
+        (offsets, epochs)
+    }
+
+    fn check(policy: DiscardPolicy, action: FollowerAction, leader_high_watermark: i64) -> Discard {
+        let (offsets, epochs) = log();
         policy.check(action, Offset(leader_high_watermark), offsets, &epochs)
+    }
+
+    #[test]
+    fn a_recorded_deletion_applies_only_to_a_log_with_the_deleted_record() {
+        let (offsets, epochs) = log();
+        for (epoch, end, applies) in
+            [(3, 11, true), (3, 30, true), (3, 10, false), (3, 31, false), (2, 15, false), (4, 15, false)]
+        {
+            let policy = DiscardPolicy { deleted: Some((LeaderEpoch(epoch), Offset(end))), ..VERIFIED };
+            assert_eq!(policy.forgotten_deletion(offsets, &epochs), applies.then_some(Offset(end)), "{epoch} {end}");
+        }
     }
 
     #[test]

@@ -102,12 +102,13 @@ impl Client {
 
     /// The subject's mode, or else the registry's, such as `READWRITE`.
     pub async fn mode(&self, subject: &str) -> Result<String, Error> {
-        #[derive(Deserialize)]
-        struct Response {
-            mode: String,
-        }
         let path = format!("/mode/{}?defaultToGlobal=true", segment(subject)?);
-        Ok(self.get::<Response>(path).await?.mode)
+        self.mode_at(path).await
+    }
+
+    /// The mode of the subjects that have none of their own.
+    pub async fn global_mode(&self) -> Result<String, Error> {
+        self.mode_at("/mode".to_owned()).await
     }
 
     /// The subject's level, or else the registry's.
@@ -153,6 +154,14 @@ impl Client {
         let path = format!("/v1/metadata/id?clusterId={}", utf8_percent_encode(cluster_id, ESCAPED));
         let response: serde_json::Value = self.get(path).await?;
         Ok(response["scope"]["clusters"]["kafka-cluster"] == cluster_id)
+    }
+
+    async fn mode_at(&self, path: String) -> Result<String, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            mode: String,
+        }
+        Ok(self.get::<Response>(path).await?.mode)
     }
 
     async fn level_at(&self, path: String) -> Result<Level, Error> {

@@ -15,6 +15,11 @@ pub struct FieldFilter {
 
 impl FieldFilter {
     #[must_use]
+    pub fn new(path: &str, operand: &str, is_substring: bool) -> Self {
+        Self { path: path.to_owned(), operand: operand.to_owned(), number: operand.parse().ok(), is_substring }
+    }
+
+    #[must_use]
     pub fn matches(&self, record: &Json) -> bool {
         any_at(record, &self.path, &|value| self.accepts(value))
     }
@@ -26,7 +31,13 @@ impl FieldFilter {
 
     #[must_use]
     pub fn has_path(&self, record: &Json) -> bool {
-        any_at(record, &self.path, &|_| true)
+        self.any_field(record, &|_| true)
+    }
+
+    /// Whether a field at the path passes another test than the filter's own.
+    #[must_use]
+    pub fn any_field(&self, record: &Json, test: &dyn Fn(&Json) -> bool) -> bool {
+        any_at(record, &self.path, test)
     }
 
     fn accepts(&self, value: &Json) -> bool {
@@ -60,12 +71,7 @@ impl FromStr for FieldFilter {
         let is_substring = text[path.len()..].starts_with('~');
         let operand = operand.strip_prefix('=').filter(|_| !is_substring).unwrap_or(operand);
         let operand = if path.ends_with(' ') { operand.trim_start() } else { operand };
-        Ok(Self {
-            path: path.trim().trim_start_matches("$.").trim_start_matches('.').to_owned(),
-            operand: operand.to_owned(),
-            number: operand.parse().ok(),
-            is_substring,
-        })
+        Ok(Self::new(path.trim().trim_start_matches("$.").trim_start_matches('.'), operand, is_substring))
     }
 }
 

@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use vltava_host::net;
+use vltava_host::task::Boxed;
 
 use crate::tls::Connector;
 pub use pool::HttpPool;
@@ -62,11 +63,7 @@ impl HttpClient {
 
     /// Sends `request`, whose URL must be absolute, and reads the whole response. Sets the `Host` header.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        self.within_timeout(async {
-            let (host, port) = self.server(request.uri())?;
-            self.exchange(net::connect(&host, port).await?, &host, request).await
-        })
-        .await
+        self.within_timeout(self.connect_and_exchange(request)).await
     }
 
     /// Like [`send`](Self::send), on a TCP connection that the caller has opened to the URL's server.
@@ -96,6 +93,13 @@ impl HttpClient {
         }
         let host = url.host().ok_or("the URL has no host")?.trim_matches(['[', ']']);
         Ok((host.to_owned(), url.port_u16().unwrap_or(default_port)))
+    }
+
+    fn connect_and_exchange(&self, request: Request<Bytes>) -> Boxed<'_, Result<Response<Bytes>, Cause>> {
+        Box::pin(async move {
+            let (host, port) = self.server(request.uri())?;
+            self.exchange(net::connect(&host, port).await?, &host, request).await
+        })
     }
 
     async fn exchange(

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
+use vltava_admin::mirrors::status::{PartitionStatus, State};
+use vltava_admin::mirrors::{Failure, MirrorAdmin, messages, promotion};
 use vltava_client::admin::LATEST;
 use vltava_client::{
     Admin, ClientError, Consumer, Offset, Producer, ProducerConfig, ProducerRecord, Settings, Start, TransactionConfig,
     TransactionError, TransactionalProducer,
 };
 use vltava_host::random::Generator;
-use vltava_mirror_admin::status::{PartitionStatus, State};
-use vltava_mirror_admin::{Failure, MirrorAdmin, messages, promotion};
 use vltava_sim::{Cluster, ClusterOptions, InFlight, show_events};
 use vltava_types::{ErrorCode, mutation};
 

@@ -309,7 +309,7 @@ impl Shared {
         drop((dirty, retries, syncs));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
-            tracing::error!(%error, "flush failed; taking the log directory offline");
+            tracing::error!(name: "has-own-check", %error, "flush failed; taking the log directory offline");
             on_failure(error);
         }
     }

@@ -50,7 +50,7 @@ use std::sync::atomic::AtomicU64;
 use vltava_host::fs;
 use vltava_protocol::batch::HEADER_SIZE;
 use vltava_replication::EpochCache;
-use vltava_types::Offset;
+use vltava_types::{Offset, TopicId};
 
 use crate::cleaner::finish_interrupted_swaps;
 use crate::deletion_guard::DeletionGuard;
@@ -104,6 +104,16 @@ impl Log {
         }
         let topic_id = partition_metadata::read(directory)?.unwrap_or_default();
         segment_list::remove_other_topics(directory, topic_id, &options)?;
+        Self::recover(directory, topic_id, config, options)
+    }
+
+    /// [`Log::open`] for a directory whose segments are known to belong to one topic.
+    pub(crate) fn recover(
+        directory: &Path,
+        topic_id: TopicId,
+        config: Arc<LogConfig>,
+        options: LogOptions,
+    ) -> Result<(Self, RecoveryReport), StorageError> {
         finish_interrupted_swaps(directory)?;
         let contents = Contents::read(directory)?;
         let epoch_checkpoint = Arc::new(EpochCheckpoint::new(directory));

@@ -55,8 +55,9 @@ pub(crate) fn of_other_topics(directory: &Path, topic_id: TopicId) -> Result<Vec
 /// For a log whose segments an operator has confirmed: removes the derived files that another topic may have left.
 pub(crate) fn keep_all_segments(directory: &Path) -> Result<(), StorageError> {
     let files = files_in(directory)?;
-    if let Some(path) = files.iter().find(|path| name_of(path).ends_with(SWAP_SUFFIX)) {
-        let reason = "this compacted file may be another topic's. Move it away, or remove its .swap suffix to keep it";
+    if let Some(path) = files.iter().find(|path| name_of(path).ends_with(".log.swap")) {
+        let reason = "this compacted segment may be the only copy of its records. If they are this partition's, remove \
+                      the .swap suffix, after moving any file of that name elsewhere. If not, move this file elsewhere";
         return Err(StorageError::Foreign { path: path.clone(), reason: reason.to_owned() });
     }
     remove_unlisted(directory, &files, &base_offsets(&files), false)
@@ -95,8 +96,11 @@ pub(crate) fn remove_other_topics(
 }
 
 fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset>) -> StorageError {
-    let names: Vec<_> =
-        segments.difference(own).map(|offset| format!("{:020}.log", offset.value())).take(MAX_NAMED).collect();
+    let names: Vec<_> = segments
+        .difference(own)
+        .map(|offset| name_of(&file_path(directory, *offset, LOG_SUFFIX)).to_owned())
+        .take(MAX_NAMED)
+        .collect();
     let reason = format!(
         "partition.metadata has a wrong topic id, or the directory also has files of another topic, as after a copy \
          without deletions. The first segments in doubt are {names:?}"
@@ -147,6 +151,6 @@ fn read(path: &Path) -> Option<BTreeSet<Offset>> {
     Some(checked_file::read(path)?.lines().filter_map(|line| line.parse().ok().map(Offset)).collect())
 }
 
-fn path_of(directory: &Path, topic_id: TopicId) -> PathBuf {
+pub(crate) fn path_of(directory: &Path, topic_id: TopicId) -> PathBuf {
     directory.join(format!("{PREFIX}{topic_id}"))
 }

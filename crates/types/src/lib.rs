@@ -1,7 +1,8 @@
-//! The basic types of all other crates: offsets, epochs, ids and error codes, each a distinct type.
+//! The basic types of all other crates: offsets, epochs, ids, addresses and error codes, each a distinct type.
 //!
-//! This crate has no logic beyond construction, comparison and printing, and depends on no other Vltava crate.
+//! This crate has no logic beyond parsing, comparison and printing, and depends on no other Vltava crate.
 
+mod address;
 mod durability;
 mod error_code;
 mod ids;
@@ -10,6 +11,7 @@ mod numbers;
 pub mod share;
 mod transactions;
 
+pub use address::{BootstrapError, HostPort};
 pub use durability::Durability;
 pub use error_code::ErrorCode;
 pub use ids::{DirectoryId, IncarnationId, ParseUuidError, TopicId, TopicPartition, Uuid};

@@ -215,7 +215,7 @@ impl Broker {
         }
         let file = plan.directory.join("server.properties");
         if plan.is_secret {
-            secure::write_private(&file, &plan.properties)?;
+            vltava_cli::settings_file::write_private(&file, &plan.properties)?;
         } else if !fs::read(&file).is_ok_and(|old| old == plan.properties.as_bytes()) {
             // An unchanged file is left alone, since the disk may be full.
             fs::write(&file, &plan.properties).with_context(|| data(&file))?;

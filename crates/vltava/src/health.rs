@@ -45,7 +45,10 @@ fn check(arguments: &HealthArguments, listener: &str) -> anyhow::Result<(String,
     let mut answer = probe::get(listener, if arguments.ready { "/readyz" } else { "/livez" })?;
     if !arguments.ready && !arguments.live {
         // "live" alone would read as "all is well".
-        answer = format!("{answer}\n{}", probe::get(listener, "/readyz").unwrap_or_else(|error| format!("{error:#}")));
+        answer = format!(
+            "{answer}\n{}",
+            probe::get(listener, "/readyz?verbose").unwrap_or_else(|error| format!("{error:#}"))
+        );
     }
     let mut lines = answer.lines();
     let state = lines.next().unwrap_or_default().to_owned();

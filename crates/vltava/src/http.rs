@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{Semaphore, watch};
 use vltava::node::NodeView;
@@ -123,7 +123,7 @@ async fn serve(
             Some(console) => answer_for_console(console, request, phase, slot).await,
             None => {
                 let _protection = slot.protect();
-                answer(request.method(), request.uri().path(), phase).await.map(Body::new)
+                answer(request.method(), request.uri(), phase).await.map(Body::new)
             }
         })
     };
@@ -169,14 +169,14 @@ async fn answer_for_console(
     })
 }
 
-async fn answer(method: &Method, path: &str, phase: &watch::Receiver<Phase>) -> Response<Full<Bytes>> {
+async fn answer(method: &Method, uri: &Uri, phase: &watch::Receiver<Phase>) -> Response<Full<Bytes>> {
     if method != Method::GET && method != Method::HEAD {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is served\n".to_owned());
     }
     let phase = phase.borrow().clone();
-    match path {
+    match uri.path() {
         "/livez" => text(StatusCode::OK, "live\n".to_owned()),
-        "/readyz" => readiness(&phase),
+        "/readyz" => readiness(&phase, uri.query() == Some("verbose")),
         "/metrics" => {
             let (view, schemas) =
                 if let Phase::Up(view, schemas) = phase { (Some(view), schemas) } else { (None, None) };
@@ -201,14 +201,17 @@ async fn answer(method: &Method, path: &str, phase: &watch::Receiver<Phase>) -> 
 }
 
 /// The verdict, and a line for each warning.
-fn readiness(phase: &Phase) -> Response<Full<Bytes>> {
+fn readiness(phase: &Phase, is_verbose: bool) -> Response<Full<Bytes>> {
     let (problem, warnings) = match phase {
         Phase::Starting(progress) => {
             let forming = || "the node is starting: loading its logs or forming the metadata quorum".to_owned();
             (Some(progress.loading().map_or_else(forming, |loading| loading.to_string())), vec![])
         }
         Phase::Up(view, _) => {
-            let health = view.health();
+            let mut health = view.health();
+            if is_verbose {
+                health.warnings.extend(view.findings());
+            }
             (health.problem, health.warnings)
         }
         Phase::Stopping => (Some("the node is shutting down".to_owned()), vec![]),

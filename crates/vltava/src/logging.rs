@@ -22,6 +22,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use vltava::node::ErrorRecorder;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
@@ -75,13 +76,16 @@ pub fn init(file: Option<LogFile>) -> anyhow::Result<()> {
     // The levels apply to standard error. An audit log file gets its events regardless.
     let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
     let audit = AuditLayer::new(!is_hidden);
-    let filter = EnvFilter::new(directives).add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
+    // The doctor needs the errors of the modules that the directives leave out.
+    let filter = EnvFilter::new(format!("error,{directives}"))
+        .add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
     let is_debugging = filter.max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
     let raft_limit = (!is_debugging).then(RaftWarningLimit::new);
+    let errors = ErrorRecorder::default();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| EventWriter);
     match format {
-        Format::Human => builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).init(),
-        Format::Json => builder.json().flatten_event(true).finish().with(audit).with(raft_limit).init(),
+        Format::Human => builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).with(errors).init(),
+        Format::Json => builder.json().flatten_event(true).finish().with(audit).with(raft_limit).with(errors).init(),
     }
     Ok(())
 }

@@ -64,6 +64,9 @@ enum Command {
     Connect(connect::Command),
     #[command(flatten)]
     Client(Box<commands::Command>),
+    /// Save clusters and their credentials under names, and switch between them.
+    #[command(subcommand)]
+    Profile(commands::profile::Command),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -202,6 +205,7 @@ fn main() -> ExitCode {
             return run_client(async |console| set_aside_command::run(command, console).await);
         }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
+        Command::Profile(command) => return run_client(async |console| commands::profile::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));

@@ -13,10 +13,12 @@ mod idle;
 mod initial_users;
 mod late_broker;
 mod late_replicas;
+mod logged_errors;
 pub mod metrics;
 mod preflight;
 mod quorum_contact;
 mod quorum_controller;
+mod reporter;
 mod stopped;
 mod stuck_replicas;
 mod view;
@@ -41,7 +43,7 @@ use vltava_host::{net, random, task};
 use vltava_metadata::Endpoint;
 use vltava_metadata::controller::{self, ControllerConfig};
 use vltava_peer::server::{Acceptor, Routes};
-use vltava_peer::{Plane, callback, disks, positions, promises, replica, server, shares, transactions};
+use vltava_peer::{Plane, callback, disks, positions, promises, replica, reports, server, shares, transactions};
 use vltava_quorum::{Handle, QuorumConfig};
 use vltava_storage::{LoadProgress, LogDir};
 use vltava_types::{BrokerId, IncarnationId};
@@ -50,8 +52,10 @@ use directories::Directories;
 use idle::IdleMeter;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
+pub use logged_errors::ErrorRecorder;
 use quorum_contact::QuorumContact;
 use quorum_controller::QuorumController;
+use reporter::Reporter;
 pub use stopped::{RecoveryPlan, StoppedNode};
 use view::BrokerView;
 pub use view::{Health, NodeView, Unready};
@@ -70,6 +74,8 @@ pub struct Node {
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
     idle_meter: Option<Arc<IdleMeter>>,
+    /// See [`Reporter::observe`].
+    _reported_view: Option<Arc<NodeView>>,
 }
 
 /// The node's listeners for clients and for other nodes.
@@ -134,6 +140,8 @@ impl Node {
         let late_broker = Arc::new(LateBroker::default());
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let routes = shares::add_routes(routes, Arc::clone(&late_broker).shares_handler());
+        let reporter = Reporter::new(incarnation_id);
+        let routes = reports::add_routes(routes, reporter.clone());
         let data_plane = Arc::new(server::serve(Plane::Data, routes));
         let acceptor = Acceptor::new(quorum.control_plane(), Some(data_plane))
             .with_registry(Arc::clone(&late_broker).registry_handler());
@@ -162,6 +170,7 @@ impl Node {
             feature_levels,
             initial_users,
             _metadata_directory: metadata,
+            _reported_view: None,
         };
         if config.roles.broker {
             let controller: Arc<dyn Controller> =
@@ -175,11 +184,13 @@ impl Node {
             let lifecycle = Lifecycle::start(&config, &controller, &manager, incarnation_id);
             let broker = Broker::new(config, controller, Arc::clone(&manager));
             late_broker.set(&broker);
+            broker.reporter.get_or_init(|| reporter.clone());
             let clients = Arc::clone(&node.listeners.clients);
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
             let opening = task::spawn(critical("opening", OptionFuture::from(users_stored).then(|_| opening)));
             node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening });
         }
+        node._reported_view = Some(reporter.observe(node.view()));
         Ok(node)
     }
 }

@@ -63,6 +63,9 @@ fn crates_depend_only_on_what_the_layer_table_allows() {
     // The simulator may use every crate.
     documented.remove("sim");
     declared.remove("sim");
+    for alias in ["admin-rpc", "mirror-admin", "remote-admin"] {
+        assert_eq!(declared.remove(alias), Some(["admin".to_owned()].into()), "{alias} only re-exports admin");
+    }
     assert_eq!(
         documented.keys().collect::<Vec<_>>(),
         declared.keys().collect::<Vec<_>>(),
@@ -94,8 +97,8 @@ fn json_is_parsed_through_the_json_crate() {
     const EXEMPT: [&str; 7] = [
         "json/",
         "connect/src/converter/json/",
-        "console/src/api/records/filter",
-        "admin-rpc/src/lib.rs",
+        "admin/src/rpc.rs",
+        "admin/src/records/filter",
         "registry/src/prescan.rs",
         "registry/src/records.rs",
         "schema/src/json.rs",

@@ -14,9 +14,9 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 use vltava_types::ErrorCode;
 
-use crate::api::admission::Budget;
 use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
+use crate::api::memory::Budget;
 use crate::api::{Caller, RequestContext};
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
@@ -120,7 +120,7 @@ impl<R: RequestResponsePair + Clone> Access<R> {
             Err(denied) => return denied,
         };
         let describe = self.changes.filter(|_| context.broker.is_audited);
-        let audit = describe.map(|describe| (describe, request.clone(), PendingChange::new(context)));
+        let audit = describe.map(|describe| (describe, request.clone(), PendingChange::new(context.origin())));
         let response = handler(request).await;
         if let Some((describe, request, pending)) = audit {
             pending.finish(&describe(&request, &response));
@@ -169,7 +169,7 @@ impl<'a> AccessContext<'a> {
         if self.connection.is_schema_registry() && resource == Resource::topic(SCHEMAS_TOPIC) {
             return Ok(());
         }
-        audit::record_denial(self, operation, resource, decision);
+        audit::record_denial(self.origin(), operation, resource, decision);
         Err(match resource.resource_type {
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
@@ -215,6 +215,10 @@ impl<'a> AccessContext<'a> {
                 authorizer.decide(&image.acls, requester, Operation::Describe, Resource::topic(topic)).is_allowed()
             })
         }))
+    }
+
+    pub(super) const fn origin(&self) -> audit::Origin<'a> {
+        audit::Origin { request: self.request, api: self.api, principal: self.principal }
     }
 
     fn authorizer(&self, operation: Operation, resource_type: ResourceType) -> Option<&Authorizer> {

@@ -4,10 +4,7 @@
 //! A request's memory has two parts. [`estimate`] derives the first from the request's shape. The second is the stored
 //! state that its response repeats, which its handler charges to the [`Budget`]. docs/reference/limits.md states the limits.
 
-mod budget;
 mod error_responses;
-mod metrics;
-mod pool;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -21,16 +18,10 @@ use vltava_protocol::frame::{Footprint, Header, MAX_ENTRIES, MeasuredBody};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
+use crate::api::memory::{Budget, Cause, ENTRY_BYTES, PRIVATE_BYTES};
 use crate::api::{Answer, Caller, Refusal, RequestContext, begin};
 use crate::shards::for_large_request;
-use budget::PRIVATE_BYTES;
-pub(crate) use budget::{Budget, RequestMemory};
 use error_responses::ErrorResponse;
-pub(crate) use pool::{Lease, Pool, READ_TIMEOUT, Share};
-
-/// The memory of one request entry: its decoded form, its part of the response, and the handler's state. Fetch needs
-/// the most.
-pub(super) const ENTRY_BYTES: usize = 1024;
 
 /// The memory of one entry of a request that is decoded only to build its error response.
 const REFUSED_ENTRY_BYTES: usize = 512;
@@ -182,15 +173,6 @@ pub(super) const fn is_repeatable(api: ApiKey) -> bool {
             | OffsetFetch
             | ShareGroupDescribe
     )
-}
-
-/// Why a request is not served.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    Entries,
-    Memory,
-    /// Other requests held the shared memory for all of [`WAIT_TIMEOUT`].
-    Busy,
 }
 
 impl Cause {

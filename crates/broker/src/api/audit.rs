@@ -3,24 +3,33 @@
 pub mod changes;
 
 use vltava_acl::{Decision, Operation, Resource};
-use vltava_security::AUDIT;
+use vltava_protocol::versions::ApiKey;
+use vltava_security::{AUDIT, Principal};
 use vltava_types::ErrorCode;
 
-use crate::api::access::AccessContext;
+use crate::api::RequestContext;
 
 /// Emits an event about a request. The rate limit is per call site, so one kind of event cannot crowd out another.
 macro_rules! event {
-    ($context:expr, $($fields:tt)*) => {
+    ($origin:expr, $($fields:tt)*) => {
         tracing::info!(
             target: AUDIT,
-            principal = $context.principal.as_str(),
-            peer = %$context.connection.peer,
-            listener = $context.connection.listener.as_str(),
-            client_id = $context.client_id,
-            api = $context.api.name(),
+            principal = $origin.principal.as_str(),
+            peer = %$origin.request.connection.peer,
+            listener = $origin.request.connection.listener.as_str(),
+            client_id = $origin.request.client_id,
+            api = $origin.api.name(),
             $($fields)*
         )
     };
+}
+
+/// The request that an event is about, and its sender.
+#[derive(Clone, Copy)]
+pub(super) struct Origin<'a> {
+    pub request: &'a RequestContext<'a>,
+    pub api: ApiKey,
+    pub principal: &'a Principal,
 }
 
 /// One change that a request asked for, and its outcome.
@@ -32,46 +41,41 @@ pub struct Change {
 
 /// An administrative request in flight. If its connection breaks first, the change may still take effect.
 pub(super) struct PendingChange<'a> {
-    context: &'a AccessContext<'a>,
+    origin: Origin<'a>,
     is_finished: bool,
 }
 
 impl<'a> PendingChange<'a> {
-    pub(super) const fn new(context: &'a AccessContext<'a>) -> Self {
-        Self { context, is_finished: false }
+    pub(super) const fn new(origin: Origin<'a>) -> Self {
+        Self { origin, is_finished: false }
     }
 
     pub(super) fn finish(mut self, changes: &[Change]) {
         self.is_finished = true;
-        changes.iter().for_each(|change| record_change(self.context, change));
+        changes.iter().for_each(|change| record_change(self.origin, change));
     }
 }
 
 impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            event!(self.context, outcome = "UNKNOWN", "change interrupted");
+            event!(self.origin, outcome = "UNKNOWN", "change interrupted");
         }
     }
 }
 
-pub(super) fn record_change(context: &AccessContext<'_>, change: &Change) {
-    if !context.broker.is_audited {
+pub(super) fn record_change(origin: Origin<'_>, change: &Change) {
+    if !origin.request.broker.is_audited {
         return;
     }
     let description = change.description.as_str();
     match ErrorCode::from_code(change.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => event!(context, change = description, outcome = "OK", "changed"),
-        error => event!(context, change = description, outcome = error.name(), "change failed"),
+        ErrorCode::None => event!(origin, change = description, outcome = "OK", "changed"),
+        error => event!(origin, change = description, outcome = error.name(), "change failed"),
     }
 }
 
-pub(super) fn record_denial(
-    context: &AccessContext<'_>,
-    operation: Operation,
-    resource: Resource<'_>,
-    decision: Decision<'_>,
-) {
+pub(super) fn record_denial(origin: Origin<'_>, operation: Operation, resource: Resource<'_>, decision: Decision<'_>) {
     let resource_type = resource.resource_type.name();
-    event!(context, operation = operation.name(), resource_type, resource = resource.name, reason = %decision, "denied");
+    event!(origin, operation = operation.name(), resource_type, resource = resource.name, reason = %decision, "denied");
 }

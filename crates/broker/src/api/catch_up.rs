@@ -7,10 +7,7 @@
 //! exists.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use vltava_acl::{Operation, Resource};
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_protocol::messages::{ListOffsetsRequest, ProduceRequest, WireId as _};
@@ -19,30 +16,6 @@ use vltava_types::{PartitionIndex, TopicId, TopicPartition};
 use crate::Broker;
 use crate::api::RequestContext;
 use crate::api::access::AccessContext;
-
-/// A few times the usual lag of a quorum follower. It is short, because the wait blocks the connection's later
-/// requests.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
-
-/// A connection's timeout for waiting until the broker has caught up with the metadata.
-///
-/// After one request has timed out, the requests queued behind it do not wait, so that they fail too. Otherwise a later
-/// batch could succeed, because a partition accepts any sequence number from an unknown idempotent producer. librdkafka
-/// would then assume that the rejected batch was written as well.
-#[derive(Default)]
-pub struct CatchUpTimeout {
-    timed_out_at: Mutex<Option<Instant>>,
-}
-
-impl CatchUpTimeout {
-    fn remaining(&self) -> Duration {
-        if self.timed_out_at.lock().is_some_and(|at| at.elapsed() < CATCH_UP_TIMEOUT) {
-            Duration::ZERO
-        } else {
-            CATCH_UP_TIMEOUT
-        }
-    }
-}
 
 /// The image to serve a Produce request with.
 pub async fn image_for_produce(context: &AccessContext<'_>, request: &ProduceRequest) -> Arc<ClusterImage> {
@@ -86,7 +59,7 @@ async fn wait_until(context: &RequestContext<'_>, is_ready: impl Fn(&ClusterImag
     if let Ok(Ok(image)) = tokio::time::timeout(context.patience.remaining(), ready).await {
         return Arc::clone(&image);
     }
-    *context.patience.timed_out_at.lock() = Some(Instant::now());
+    context.patience.on_timeout();
     context.broker.image()
 }
 

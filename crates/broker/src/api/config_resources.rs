@@ -14,8 +14,9 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::access::AccessContext;
 use crate::api::certificate_reload::take_reloads;
-use crate::api::create_topics::duplicates;
+use crate::api::config_resource_type::ResourceType;
 use crate::api::refused::{denied, mismatched, refuse, unanswered};
+use crate::api::repeats::duplicates;
 use crate::schemas::protection;
 use crate::topic_creation::is_valid_name;
 
@@ -25,41 +26,6 @@ pub const ALTER_PERMISSIONS: &[(Operation, acl::ResourceType); 3] = &[
     (Operation::AlterConfigs, acl::ResourceType::Group),
     (Operation::AlterConfigs, acl::ResourceType::Cluster),
 ];
-
-/// Kafka's `ConfigResource.Type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ResourceType {
-    Topic,
-    Broker,
-    BrokerLogger,
-    ClientMetrics,
-    Group,
-}
-
-impl ResourceType {
-    pub const ALL: [Self; 5] = [Self::Topic, Self::Broker, Self::BrokerLogger, Self::ClientMetrics, Self::Group];
-
-    pub const fn from_code(code: i8) -> Option<Self> {
-        match code {
-            2 => Some(Self::Topic),
-            4 => Some(Self::Broker),
-            8 => Some(Self::BrokerLogger),
-            16 => Some(Self::ClientMetrics),
-            32 => Some(Self::Group),
-            _ => None,
-        }
-    }
-
-    pub const fn code(self) -> i8 {
-        match self {
-            Self::Topic => 2,
-            Self::Broker => 4,
-            Self::BrokerLogger => 8,
-            Self::ClientMetrics => 16,
-            Self::Group => 32,
-        }
-    }
-}
 
 /// Authorizes access to a resource's configs. An unknown type passes, since it names nothing and is rejected next.
 pub fn authorize_configs(

@@ -16,8 +16,8 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
-use crate::api::create_topics::duplicates;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+use crate::api::repeats::duplicates;
 use crate::schemas::protection;
 
 pub const ACCESS: Access<CreatePartitionsRequest> =

@@ -1,6 +1,6 @@
 //! CreateTopics: creates topics, with replicas assigned by the controller or by the client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use vltava_acl::{Operation, Resource, ResourceType};
 use vltava_host::random;
@@ -18,6 +18,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::configs;
 use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
+use crate::api::repeats::duplicates;
 use crate::schemas::protection;
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
@@ -97,12 +98,6 @@ pub fn authorize_creation(context: &AccessContext<'_>, topic: &str) -> Result<()
         return Ok(());
     }
     context.authorize(Operation::Create, Resource::topic(topic))
-}
-
-/// Names that appear more than once.
-pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
-    let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(*name)).collect()
 }
 
 /// Validates one topic of the request and converts it for the controller.

@@ -16,7 +16,8 @@ use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
-use crate::api::config_resources::{ResourceType, authorize_configs, broker_id, configs, topic_resource};
+use crate::api::config_resource_type::ResourceType;
+use crate::api::config_resources::{authorize_configs, broker_id, configs, topic_resource};
 use crate::api::refused::{error_fields, refuse};
 
 /// Kafka's `ConfigSource` of client metrics subscriptions.

@@ -15,7 +15,7 @@ use vltava_protocol::share::ShareDetails;
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
 
 use super::access::{Access, AccessContext};
-use super::admission::ENTRY_BYTES;
+use super::memory::ENTRY_BYTES;
 use super::refused::{denied, error_fields, refuse};
 use super::share_requests::{Outcome, by_topic_id, check_describable, partition_id};
 use crate::shares::progress;

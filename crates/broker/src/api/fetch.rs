@@ -24,8 +24,8 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Top
 
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
-use crate::api::admission::ENTRY_BYTES;
 use crate::api::config_resources::configs;
+use crate::api::memory::ENTRY_BYTES;
 use crate::api::routing::{LeaderHints, epoch_of_client, hosted_partition, isolation, node_endpoints};
 use crate::api::{Answer, Piece, Refusal, RequestContext};
 use crate::config::ReplicaSelector;

@@ -1,20 +1,21 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
+use vltava_admin::mirrors::messages::MIRRORS;
+use vltava_admin::reports::REPORTS;
+use vltava_admin::tiering::TIERED_STORAGE;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
-use vltava_mirror_admin::messages::MIRRORS;
 use vltava_protocol::make;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use vltava_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use vltava_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use vltava_remote_admin::TIERED_STORAGE;
 use vltava_types::ErrorCode;
 
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::refused::{error_fields, refuse};
-use crate::api::{mirrors, tiered_storage};
+use crate::api::{mirrors, reports, tiered_storage};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
@@ -37,6 +38,10 @@ pub async fn handle(
     }
     if request.resources.is_empty() && TIERED_STORAGE.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = Box::pin(tiered_storage::handle(context, &request.unknown_tagged_fields)).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
+    if request.resources.is_empty() && REPORTS.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(reports::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {

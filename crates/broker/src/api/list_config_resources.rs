@@ -12,7 +12,7 @@ use vltava_types::ErrorCode;
 
 use crate::api::RequestContext;
 use crate::api::access::Access;
-use crate::api::config_resources::ResourceType;
+use crate::api::config_resource_type::ResourceType;
 
 pub const ACCESS: Access<ListConfigResourcesRequest> = Access::cluster(Operation::DescribeConfigs, |_, _, error| {
     make!(ListConfigResourcesResponse { error_code: error.code() })

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_mirror_admin::Failure;
-use vltava_mirror_admin::messages::{Action, MIRRORS, Request};
+use vltava_admin::mirrors::Failure;
+use vltava_admin::mirrors::messages::{Action, MIRRORS, Request};
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::ErrorCode;
 
@@ -39,16 +39,15 @@ pub fn audit_result<T>(context: &AccessContext<'_>, description: String, result:
         Err(failure) if failure.is_retriable => ErrorCode::RequestTimedOut,
         Err(_) => ErrorCode::InvalidRequest,
     };
-    audit::record_change(context, &Change { description, error_code: error.code() });
+    audit::record_change(context.origin(), &Change { description, error_code: error.code() });
 }
 
 fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Request, Failure> {
     if !context.allows(Operation::Alter, Resource::CLUSTER) {
         let is_status = fields.iter().all(|field| field.data().len() <= MAX_STATUS_REQUEST_BYTES)
             && matches!(MIRRORS.decode(fields), Ok(Request { action: Action::Describe, .. }));
-        let (needed, name) =
-            if is_status { (Operation::DescribeConfigs, "DescribeConfigs") } else { (Operation::Alter, "Alter") };
-        let denied = |code| Failure::new(format!("{code}: {} needs {name} on the cluster", context.principal.as_str()));
+        let needed = if is_status { Operation::DescribeConfigs } else { Operation::Alter };
+        let denied = |_| Failure::denied(context.principal.as_str(), needed);
         context.authorize(needed, Resource::CLUSTER).map_err(denied)?;
     }
     MIRRORS.decode(fields)

@@ -20,13 +20,16 @@ mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
+mod answer;
 pub(crate) mod api_versions;
 mod audit;
 mod catch_up;
 mod certificate_reload;
+mod config_resource_type;
 mod config_resources;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
+mod context;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
@@ -64,6 +67,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+pub(crate) mod memory;
 mod metadata;
 mod mirrors;
 mod offset_commit;
@@ -74,6 +78,7 @@ mod produce;
 mod refused;
 mod remove_raft_voter;
 mod repeats;
+mod reports;
 pub(crate) mod routing;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -92,118 +97,29 @@ mod update_features;
 mod voter_changes;
 mod write_txn_markers;
 
-use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
-use bytes::{Buf as _, Bytes};
-use futures::future::BoxFuture;
-use vltava_metadata::ClusterImage;
-use vltava_protocol::frame::{self, FrameError, Header, MeasuredBody};
-use vltava_protocol::messages::{ApiVersion, EncodeError, KafkaRequest as _, KafkaResponse};
+use bytes::Bytes;
+use vltava_protocol::frame::{FrameError, Header, MeasuredBody};
+use vltava_protocol::messages::{ApiVersion, KafkaRequest as _, KafkaResponse};
 use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
-use vltava_storage::FileRegion;
 
-use crate::Broker;
-use crate::api::admission::Budget;
-pub use crate::api::catch_up::CatchUpTimeout;
+use crate::api::answer::respond;
+pub use crate::api::answer::{Answer, Piece, Refusal};
+pub(crate) use crate::api::context::Caller;
+pub use crate::api::context::{CatchUpTimeout, ConnectionInfo, RequestContext};
 use crate::api::delegation_tokens::{
     create as create_delegation_token, describe as describe_delegation_token, expire as expire_delegation_token,
     renew as renew_delegation_token,
 };
+use crate::api::memory::Budget;
 use crate::api::throttle_time::ThrottleTime as _;
 #[allow(deprecated, reason = "keeps the alias at its released path")]
 pub use crate::compat::Patience;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
 pub(crate) use grants::Grants;
-
-/// What every handler is given besides its request.
-pub struct RequestContext<'a> {
-    pub broker: &'a Arc<Broker>,
-    /// Taken once, when the request begins; all decisions of one request use the same image.
-    pub image: Arc<ClusterImage>,
-    pub version: i16,
-    pub client_id: Option<&'a str>,
-    pub connection: &'a ConnectionInfo,
-    /// Bounds how long this connection's requests wait for the broker to apply newer metadata.
-    pub patience: &'a CatchUpTimeout,
-}
-
-/// The client's address and the listener that it connected to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectionInfo {
-    pub peer: SocketAddr,
-    /// Responses contain the endpoints that brokers advertise for this listener name.
-    pub listener: String,
-}
-
-/// The sender of a request, and the limits that apply to it.
-pub(crate) struct Caller<'a> {
-    pub principal: &'a Principal,
-    pub grants: &'a Grants,
-    pub meter: &'a Meter<'a>,
-    pub budget: &'a Budget<'a>,
-    pub share_connection: &'a ShareConnection,
-}
-
-/// What the connection writes for a request.
-pub enum Answer {
-    /// Write this frame.
-    Frame(Bytes),
-    /// Write the frame that consists of these pieces.
-    Pieces(Vec<Piece>),
-    /// Write the frame that this future returns. Later requests on the connection may start meanwhile.
-    Later(BoxFuture<'static, Result<Bytes, Refusal>>),
-    /// Write nothing (Produce with acks=0).
-    Nothing,
-}
-
-/// A part of a frame.
-#[derive(Clone, Debug)]
-pub enum Piece {
-    Bytes(Bytes),
-    File(FileRegion),
-}
-
-impl Piece {
-    /// The length in bytes.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        match self {
-            Self::Bytes(bytes) => bytes.len(),
-            Self::File(region) => region.len(),
-        }
-    }
-
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Discards the first `count` bytes, which have been written.
-    pub fn advance(&mut self, count: usize) {
-        match self {
-            Self::Bytes(bytes) => bytes.advance(count),
-            Self::File(region) => region.advance(count),
-        }
-    }
-}
-
-/// Why the broker closes a connection instead of responding. Kafka does the same when the client could not understand a
-/// response.
-#[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error("{name} is not served")]
-    NotServed { name: &'static str },
-    #[error("response cannot be encoded: {0}")]
-    Unencodable(#[from] EncodeError),
-    /// A Produce request with `acks=0` failed. Closing the connection is the only way to notify the client.
-    #[error("a request with acks=0 failed: {0}")]
-    Unanswerable(String),
-}
 
 /// Declares the dispatch table: API, then the file that handles it.
 macro_rules! handlers {
@@ -371,8 +287,4 @@ fn respond_within<R: KafkaResponse>(budget: &Budget<'_>, header: &Header, respon
         return Ok(Answer::Nothing);
     }
     respond(header, response)
-}
-
-fn respond<R: KafkaResponse>(header: &Header, response: &R) -> Result<Answer, Refusal> {
-    Ok(Answer::Frame(frame::encode_response(header.api, header.version, header.correlation_id, response)?))
 }

@@ -27,7 +27,7 @@ use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::api::access::{Access, AccessContext};
-use crate::api::admission::Budget;
+use crate::api::memory::Budget;
 use crate::api::routing::{LeaderHints, hosted_partition};
 use crate::api::{Answer, Refusal, RequestContext};
 use crate::metrics::{TopicCounter, TopicCounts};

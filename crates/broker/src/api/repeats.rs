@@ -1,13 +1,13 @@
-//! Requests that name a group more than once. Kafka describes the group each time. The coordinator is asked only once, and
-//! the copies are charged before they are made.
+//! Requests that name a resource more than once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_protocol::messages::{RetainedSize, StrBytes};
 
-use crate::api::admission::Budget;
+use crate::api::memory::Budget;
 
-/// How often a request names each id.
+/// How often a request names each group. Kafka describes the group each time. The coordinator is asked only once, and the
+/// copies are charged before they are made.
 pub struct Repeats<'a> {
     counts: BTreeMap<&'a StrBytes, usize>,
     /// In the order of their first appearance.
@@ -43,4 +43,10 @@ impl<'a> Repeats<'a> {
         };
         results.into_iter().flat_map(copies).collect()
     }
+}
+
+/// Names that appear more than once.
+pub fn duplicates<T: Copy + Ord>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    names.filter(|name| !seen.insert(*name)).collect()
 }

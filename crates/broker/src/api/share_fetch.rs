@@ -20,7 +20,7 @@ use vltava_protocol::share::{BATCH_OPTIMIZED, CLOSE_SESSION_EPOCH, OPEN_SESSION_
 use vltava_types::{ErrorCode, TopicPartition};
 
 use super::access::{Access, AccessContext};
-use super::admission::ENTRY_BYTES;
+use super::memory::ENTRY_BYTES;
 use super::refused::{error_fields, refuse};
 use super::routing::{LeaderHints, node_endpoints};
 use super::share_requests::{

@@ -4,8 +4,8 @@
 //! offsets from any directory that the brokers can read.
 
 use vltava_acl::{Operation, Resource};
+use vltava_admin::tiering::{Failure, Request, TIERED_STORAGE};
 use vltava_protocol::messages::TaggedFields;
-use vltava_remote_admin::{Failure, Request, TIERED_STORAGE};
 
 use crate::api::access::AccessContext;
 use crate::api::mirrors::audit_result;
@@ -51,7 +51,6 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
 }
 
 fn authorize(context: &AccessContext<'_>, operation: Operation) -> Result<(), Failure> {
-    let denied =
-        |code| Failure::new(format!("{code}: {} needs {operation:?} on the cluster", context.principal.as_str()));
+    let denied = |_| Failure::denied(context.principal.as_str(), operation);
     context.authorize(operation, Resource::CLUSTER).map_err(denied)
 }

@@ -37,7 +37,8 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::{Principal, sasl};
 
 use crate::Broker;
-use crate::api::admission::{self, Budget, HANDOVER_TIMEOUT, Share};
+use crate::api::admission::{self, HANDOVER_TIMEOUT};
+use crate::api::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, Refusal, RequestContext, api_versions};
 use crate::metrics::ListenerCounters;
 use crate::network::connection::discovery::Discovery;
@@ -93,7 +94,9 @@ pub(crate) async fn serve(
             debug!(%peer, listener, "closing connection: {ended}")
         }
         Ok(Err(ended)) => warn!(%peer, listener, "closing connection: {ended}"),
-        Err(panic) => error!(%peer, listener, "closing connection: a request handler panicked: {}", panic_text(&panic)),
+        Err(panic) => {
+            error!(%peer, listener, panic = %panic_text(&panic), "closing connection: a request handler panicked")
+        }
     }
 }
 

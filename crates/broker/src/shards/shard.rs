@@ -299,7 +299,10 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                         return ControlFlow::Break(());
                     }
                     let partition = self.log.name();
-                    tracing::error!(partition, %next_offset, "cannot load a coordinator's state; retrying: {error}");
+                    tracing::error!(
+                        name: "every-second",
+                        partition, %next_offset, "cannot load a coordinator's state; retrying: {error}"
+                    );
                     tokio::time::sleep(LOAD_RETRY).await;
                     // The unreadable records may have been deleted.
                     next_offset = next_offset.max(self.log.log_start_offset());

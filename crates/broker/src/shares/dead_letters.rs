@@ -14,21 +14,20 @@ use vltava_metadata::configs::{ConfigValue, Configs};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateTopics};
 use vltava_metadata::features::SHARE_VERSION;
 use vltava_peer::failures::Transfer;
-use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES, Origin, Record};
+use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES, Record};
 use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
 
 use super::delivery::read_request;
-use super::driver::{Job, upgrade};
 use super::hosted::HostedPartition;
+use super::job::{Job, upgrade};
 use super::peers::leader_of;
 use crate::Broker;
-use crate::partition::{Acks, AppendOptions, Isolation};
+use crate::partition::Isolation;
 use crate::peer_calls::unless_replaced;
 use crate::topic_creation::{default_topic, is_internal};
 
 const MIN_RETRY_PAUSE: Duration = Duration::from_millis(100);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(5);
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -213,14 +212,4 @@ async fn send(broker: &Arc<Broker>, id: TopicPartition, batch: Bytes) -> Result<
     let (leader, leader_epoch) = leader_of(broker, id).ok_or("it has no leader")?;
     let call = async { Ok(leader.append_dead_letters(id, batch).await) };
     unless_replaced(broker, Transfer::Shares, &[(id, leader_epoch)], call).await.ok_or("its leader has changed")?
-}
-
-/// On the leader of a dead-letter partition: appends a batch and waits until it is below the high watermark.
-pub(super) async fn append(broker: &Broker, id: TopicPartition, batch: &Bytes) -> Result<(), String> {
-    broker.image().mirrors.check_writable(id.topic_id).map_err(|error| error.message)?;
-    let partition = broker.replicas.partition(id).ok_or("its leader has not opened it yet")?;
-    let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: None };
-    let appended = partition.append_from_client(batch, &options).await.map_err(|error| error.to_string())?;
-    let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, partition.wait_for_acks(Acks::All, &appended)).await;
-    replicated.unwrap_or(Err(ErrorCode::RequestTimedOut)).map_err(|error| error.to_string())
 }

@@ -1,7 +1,6 @@
 //! The task of a hosted share partition. It loads the state, then stores its changes, expires its locks and writes its dead
 //! letters. An idle partition has no timer.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
 use tokio::sync::Notify;
@@ -13,16 +12,11 @@ use vltava_types::{ErrorCode, Offset, TimestampMs, mutation};
 
 use super::delivery::isolation;
 use super::hosted::HostedPartition;
+use super::job::{Job, UNLOADED, upgrade};
 use super::{dead_letters, state_writer};
 use crate::Broker;
 use crate::partition::Isolation;
 use crate::peer_calls::Backoff;
-
-/// A job runs until the share partition must end, and returns the cause.
-pub(super) type Job = Result<Infallible, ErrorCode>;
-
-/// The cause of an end after which a session may load the share partition again.
-pub(super) const UNLOADED: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
 pub(super) async fn run(broker: Weak<Broker>, hosted: Arc<HostedPartition>) {
     let serve = async {
@@ -45,10 +39,6 @@ pub(super) async fn run(broker: Weak<Broker>, hosted: Arc<HostedPartition>) {
         broker.shares.hosted.lock().remove(&hosted.key());
     }
     hosted.end(cause);
-}
-
-pub(super) fn upgrade(broker: &Weak<Broker>) -> Result<Arc<Broker>, ErrorCode> {
-    broker.upgrade().ok_or(UNLOADED)
 }
 
 async fn follow_log(hosted: &HostedPartition) -> Job {

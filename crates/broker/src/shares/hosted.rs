@@ -13,7 +13,7 @@ use vltava_host::{clock, random};
 use vltava_types::{ErrorCode, LeaderEpoch};
 
 use super::Key;
-use super::delivery::ReadSize;
+use super::read_size::ReadSize;
 use super::waiters::Waiters;
 use crate::partition::Partition;
 

@@ -7,15 +7,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use vltava_coordinator::group::ShareOffset;
-use vltava_peer::CallError;
-use vltava_peer::positions::{MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
-use vltava_peer::shares::Results;
+use vltava_peer::positions::MAX_POSITIONS;
 use vltava_protocol::share::ShareDetails;
 use vltava_types::share::{LeaderQuery, LeaderReport};
-use vltava_types::{BrokerId, ErrorCode, Offset, TimestampMs, TopicPartition};
+use vltava_types::{BrokerId, Offset, TimestampMs, TopicPartition};
 
 use super::peers::peer;
-use super::with_partition;
 use crate::Broker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -105,40 +102,4 @@ async fn ask(broker: &Arc<Broker>, leader: BrokerId, queries: Vec<(usize, Leader
         reports.extend(indexes.into_iter().zip(results).filter_map(|(index, result)| Some((index, result.ok()?))));
     }
     reports
-}
-
-/// The leader's side of [`details`].
-pub(super) async fn answer(
-    broker: &Arc<Broker>,
-    queries: Vec<LeaderQuery>,
-) -> Result<Results<LeaderReport>, CallError> {
-    let positions = queries.iter().map(|query| Position {
-        partition: query.partition,
-        offset: query.start_offset,
-        with_timestamp: query.with_timestamp,
-    });
-    let cluster_id = broker.image().cluster_id.clone();
-    let request = PositionsRequest { cluster_id, leader: broker.node_id, positions: positions.collect() };
-    let reports = queries.iter().zip(broker.replicas.find(request).await?).map(|(query, found)| {
-        let (found, log) = (found?, broker.replicas.partition(query.partition).ok_or(ErrorCode::NotLeaderOrFollower)?);
-        let (log_start_offset, end_offset) = (log.log_start_offset(), found.high_watermark);
-        Ok(LeaderReport { log_start_offset, end_offset, timestamp: found.timestamp, ..inspect(broker, query)? })
-    });
-    Ok(reports.collect())
-}
-
-/// Reports what only a loaded share partition knows.
-fn inspect(broker: &Arc<Broker>, query: &LeaderQuery) -> Result<LeaderReport, ErrorCode> {
-    let key = (query.group_id.as_str().into(), query.partition);
-    let mut report = LeaderReport::default();
-    match broker.shares.get(&key) {
-        Some(hosted) if hosted.owner == query.owner => {
-            hosted.read(|machine| (report.in_flight, report.delayed) = (machine.in_flight(), machine.delayed()));
-            report.problem = hosted.problem.lock().clone();
-        }
-        Some(hosted) => _ = hosted.update_quietly(|machine, _| machine.raise_version()),
-        None if query.has_pending_dead_letters => with_partition(broker, key, |_| ())?,
-        None => {}
-    }
-    Ok(report)
 }

@@ -11,8 +11,8 @@ use tokio::sync::{Notify, SetOnce};
 use vltava_protocol::share::{CLOSE_SESSION_EPOCH, OPEN_SESSION_EPOCH, next_session_epoch};
 use vltava_types::{ErrorCode, TopicPartition};
 
-use super::driver::UNLOADED;
 use super::hosted::{Attachment, HostedPartition};
+use super::job::UNLOADED;
 use super::with_partition;
 use crate::Broker;
 

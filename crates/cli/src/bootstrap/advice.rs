@@ -7,9 +7,9 @@ use std::path::Path;
 
 use super::local_cluster::{
     DEFAULT_BASE_PORT, DEFAULT_BOOTSTRAP_SERVER, DEFAULT_BROKERS, DEFAULT_DATA_DIR, DEFAULT_HTTP_LISTENER,
-    LocalCluster, SECRETS, is_subset,
+    LocalCluster, SECRETS,
 };
-use super::probe;
+use super::{is_subset, probe};
 
 pub(super) fn when_refused(bootstrap: &str) -> String {
     let is_default = is_subset(bootstrap, DEFAULT_BOOTSTRAP_SERVER);

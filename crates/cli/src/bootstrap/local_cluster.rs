@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use rustix::process::{Pid, test_kill_process};
 use vltava_host::fs;
+use vltava_types::HostPort;
 
-use super::probe;
+use super::{is_subset, probe};
 use crate::settings_file::read_settings;
 
 /// The default `--data-dir` of `vltava cluster`.
@@ -59,8 +60,7 @@ impl LocalCluster {
         let mut cluster = Self { addresses: vec![], http_listeners: vec![] };
         for node_id in 1..=setting(1, "controller.quorum.voters")?.split(',').count() {
             let listeners = setting(node_id, "advertised.listeners")?;
-            let first = listeners.split(',').next().unwrap_or_default();
-            cluster.addresses.push(first.split_once("://").map_or(first, |(_, address)| address).trim().to_owned());
+            cluster.addresses.push(HostPort::normalize_list(&listeners).next().unwrap_or_default());
             cluster.http_listeners.push(setting(node_id, "vltava.http.listener")?);
         }
         Ok(cluster)
@@ -135,11 +135,6 @@ pub(crate) fn client_properties(bootstrap: Option<&str>) -> Option<String> {
     (is_meant && is_running).then_some(file)
 }
 
-pub(super) fn is_subset(addresses: &str, brokers: &str) -> bool {
-    let numeric = |address: &str| address.trim().replace("localhost:", "127.0.0.1:");
-    addresses.split(',').all(|address| brokers.split(',').any(|broker| numeric(broker) == numeric(address)))
-}
-
 fn runs(data_dir: &Path, node_id: usize) -> bool {
     let text = fs::read_to_string(broker_directory(data_dir, node_id).join("pid"));
     let pid = text.ok().and_then(|text| Pid::from_raw(text.trim().parse::<i32>().ok().filter(|pid| *pid > 0)?));
@@ -153,7 +148,7 @@ mod tests {
     #[test]
     fn the_credentials_are_for_the_brokers_of_this_cluster_only() {
         let brokers = "127.0.0.1:9092,127.0.0.1:9093";
-        assert!(is_subset("localhost:9093, 127.0.0.1:9092", brokers));
+        assert!(is_subset("SSL://localhost:9093, 127.0.0.1:9092", brokers));
         assert!(!is_subset("localhost:9092,localhost:9094", brokers));
         assert!(!is_subset("kafka:9092", brokers));
     }

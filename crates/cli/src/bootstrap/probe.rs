@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::CONNECTION;
 use http::{Request, Response, StatusCode};
 use vltava_security::http_client::HttpClient;
+use vltava_types::HostPort;
 
 /// Applies to each connection attempt, and then to the request.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,8 +57,8 @@ fn connect(address: &str) -> anyhow::Result<TcpStream> {
 
 /// A listener on all interfaces is reached on this machine at the loopback address.
 fn reachable(listener: &str) -> String {
-    match listener.rsplit_once(':') {
-        Some(("" | "0.0.0.0" | "[::]", port)) => format!("127.0.0.1:{port}"),
+    match HostPort::parse(listener) {
+        Some(address) if address.is_wildcard() => HostPort::join("127.0.0.1", address.port),
         _ => listener.to_owned(),
     }
 }

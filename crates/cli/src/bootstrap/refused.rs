@@ -1,13 +1,13 @@
 //! Fails early when nothing listens at the bootstrap addresses, where Kafka's tools retry for a minute.
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::{ClientError, Connection, Options};
+use vltava_types::HostPort;
 
-use super::{DEFAULT_TIMEOUT, advice};
+use super::{DEFAULT_TIMEOUT, advice, parse_addresses};
 use crate::console::Console;
 use crate::error::Failure;
 
@@ -19,16 +19,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A slower attempt is not a refusal, and is left to the client's own retries.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns an error if every address refuses connections throughout the grace period. `limit` is the tool's timeout.
+/// Returns an error if an address is malformed, or if all refuse connections throughout the grace period.
+/// `limit` is the tool's timeout.
 pub async fn fail_if_refused(bootstrap: &str, limit: Duration, console: &mut Console<'_>) -> Result<(), Failure> {
-    let addresses: Vec<&str> = bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()).collect();
+    let addresses = parse_addresses(bootstrap)?;
     if should_wait(&addresses, limit, console.is_interactive) {
         return Ok(());
     }
     let deadline = Instant::now() + GRACE_PERIOD;
     while Instant::now() < deadline {
         for address in &addresses {
-            if !is_refused(address).await {
+            if !is_refused(&address.to_string()).await {
                 return Ok(());
             }
         }
@@ -40,11 +41,8 @@ pub async fn fail_if_refused(bootstrap: &str, limit: Duration, console: &mut Con
 
 /// A chosen timeout applies in full. So does the default when a script addresses another host, because init containers
 /// run `kafka-topics --list` to wait for a broker.
-fn should_wait(addresses: &[&str], limit: Duration, is_interactive: bool) -> bool {
-    let is_local = |address: &&str| {
-        address.starts_with("localhost:") || address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
-    };
-    limit != DEFAULT_TIMEOUT || !(is_interactive || addresses.iter().all(is_local))
+fn should_wait(addresses: &[HostPort], limit: Duration, is_interactive: bool) -> bool {
+    limit != DEFAULT_TIMEOUT || !(is_interactive || addresses.iter().all(HostPort::is_loopback))
 }
 
 async fn is_refused(address: &str) -> bool {
@@ -56,7 +54,11 @@ async fn is_refused(address: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{DEFAULT_TIMEOUT, should_wait};
+    use super::{DEFAULT_TIMEOUT, Duration, parse_addresses};
+
+    fn should_wait(addresses: &[&str], limit: Duration, is_interactive: bool) -> bool {
+        super::should_wait(&parse_addresses(&addresses.join(",")).unwrap(), limit, is_interactive)
+    }
 
     #[test]
     fn only_chosen_timeouts_and_scripts_for_other_hosts_wait() {

@@ -16,9 +16,9 @@ use super::report::{Format, Report};
 use crate::bootstrap::{Target, local_cluster};
 use crate::console::Console;
 use crate::failures::Failures;
+pub(super) use crate::profiles::BOOTSTRAP_SERVERS;
+use crate::profiles::Profile;
 use crate::settings_file;
-
-pub(super) const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 
 /// Time for a broker that is starting to accept connections. It is short, so that a wrong address fails quickly.
 pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(3);
@@ -29,8 +29,8 @@ const MAX_QUORUM_WAIT: Duration = Duration::from_secs(6);
 /// The connection and output options of every command.
 #[derive(Debug, Args)]
 pub struct Common {
-    /// The bootstrap brokers, as host:port, separated by commas [default: those of --command-config, localhost:9092, or
-    /// those of a running `vltava cluster`].
+    /// The bootstrap brokers, as host:port, separated by commas [default: those of --command-config or the profile,
+    /// localhost:9092, or those of a running `vltava cluster`].
     #[arg(short, long, env = "VLTAVA_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     #[arg(alias = "broker-list")]
     bootstrap_server: Option<String>,
@@ -38,6 +38,10 @@ pub struct Common {
     /// running in this directory].
     #[arg(long, env = "VLTAVA_COMMAND_CONFIG", value_name = "FILE")]
     command_config: Option<String>,
+    /// The cluster and credentials of this `vltava profile`, or of none if it is empty [default: the current profile,
+    /// unless brokers or a properties file are given].
+    #[arg(long, env = "VLTAVA_PROFILE", value_name = "NAME")]
+    profile: Option<String>,
     /// Give up after this many seconds. Commands that write, read or move records give up after this long without
     /// progress.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
@@ -50,6 +54,8 @@ pub struct Common {
     /// Looked up once, so that all clients of a command reach the same cluster.
     #[arg(skip)]
     default_bootstrap: OnceLock<String>,
+    #[arg(skip)]
+    selected_profile: OnceLock<anyhow::Result<Option<Profile>>>,
 }
 
 impl Common {
@@ -62,7 +68,8 @@ impl Common {
     pub(super) async fn admin_with(&self, pairs: &[String], console: &mut Console<'_>) -> anyhow::Result<Admin> {
         let target = self.target(pairs)?;
         let mut admin = target.client();
-        admin.reach_any(GRACE_PERIOD).await.map_err(|error| anyhow!(target.explain(&error)))?;
+        let origin = self.profile()?.map(|profile| format!("profile {}: ", profile.name)).unwrap_or_default();
+        admin.reach_any(GRACE_PERIOD).await.map_err(|error| anyhow!("{origin}{}", target.explain(&error)))?;
         match admin.check_quorum(self.quorum_wait()).await {
             QuorumState::Lost => self.report_lost_quorum(console)?,
             QuorumState::Unanswered => console.complain(
@@ -96,10 +103,7 @@ impl Common {
         if self.has_reported_lost_quorum.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
-        console.complain(
-            "warning: the metadata quorum is lost: what is shown is stale, and nothing can change until a majority of \
-             the voters runs; see `vltava doctor`",
-        )
+        console.complain(vltava_admin::moves::LOST_QUORUM)
     }
 
     pub(super) fn has_reported_lost_quorum(&self) -> bool {
@@ -117,8 +121,11 @@ impl Common {
 
     /// The settings of the file, then `--bootstrap-server`, then the pairs. They always have `bootstrap.servers`.
     pub(super) fn settings(&self, pairs: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
-        let mut settings =
-            self.config_file().as_deref().map(settings_file::read_settings).transpose()?.unwrap_or_default();
+        let profile = self.profile()?;
+        let mut settings = match profile {
+            Some(profile) => profile.settings.clone(),
+            None => self.config_file().as_deref().map(settings_file::read_settings).transpose()?.unwrap_or_default(),
+        };
         let bootstrap = self.bootstrap_server.clone().or_else(|| settings.remove(BOOTSTRAP_SERVERS));
         settings.extend(bootstrap.map(|bootstrap| (BOOTSTRAP_SERVERS.to_owned(), bootstrap)));
         for pair in pairs {
@@ -127,10 +134,23 @@ impl Common {
         }
         let default = || self.default_bootstrap.get_or_init(local_cluster::default_bootstrap).clone();
         settings.entry(BOOTSTRAP_SERVERS.to_owned()).or_insert_with(default);
+        if let Some(profile) = profile {
+            profile.check_destinations(&settings)?;
+        }
         Ok(settings)
     }
 
+    pub(super) fn profile(&self) -> anyhow::Result<Option<&Profile>> {
+        let file = self.command_config.as_deref().filter(|file| !file.is_empty());
+        let select = || Profile::select(self.profile.as_deref(), self.bootstrap_server.as_deref(), file);
+        self.selected_profile.get_or_init(select).as_ref().map(Option::as_ref).map_err(|error| anyhow!("{error:#}"))
+    }
+
+    /// The file behind [`Common::settings`].
     pub(super) fn config_file(&self) -> Option<String> {
+        if let Some(profile) = self.profile().ok()? {
+            return Some(profile.file.clone());
+        }
         let named = self.command_config.clone().filter(|file| !file.is_empty());
         named.or_else(|| local_cluster::client_properties(self.bootstrap_server.as_deref()))
     }

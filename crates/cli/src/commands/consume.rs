@@ -219,7 +219,7 @@ async fn show(
         let positions = consumer.positions();
         let records = tokio::select! {
             biased;
-            _ = interrupt.recv() => return Ok(()),
+            _ = interrupt.recv() => break,
             records = consumer.poll(POLL_TIMEOUT) => records,
         };
         let records = match records {
@@ -257,6 +257,10 @@ async fn show(
         console.out.flush()?;
         outcome?;
         pause_finished(consumer, &mut ranges);
+        // A read without an end warns when it has caught up.
+        if is_endless && consumer.assignment().all(|partition| consumer.current_lag(partition) == Some(0)) {
+            decoder.warn(console)?;
+        }
         if has_progressed {
             timer.on_progress();
         } else if is_endless {

@@ -1,11 +1,4 @@
 //! `vltava doctor`: lists what is wrong with a cluster or puts it at risk, worst first, with the commands that fix it.
-//!
-//! [`collection`] asks the cluster for [`facts`] and changes nothing. [`diagnosis`] is a pure function of these facts.
-
-mod collection;
-mod diagnosis;
-mod facts;
-mod finding;
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -13,11 +6,12 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use serde_json::json;
+use vltava_admin::health::{self, Finding, Severity, Verdict};
 
 use super::Common;
+use super::common::GRACE_PERIOD;
 use super::report::{Format, Report};
 use crate::console::Console;
-use finding::{Finding, Severity, shell_words};
 
 #[derive(Debug, Args)]
 #[command(
@@ -26,7 +20,7 @@ use finding::{Finding, Severity, shell_words};
 )]
 pub struct Arguments {
     /// Report transactions that have been open for longer than this.
-    #[arg(long, default_value_t = 900, value_name = "SECONDS")]
+    #[arg(long, default_value_t = health::MAX_TRANSACTION_AGE_SECONDS, value_name = "SECONDS")]
     max_transaction_age: u32,
     #[command(flatten)]
     common: Common,
@@ -36,19 +30,25 @@ pub struct Arguments {
 pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Result<u8> {
     let common = &arguments.common;
     let target = common.target(&[])?;
-    let max_age = Duration::from_secs(arguments.max_transaction_age.into());
-    let facts = collection::collect(&target, common.quorum_wait(), max_age).await;
-    let findings = diagnosis::diagnose(&facts);
+    let examined = health::Target {
+        options: target.options.clone(),
+        security: target.security().clone(),
+        quorum_wait: common.quorum_wait(),
+        max_transaction_age: Duration::from_secs(arguments.max_transaction_age.into()),
+    };
+    let mut admin = target.client();
+    let reached = admin.reach_any(GRACE_PERIOD).await.map_err(|error| target.explain(&error));
+    let verdict = Verdict::of(&health::collect(reached.and(Ok(&mut admin)), &examined).await);
     let mut connection = vec!["--bootstrap-server".to_owned(), target.bootstrap];
     connection.extend(common.config_file().into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
     let text = match common.output {
-        Format::Table => text(&findings, &connection, console.colours),
-        format => report(&findings, &connection).show(format, false),
+        Format::Table => text(&verdict.findings, &connection, console.colours),
+        format => report(&verdict.findings, &connection).show(format, false),
     };
     // The exit code holds even if the reader has closed the pipe.
     match console.text(text) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(findings.first().map_or(0, |worst| exit_code(worst.severity))),
+        _ => Ok(verdict.severity().map_or(0, exit_code)),
     }
 }
 
@@ -61,17 +61,6 @@ const fn exit_code(worst: Severity) -> u8 {
     }
 }
 
-/// A command line for a shell. Some of Kafka's tools take the connection's options before their subcommand.
-fn command_line(finding: &Finding, connection: &[String]) -> Option<String> {
-    let mut words = finding.command.clone()?;
-    // add-controller takes a node's properties file in place of the client's.
-    let connection = if words.contains(&"--command-config".to_owned()) { &connection[..2] } else { connection };
-    let is_before_subcommand = ["kafka-metadata-quorum", "kafka-transactions"].contains(&words[0].as_str());
-    let place = if is_before_subcommand { 1 } else { words.iter().take_while(|word| *word != "--").count() };
-    words.splice(place..place, connection.iter().cloned());
-    Some(format!("vltava {}", shell_words(&words)))
-}
-
 fn report(findings: &[Finding], connection: &[String]) -> Report {
     let mut report = Report::new(&["severity", "check", "problem", "fix", "command"]);
     for finding in findings {
@@ -80,7 +69,7 @@ fn report(findings: &[Finding], connection: &[String]) -> Report {
             json!(finding.check.name()),
             json!(finding.problem),
             json!(finding.fix),
-            json!(command_line(finding, connection)),
+            json!(finding.command_line(connection)),
         ]);
     }
     report
@@ -114,33 +103,9 @@ fn text(findings: &[Finding], connection: &[String], colours: bool) -> String {
         let severity = finding.severity.name();
         let _ = writeln!(text, "{style}{severity:<8}{style:#}  {checks}: {}", plain(&finding.problem));
         let _ = writeln!(text, "          {}", plain(&finding.fix));
-        if let Some(command) = command_line(finding, connection) {
+        if let Some(command) = finding.command_line(connection) {
             let _ = writeln!(text, "          $ {}", plain(&command));
         }
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::facts::Check;
-    use super::{Finding, command_line};
-
-    fn check(words: &[&str]) -> String {
-        let finding = Finding::warning(Check::Quorum, "", "").with_command(words);
-        command_line(&finding, &["--bootstrap-server", "a:1", "--command-config", "my file"].map(str::to_owned))
-            .unwrap()
-    }
-
-    #[test]
-    fn commands_reach_the_examined_cluster_and_quote_names() {
-        assert_eq!(
-            check(&["transactions", "abort", "--", "-it's"]),
-            r"vltava transactions abort --bootstrap-server a:1 --command-config 'my file' -- '-it'\''s'"
-        );
-        assert_eq!(
-            check(&["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"]),
-            "vltava kafka-metadata-quorum --bootstrap-server a:1 --command-config server.properties add-controller"
-        );
-    }
 }

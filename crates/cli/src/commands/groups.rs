@@ -1,25 +1,20 @@
 //! `vltava groups`.
 
-use std::time::Duration;
-
 use clap::Subcommand;
 use serde_json::{Value, json};
-use vltava_client::admin::Partition;
-use vltava_client::{Admin, AdminError};
+use vltava_admin::groups::{Group, Row};
+use vltava_admin::lag::Lag;
+use vltava_admin::probe::Probe;
+use vltava_admin::progress::OffsetKind;
+use vltava_admin::reset::{self, Scope, Target};
+use vltava_client::Admin;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
-use vltava_types::Offset;
 
-use super::probe::Probe;
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;
 use crate::failures::{Failures, cannot};
-use crate::kafka::group_offsets::{self, Group, Row};
-use crate::lookup;
 use crate::place::{Place, place};
-
-/// Up to this lag, the rest of a partition is fetched to see whether it holds only transaction markers.
-const MAX_TRAILING_MARKERS: i64 = 16;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -74,21 +69,22 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         }
         Command::Describe { common, group } => {
             let mut admin = common.admin(console).await?;
-            let what = || cannot(format!("describe {group}"));
             let described = describe(&mut admin, &group).await?;
-            let rows = group_offsets::collect(&group, &described, &mut admin).await.map_err(what())?;
-            let mut lags = Vec::with_capacity(rows.len());
-            for row in &rows {
-                lags.push(if has_only_markers_left(&mut admin, row).await { Some(0) } else { lag(row) });
+            let rows = described.lags(&mut admin, &group).await.map_err(cannot(format!("describe {group}")))?;
+            if rows.is_empty() && !described.kind.has_offsets() {
+                let protocol = described.kind.name();
+                console
+                    .complain(format_args!("{group} has the protocol {protocol:?}; its members are not consumers"))?;
             }
-            common.show(&offsets(&rows, &lags), console)
+            common.show(&offsets(&rows), console)
         }
         Command::Members { common, group } => {
             let described = describe(&mut common.admin(console).await?, &group).await?;
             common.show(&members(&described), console)
         }
         Command::Reset { common, group, topics, to, execute } => {
-            reset(&common, &group, &topics, to, execute, console).await
+            let mut admin = common.admin(console).await?;
+            common.show(&reset_offsets(&mut admin, &group, &topics, to, execute, console).await?, console)
         }
         Command::Delete { common, groups } => {
             let mut admin = common.admin(console).await?;
@@ -104,54 +100,34 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
 }
 
 async fn describe(admin: &mut Admin, group: &str) -> anyhow::Result<Group> {
-    let described = Group::describe(admin, group).await;
-    refuse_queue(group, &described)?;
-    described.map_err(cannot(format!("describe {group}")))
+    Group::describe(admin, group).await.map_err(cannot(format!("describe {group}")))
 }
 
-/// Brokers report a group of another type as not found, and only their message tells the two apart.
-fn refuse_queue(group: &str, described: &Result<Group, AdminError>) -> Outcome {
-    let is_queue = described.as_ref().is_err_and(|error| error.to_string().ends_with("is not a consumer group."));
-    anyhow::ensure!(!is_queue, "{group} is not a consumer group; for share groups, use `vltava queues`");
-    Ok(())
-}
-
-async fn reset(
-    common: &Common,
+/// `vltava queues reset` too.
+pub(super) async fn reset_offsets(
+    admin: &mut Admin,
     group: &str,
     topics: &[String],
     to: Place,
     execute: bool,
     console: &mut Console<'_>,
-) -> Outcome {
-    let mut admin = common.admin(console).await?;
-    let what = || cannot(format!("reset the offsets of {group}"));
-    let committed = admin.committed_offsets(group).await.map_err(what())?;
-    if committed.is_empty() {
-        refuse_queue(group, &Group::describe(&mut admin, group).await)?;
-    }
-    let partitions: Vec<Partition> = match topics {
-        [] => committed.keys().cloned().collect(),
-        topics => lookup::partitions(&mut admin, topics).await?,
+) -> anyhow::Result<Report> {
+    let kind = reset::kind_of(admin, group).await?;
+    let scope = match (topics, kind) {
+        ([], OffsetKind::Committed) => Scope::CurrentPartitions,
+        ([], OffsetKind::Share) => Scope::CurrentTopics,
+        _ => Scope::Topics(topics),
     };
-    anyhow::ensure!(!partitions.is_empty(), "{group} has no offsets; name topics with --topic");
-    let new = lookup::offsets_at(&mut admin, group, &partitions, to).await?;
-    if let Some(warning) = to.warning(new.values().copied()) {
-        console.complain(warning)?;
-    }
-    if execute {
-        admin.commit_offsets(group, &new).await.map_err(what())?;
+    let plan = reset::plan(admin, group, kind, scope, Target::Place(to), console).await?;
+    match execute {
+        true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
+        false => console.complain("nothing is changed without --execute")?,
     }
     let mut report = Report::new(&["topic", "partition", "old_offset", "new_offset"]);
-    for ((topic, partition), offset) in &new {
-        let old = committed.get(&(topic.clone(), *partition)).map(|committed| committed.offset);
-        report.push(vec![json!(topic), json!(partition), json!(old), json!(offset)]);
+    for ((topic, partition), change) in plan {
+        report.push(vec![json!(topic), json!(partition), json!(change.old), json!(change.new)]);
     }
-    common.show(&report, console)?;
-    if !execute {
-        console.complain("nothing is changed without --execute")?;
-    }
-    Ok(())
+    Ok(report)
 }
 
 fn list(groups: &[ListedGroup]) -> Report {
@@ -164,27 +140,16 @@ fn list(groups: &[ListedGroup]) -> Report {
     report
 }
 
-fn lag(row: &Row) -> Option<i64> {
-    Some(row.log_end_offset? - row.offset?)
-}
-
-/// Many consumers commit the offset after their last record, which is that of its transaction's marker.
-async fn has_only_markers_left(admin: &mut Admin, row: &Row) -> bool {
-    let (Some(offset), Some(lag @ 1..=MAX_TRAILING_MARKERS)) = (row.offset.map(Offset), lag(row)) else { return false };
-    let fetched = admin.client().fetch(&row.topic, row.partition, offset, Duration::ZERO).await;
-    fetched.is_ok_and(|fetched| fetched.records.is_empty() && offset.plus(lag) <= fetched.next_offset)
-}
-
-fn offsets(rows: &[Row], lags: &[Option<i64>]) -> Report {
+fn offsets(rows: &[(Row, Lag)]) -> Report {
     let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host"];
     let mut report = Report::new(&columns);
-    for (row, lag) in rows.iter().zip(lags) {
+    for (row, lag) in rows {
         report.push(vec![
             json!(row.topic),
             json!(row.partition),
             json!(row.offset),
             json!(row.log_end_offset),
-            json!(lag),
+            json!(lag.records),
             json!(row.consumer_id),
             json!(row.host),
         ]);
@@ -213,7 +178,7 @@ mod tests {
     use expect_test::expect;
 
     use super::super::report::Format;
-    use super::{Row, lag, offsets};
+    use super::{Lag, Row, offsets};
 
     #[test]
     fn lag_is_shown_where_it_is_known() {
@@ -224,12 +189,12 @@ mod tests {
             log_end_offset: Some(12),
             ..Row::default()
         };
-        let rows = [row(0, Some(5)), row(1, None)];
+        let rows = [(row(0, Some(5)), Lag { records: Some(7), millis: None }), (row(1, None), Lag::default())];
         expect![[r#"
             TOPIC  PARTITION  OFFSET  LOG END OFFSET  LAG  CONSUMER  HOST
             t              0       5              12    7         -     -
             t              1       -              12    -         -     -
         "#]]
-        .assert_eq(&offsets(&rows, &rows.each_ref().map(lag)).show(Format::Table, false));
+        .assert_eq(&offsets(&rows).show(Format::Table, false));
     }
 }

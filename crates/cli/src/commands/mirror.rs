@@ -6,8 +6,7 @@ mod status;
 mod verify;
 
 use clap::{Args, Subcommand};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::messages::Settings;
+use vltava_admin::mirrors::MirrorAdmin;
 
 use super::{Common, Outcome};
 use crate::console::Console;
@@ -52,7 +51,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Promote(arguments) => promote::run(arguments, console).await,
         Command::Update(arguments) => settings::update(arguments, console).await,
         Command::Pause(mirror) => {
-            mirror.admin(console).await?.update(Settings { is_paused: Some(true), ..Settings::default() }).await?;
+            mirror.admin(console).await?.pause().await?;
             mirror.report("paused", console)
         }
         Command::Resume(mirror) => {

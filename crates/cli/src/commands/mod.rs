@@ -13,8 +13,8 @@ mod mirror;
 mod moves;
 mod partitions;
 mod perf;
-mod probe;
 mod produce;
+pub mod profile;
 mod queues;
 mod quotas;
 mod rebalance;
@@ -139,6 +139,11 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Offsets(arguments) => partitions::offsets(arguments, console).await,
         Command::InstallLinks(arguments) => install_links::run(&arguments, console),
     };
+    exit_code(outcome, console)
+}
+
+/// Prints the error, if there is one.
+fn exit_code(outcome: Outcome, console: &mut Console<'_>) -> u8 {
     match outcome {
         Ok(()) => 0,
         Err(error) if error.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::BrokenPipe) => 0,

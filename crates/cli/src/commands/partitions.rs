@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
 use serde_json::{Value, json};
+use vltava_admin::moves::name;
 use vltava_client::ApiError;
 use vltava_client::admin::{EARLIEST, ElectionType, LATEST, Partition};
 use vltava_types::ErrorCode;
 
-use super::moves::name;
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;

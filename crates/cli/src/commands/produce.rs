@@ -10,8 +10,10 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use vltava_client::admin::ConfigResourceType;
 use vltava_client::{ApiError, ProducerConfig, ProducerRecord, RecordMetadata, Security, TransactionConfig};
 use vltava_protocol::batch::RecordHeader;
+use vltava_types::ErrorCode;
 
 use super::report::Report;
 use super::stall::{CLOSE_LIMIT, Transfer};
@@ -139,7 +141,7 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
     };
     // The lines before a bad one are delivered, so that the user can resume from the line that the error names.
     let closed = transfer.watch(&watchdog, Duration::ZERO, watchdog.pending(producer.close())).await;
-    let explanation = producer.take_refusal().and_then(explain).unwrap_or_default();
+    let explanation = explain(producer.take_refusal(), &arguments).await.unwrap_or_default();
     if let (true, Err(error)) = (is_transactional, &sent) {
         bail!("the transaction failed: {error:#}{explanation}");
     }
@@ -167,11 +169,19 @@ pub async fn run(mut arguments: Produce, console: &mut Console<'_>) -> Outcome {
 }
 
 /// A further line with the broker's message, because a record's error has only the code.
-fn explain(refusal: ApiError) -> Option<String> {
-    let message = refusal.message.filter(|message| !message.is_empty())?.replace(char::is_control, " ");
-    let is_validated = message.contains("schema validation");
+async fn explain(refusal: Option<ApiError>, arguments: &Produce) -> Option<String> {
+    let ApiError { code, message } = refusal?;
+    let message = message.filter(|message| !message.is_empty())?.replace(char::is_control, " ");
+    let is_validated = code == ErrorCode::InvalidRecord && validates_schemas(arguments).await == Some(true);
     let advice = if is_validated { " The topic needs --schema or --key-schema with its subject." } else { "" };
     Some(format!("\nthe broker's reason: {message}{advice}"))
+}
+
+async fn validates_schemas(Produce { common, settings, topic, .. }: &Produce) -> Option<bool> {
+    let mut admin = common.target(settings).ok()?.client();
+    let described = admin.describe_configs(None, &[(ConfigResourceType::Topic, topic.clone())]).await.ok()?.pop()?;
+    let mut switches = described.configs.iter().filter(|config| config.name.as_str().ends_with(".schema.validation"));
+    Some(switches.any(|config| config.value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("true"))))
 }
 
 fn count(written: &mut BTreeMap<i32, Written>, outcome: anyhow::Result<RecordMetadata>) -> Outcome {

@@ -13,14 +13,13 @@ use vltava_client::Security;
 use vltava_client::admin::ConfigResourceType;
 use vltava_schema_client::{Client, Config};
 use vltava_security::sasl::Mechanism;
+use vltava_types::HostPort;
 
 use super::Common;
 use super::common::{BOOTSTRAP_SERVERS, GRACE_PERIOD};
 
-pub(super) const TOPIC: &str = "_schemas";
-
 const LISTENER: &str = "vltava.schema.registry.listener";
-const USUAL_PORT: &str = "8081";
+const USUAL_PORT: u16 = 8081;
 
 /// Enough servers to outlast a restart, without asking every broker of a large cluster.
 const MAX_SERVERS: usize = 3;
@@ -54,9 +53,16 @@ impl Registry {
         let target = common.target(pairs)?;
         let connector = Connector { common, settings: &settings, security: target.security() };
         if let Some(urls) = self.named(&settings) {
-            let brokers: Vec<_> = settings[BOOTSTRAP_SERVERS].split(',').filter_map(host).collect();
+            // A profile's credentials are for its own registry only.
+            if common.profile()?.is_some_and(|profile| profile.settings.get(Config::URL) != Some(urls)) {
+                let given = pairs.iter().filter_map(|text| super::pair(text).ok()).collect();
+                return Connector { settings: &given, ..connector }.client(urls, false).map(Some);
+            }
+            let brokers = HostPort::parse_bootstrap(&settings[BOOTSTRAP_SERVERS])?;
             let is_broker = |host: String| {
-                brokers.iter().any(|broker| *broker == host || (is_loopback(broker) && is_loopback(&host)))
+                brokers.iter().any(|broker| {
+                    broker.host.eq_ignore_ascii_case(&host) || (broker.is_loopback() && is_loopback(&host))
+                })
             };
             let is_on_brokers = Config::new(urls)?.urls().iter().all(|url| host(url).is_some_and(is_broker));
             return connector.client(urls, is_on_brokers).map(Some);
@@ -141,9 +147,7 @@ impl Connector<'_> {
 
 /// The URL of the registry that a broker with these settings serves.
 fn served_url<'a>(advertised_host: &str, config: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
-    let (bound, port) = config(LISTENER)?.rsplit_once(':')?;
-    let bound = bound.trim_matches(['[', ']']);
-    let is_wildcard = bound.is_empty() || bound.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
+    let bound = HostPort::parse(config(LISTENER)?)?;
     let name = config(&format!("{LISTENER}.name")).unwrap_or_default();
     let mut protocols =
         config("listener.security.protocol.map").unwrap_or_default().split(',').filter_map(|pair| pair.split_once(':'));
@@ -152,19 +156,17 @@ fn served_url<'a>(advertised_host: &str, config: impl Fn(&str) -> Option<&'a str
         .map_or(name, |(_, protocol)| protocol);
     let is_tls = protocol.trim().to_ascii_uppercase().ends_with("SSL");
     // A remote broker's loopback address is not this machine's, and a certificate has the advertised name.
-    let is_bound_usable = !is_wildcard && !is_tls && is_loopback(bound) == is_loopback(advertised_host);
-    Some(url(is_tls, if is_bound_usable { bound } else { advertised_host }, port))
+    let is_bound_usable = !bound.is_wildcard() && !is_tls && bound.is_loopback() == is_loopback(advertised_host);
+    Some(url(is_tls, if is_bound_usable { &bound.host } else { advertised_host }, bound.port))
 }
 
-fn url(is_tls: bool, host: &str, port: &str) -> String {
+fn url(is_tls: bool, host: &str, port: u16) -> String {
     let scheme = if is_tls { "https" } else { "http" };
-    if host.contains(':') { format!("{scheme}://[{host}]:{port}") } else { format!("{scheme}://{host}:{port}") }
+    format!("{scheme}://{}", HostPort::join(host, port))
 }
 
-fn host(address: &str) -> Option<String> {
-    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let address: Uri = address.trim().split('/').next()?.parse().ok()?;
-    Some(address.host()?.trim_matches(['[', ']']).to_ascii_lowercase())
+fn host(url: &str) -> Option<String> {
+    Some(url.parse::<Uri>().ok()?.host()?.trim_matches(['[', ']']).to_ascii_lowercase())
 }
 
 fn is_loopback(host: &str) -> bool {

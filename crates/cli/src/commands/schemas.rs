@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
+use vltava_admin::schemas::{self, Checked};
 use vltava_schema::Level;
 use vltava_schema::wire::{Part, SchemaId};
 use vltava_schema_client::{Client, Error, Registered, Version};
@@ -154,14 +155,8 @@ async fn list(List { subject, deleted, connection }: List, console: &mut Console
             versions.into_iter().map(|number| (subject.clone(), Version::Number(number))).collect()
         }
     };
-    let fetch = |(subject, version): (String, Version)| async move {
-        match client.version(&subject, version).await {
-            Err(error) if deleted && error.status() == Some(404) => {
-                Ok((client.any_version(&subject, version).await?, true))
-            }
-            live => live.map(|found| (found, false)),
-        }
-    };
+    let fetch =
+        |(subject, version): (String, Version)| async move { schemas::find(client, &subject, version, deleted).await };
     let mut versions = stream::iter(wanted).map(fetch).buffered(CONCURRENT_REQUESTS);
     let columns = [COLUMNS, deleted.then_some("deleted").as_slice()].concat();
     let (mut report, mut denials) = (Report::new(&columns), Vec::new());
@@ -210,10 +205,9 @@ async fn register(Candidate { subject, file, normalize, connection }: Candidate,
     let source = file.read()?;
     let client = connection.open(console).await?;
     let definition = file.with_references(source, &client).await?;
-    let id =
-        client.register(&subject, &definition, normalize).await.with_context(|| format!("cannot register {file}"))?;
-    // The schema is registered even if this user may not look it up.
-    let version = client.lookup(&subject, &definition, normalize).await.ok().map(|found| found.version);
+    let (id, version) = schemas::register(&client, &subject, &definition, normalize)
+        .await
+        .with_context(|| format!("cannot register {file}"))?;
     connection.show(COLUMNS, vec![json!(subject), json!(version), json!(id), json!(definition.format)], console)
 }
 
@@ -221,25 +215,15 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
     let source = file.read()?;
     let client = connection.open(console).await?;
     let definition = file.with_references(source, &client).await?;
-    let problems = match client.versions(&subject, false).await {
-        Err(error) if error.code() == Some(Error::SUBJECT_NOT_FOUND) => {
-            let parsed =
-                client.parse(&definition).await.and_then(|schema| schema.validate(normalize).map_err(Error::Schema));
-            parsed.with_context(|| file.to_string())?;
-            console.complain(format_args!(
-                "warning: the subject {subject} does not exist, so it accepts any valid schema"
-            ))?;
-            mode_problems(&client, &subject).await?
-        }
-        Err(error) => return Err(error.into()),
-        // Registering it again would change nothing.
-        Ok(_) if client.lookup(&subject, &definition, normalize).await.is_ok() => Vec::new(),
-        Ok(_) => {
-            let conflicts = client.check(&subject, &definition, normalize).await;
-            [conflicts.with_context(|| format!("cannot check {file}"))?, mode_problems(&client, &subject).await?]
-                .concat()
-        }
+    let Checked { problems, is_new_subject, .. } = match schemas::check(&client, &subject, &definition, normalize).await
+    {
+        Err(error @ Error::Schema(_)) => return Err(error).context(file.to_string()),
+        checked => checked.with_context(|| format!("cannot check {file}"))?,
     };
+    if is_new_subject {
+        console
+            .complain(format_args!("warning: the subject {subject} does not exist, so it accepts any valid schema"))?;
+    }
     if problems.is_empty() || connection.common.output != Format::Table {
         let cells = vec![json!(subject), json!(problems.is_empty()), json!(problems)];
         connection.show(&["subject", "compatible", "problems"], cells, console)?;
@@ -248,17 +232,6 @@ async fn check(Candidate { subject, file, normalize, connection }: Candidate, co
         bail!("{file} is not compatible with {subject}:\n{}", problems.join("\n"));
     }
     Ok(())
-}
-
-async fn mode_problems(client: &Client, subject: &str) -> Result<Vec<String>, Error> {
-    match client.mode(subject).await {
-        Ok(mode) if mode.starts_with("READONLY") || mode == "IMPORT" => {
-            Ok(vec![format!("the subject's mode is {mode}, so a new schema cannot be registered")])
-        }
-        Err(error) if error.is_retriable() => Err(error),
-        // Another registry may have no modes, or hide them from this user.
-        _ => Ok(Vec::new()),
-    }
 }
 
 async fn compatibility(
@@ -285,26 +258,11 @@ async fn compatibility(
 
 async fn delete(Delete { subject, version, permanent, connection }: Delete, console: &mut Console<'_>) -> Outcome {
     let client = connection.open(console).await?;
-    // Both steps must mean the same version.
-    let version = match version {
-        Some(Version::Latest) => Some(Version::Number(client.version(&subject, Version::Latest).await?.version)),
-        other => other,
-    };
-    let mut deleted = client.delete(&subject, version, false).await;
-    let code = deleted.as_ref().err().map(Error::code);
-    if permanent && matches!(code, None | Some(Some(Error::SUBJECT_SOFT_DELETED | Error::VERSION_SOFT_DELETED))) {
-        deleted = client.delete(&subject, version, true).await;
-    }
+    let deleted = schemas::delete(&client, &subject, version, permanent).await?;
     let result = if permanent { "deleted permanently" } else { "soft-deleted" };
-    connection.show(&["subject", "versions", "result"], vec![json!(subject), json!(deleted?), json!(result)], console)
+    connection.show(&["subject", "versions", "result"], vec![json!(subject), json!(deleted), json!(result)], console)
 }
 
 fn row(found: &Registered) -> Vec<Value> {
     vec![json!(found.subject), json!(found.version), json!(found.id), json!(found.definition.format)]
-}
-
-/// `SUBJECT` or `SUBJECT:VERSION`. A subject may itself have colons.
-pub(super) fn subject_and_version(text: &str) -> (&str, Version) {
-    let versioned = text.rsplit_once(':').and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
-    versioned.unwrap_or((text, Version::Latest))
 }

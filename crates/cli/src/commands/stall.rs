@@ -114,7 +114,7 @@ impl Transfer<'_> {
     pub async fn cause_in_object_store(&self) -> Option<String> {
         let mut target = self.common.target(self.settings).ok()?;
         target.limit = LOOKUP_LIMIT;
-        let statuses = vltava_remote_admin::status(target.client(), Some(self.topics.iter().cloned().collect()));
+        let statuses = vltava_admin::tiering::status(target.client(), Some(self.topics.iter().cloned().collect()));
         timeout(LOOKUP_LIMIT, Box::pin(statuses))
             .await
             .ok()?

@@ -2,11 +2,11 @@
 
 use clap::Subcommand;
 use serde_json::json;
+use vltava_admin::reset::streams::Reset;
 
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;
-use crate::kafka::streams_application_reset::Reset;
 use crate::place::{Place, place};
 
 #[derive(Debug, Subcommand)]
@@ -31,12 +31,9 @@ pub enum Command {
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let Command::Reset { common, application_id: id, input_topics, to, execute } = command;
     let mut admin = common.admin(console).await?;
-    let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to).await?;
+    let reset = Reset::plan(&mut admin, &id, (!input_topics.is_empty()).then_some(&input_topics), to, console).await?;
     let is_empty = reset.offsets.is_empty() && reset.internal_topics.is_empty();
     anyhow::ensure!(!is_empty, "{id} has no offsets and no internal topics; is that its application.id?");
-    if let Some(warning) = to.warning(reset.offsets.values().copied()).filter(|_| !reset.offsets.is_empty()) {
-        console.complain(warning)?;
-    }
     if execute {
         reset.execute(&mut admin, &id).await?;
     }

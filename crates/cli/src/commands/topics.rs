@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use vltava_admin::schemas;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_protocol::make;
@@ -112,7 +113,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         }
         Command::Delete { common, topics, delete_schemas } => {
             if !delete_schemas
-                && topics.iter().any(|topic| topic == registry::TOPIC)
+                && topics.iter().any(|topic| topic == schemas::TOPIC)
                 && Box::pin(registry::Registry::default().find(&common, &[])).await?.is_some()
             {
                 anyhow::bail!(
@@ -139,13 +140,13 @@ async fn delete(
 ) -> Result<BTreeMap<String, Result<(), ApiError>>, AdminError> {
     let mut outcomes = admin.delete_each_topic(topics).await?;
     if delete_schemas
-        && let Some(Err(refusal)) = outcomes.get_mut(registry::TOPIC)
+        && let Some(Err(refusal)) = outcomes.get_mut(schemas::TOPIC)
         && refusal.code == ErrorCode::PolicyViolation
     {
         let change =
             ConfigChange { name: "vltava.schema.registry.deletable".to_owned(), value: Some("true".to_owned()) };
-        match admin.alter_configs(None, ConfigResourceType::Topic, registry::TOPIC, &[change]).await {
-            Ok(()) => outcomes.extend(admin.delete_each_topic(&[registry::TOPIC.to_owned()]).await?),
+        match admin.alter_configs(None, ConfigResourceType::Topic, schemas::TOPIC, &[change]).await {
+            Ok(()) => outcomes.extend(admin.delete_each_topic(&[schemas::TOPIC.to_owned()]).await?),
             Err(AdminError::Api(error)) => *refusal = error,
             Err(error) => return Err(error),
         }

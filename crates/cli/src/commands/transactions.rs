@@ -3,13 +3,13 @@
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use serde_json::json;
+use vltava_admin::probe::Probe;
 use vltava_client::admin::TransactionFilter;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_host::clock;
 use vltava_protocol::messages::describe_transactions_response::TransactionState;
 use vltava_types::ErrorCode;
 
-use super::probe::Probe;
 use super::report::Report;
 use super::{Common, Outcome};
 use crate::console::Console;

@@ -3,19 +3,13 @@
 //! As in Kafka, an error of a group is printed on standard output and the exit code is still 0. Only an invalid command
 //! line gives exit code 1.
 
-mod description;
 mod offsets;
 pub(super) mod reset;
 mod text;
 
-/// The parts that `vltava groups` and `vltava streams` use too.
-pub(crate) mod group_offsets {
-    pub(crate) use super::description::Group;
-    pub(crate) use super::offsets::{Row, collect};
-}
-
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_admin::groups::Group;
 use vltava_client::{Admin, AdminError};
 use vltava_coordinator::group::is_valid_pattern;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
@@ -233,7 +227,7 @@ async fn describe(
     let is_verbose = options.has("verbose");
     let mut described = BTreeMap::new();
     for group in groups {
-        described.insert(group.clone(), description::Group::describe(admin, group).await?);
+        described.insert(group.clone(), Group::describe_unless_queue(admin, group).await?);
     }
     for (name, group) in &described {
         let rows = if options.has("members") {
@@ -241,7 +235,7 @@ async fn describe(
         } else if options.has("state") {
             text::state(name, group, is_verbose)
         } else {
-            let rows = offsets::collect(name, group, admin).await?;
+            let rows = group.offsets(admin, name).await?;
             offsets::table(name, &rows, is_verbose)
         };
         let is_shown = match group.state.as_str() {

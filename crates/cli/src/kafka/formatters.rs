@@ -1,11 +1,8 @@
 //! How the console consumer shows records: Kafka's formatters.
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use serde_json::{Value, json};
+use vltava_admin::records::group_log;
 use vltava_client::ConsumerRecord;
-use vltava_coordinator::LogRecord;
-use vltava_coordinator::records::{GroupMetadataValue, GroupRecord, MemberMetadata, OffsetCommitValue};
 use vltava_protocol::batch::TimestampType;
 use vltava_types::TimestampMs;
 
@@ -59,9 +56,12 @@ impl Formatter {
             }
             Self::NoOp => Ok(()),
             Self::Offsets | Self::GroupMetadata => {
+                let wanted =
+                    if matches!(self, Self::Offsets) { group_log::OFFSET_COMMIT } else { group_log::GROUP_METADATA };
+                let entry = group_log::decode_classic(record).map_err(|error| error.to_string())?;
                 // Kafka ends no line here either: one object follows the other.
-                if let Some(object) = group_record(record, matches!(self, Self::Offsets))? {
-                    out.extend_from_slice(object.as_bytes());
+                if let Some(entry) = entry.filter(|entry| entry.name == wanted) {
+                    out.extend_from_slice(entry.in_kafka_format(record).as_bytes());
                 }
                 Ok(())
             }
@@ -253,91 +253,11 @@ impl Deserializer {
     }
 }
 
-/// A record of `__consumer_offsets` as Kafka's formatters write it; `None` if it is of the other kind.
-fn group_record(record: &ConsumerRecord, wants_offsets: bool) -> Result<Option<String>, String> {
-    let Some(key) = &record.key else { return Ok(None) };
-    let leading = |bytes: &Bytes| bytes.first_chunk::<2>().map_or(-1, |number| i16::from_be_bytes(*number));
-    let kind = leading(key);
-    let version = record.value.as_ref().map_or(-1, leading);
-    let decoded = GroupRecord::decode(&LogRecord { key: key.clone(), value: record.value.clone() });
-    let (key, value) = match decoded.map_err(|error| error.to_string())? {
-        Some(GroupRecord::OffsetCommit { group_id, topic, partition, value }) if wants_offsets => {
-            let key = vec![("group", json!(group_id)), ("topic", json!(topic)), ("partition", json!(partition.0))];
-            (key, value.map(|value| offset_commit(&value, version)))
-        }
-        Some(GroupRecord::GroupMetadata { group_id, value }) if !wants_offsets => {
-            (vec![("group", json!(group_id))], value.map(|value| group_metadata(&value, version)))
-        }
-        _ => return Ok(None),
-    };
-    let value = match value {
-        Some(data) => format!("{{\"version\":{version},\"data\":{data}}}"),
-        None => "null".to_owned(),
-    };
-    Ok(Some(format!("{{\"key\":{{\"type\":{kind},\"data\":{}}},\"value\":{value}}}", object(&key))))
-}
-
-fn offset_commit(value: &OffsetCommitValue, version: i16) -> String {
-    let mut data = vec![("offset", json!(value.offset.0))];
-    if version >= 3 {
-        data.push(("leaderEpoch", json!(value.leader_epoch.0)));
-    }
-    data.push(("metadata", json!(value.metadata)));
-    data.push(("commitTimestamp", json!(value.commit_timestamp.0)));
-    if version == 1 {
-        data.push(("expireTimestamp", json!(value.expire_timestamp.map_or(-1, |expiry| expiry.0))));
-    }
-    if !value.topic_id.is_zero() {
-        data.push(("topicId", json!(value.topic_id.to_string())));
-    }
-    object(&data)
-}
-
-fn group_metadata(value: &GroupMetadataValue, version: i16) -> String {
-    let member = |member: &MemberMetadata| {
-        let mut data = vec![("memberId", json!(member.member_id))];
-        if version >= 3 {
-            data.push(("groupInstanceId", json!(member.group_instance_id)));
-        }
-        data.push(("clientId", json!(member.client_id)));
-        data.push(("clientHost", json!(member.client_host)));
-        if version >= 1 {
-            data.push(("rebalanceTimeout", json!(member.rebalance_timeout_ms)));
-        }
-        data.push(("sessionTimeout", json!(member.session_timeout_ms)));
-        data.push(("subscription", json!(base64(&member.subscription))));
-        data.push(("assignment", json!(base64(&member.assignment))));
-        object(&data)
-    };
-    let members: Vec<String> = value.members.iter().map(member).collect();
-    let mut data = vec![
-        ("protocolType", json!(value.protocol_type)),
-        ("generation", json!(value.generation)),
-        ("protocol", json!(value.protocol)),
-        ("leader", json!(value.leader)),
-    ];
-    if version >= 2 {
-        data.push(("currentStateTimestamp", json!(value.current_state_timestamp.0)));
-    }
-    let mut text = object(&data);
-    text.pop();
-    format!("{text},\"members\":[{}]}}", members.join(","))
-}
-
-/// A JSON object with its fields in the order of the schema.
-fn object(fields: &[(&str, Value)]) -> String {
-    let fields: Vec<String> = fields.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
-    format!("{{{}}}", fields.join(","))
-}
-
-/// With padding, as Kafka's JSON carries bytes.
-fn base64(bytes: &[u8]) -> String {
-    BASE64_STANDARD.encode(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
+    use vltava_coordinator::LogRecord;
+    use vltava_coordinator::records::{GroupRecord, OffsetCommitValue};
     use vltava_protocol::batch::RecordHeader;
     use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
@@ -425,10 +345,5 @@ mod tests {
             r#"{"key":{"type":1,"data":{"group":"g","topic":"t","partition":1}},"value":{"version":4,"data":{"offset":5,"leaderEpoch":-1,"metadata":"","commitTimestamp":9}}}"#
         ]]
         .assert_eq(&String::from_utf8_lossy(&out));
-    }
-
-    #[test]
-    fn bytes_are_padded_base64() {
-        assert_eq!(["", "f", "fo", "foo"].map(|text| base64(text.as_bytes())), ["", "Zg==", "Zm8=", "Zm9v"]);
     }
 }

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use vltava_host::clock;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
-use vltava_types::Uuid;
+use vltava_types::{HostPort, Uuid};
 
 use super::connection::reach;
 use super::exceptions::java_text;
@@ -144,10 +144,7 @@ fn replicas(replicas: &[ReplicaState], nodes: &[Node]) -> String {
         let endpoints: Vec<String> = node
             .iter()
             .flat_map(|node| &node.listeners)
-            .map(|listener| match listener.host.contains(':') {
-                true => format!("\"{}://[{}]:{}\"", listener.name, listener.host, listener.port),
-                false => format!("\"{}://{}:{}\"", listener.name, listener.host, listener.port),
-            })
+            .map(|listener| format!("\"{}://{}\"", listener.name, HostPort::join(&listener.host, listener.port)))
             .collect();
         if !endpoints.is_empty() {
             fields.push(format!("\"endpoints\": [{}]", endpoints.join(", ")));

@@ -29,18 +29,17 @@ mod metadata_quorum;
 mod names;
 pub mod options;
 pub(crate) mod producer_perf_test;
-pub(crate) mod reassign_partitions;
+mod reassign_partitions;
 mod server;
 mod share_consumer_perf_test;
 mod share_groups;
 mod storage;
-pub(crate) mod streams_application_reset;
+mod streams_application_reset;
 mod subcommands;
 mod topics;
 pub(crate) mod transactions;
 
 pub(crate) use configs::source_name;
-pub(crate) use consumer_groups::group_offsets;
 pub use server::launch;
 
 pub use crate::error::Failure;

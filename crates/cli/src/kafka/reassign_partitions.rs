@@ -5,9 +5,7 @@ mod directory_moves;
 mod document;
 mod execute;
 mod generate;
-mod placement;
 mod progress;
-pub(crate) mod throttles;
 mod verify;
 
 use std::time::Duration;
@@ -22,7 +20,7 @@ use super::options::{OptionSpec, Options, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
-use current::{Moves, moves};
+use current::moves;
 
 const OPTIONS: &[OptionSpec] = &[
     flag(

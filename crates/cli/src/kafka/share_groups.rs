@@ -7,11 +7,12 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_admin::progress::OffsetKind;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
 use super::connection::reach;
-use super::consumer_groups::reset::{self, GroupKind, Plan, without_class};
+use super::consumer_groups::reset::{self, Plan, without_class};
 use super::consumer_groups::{GroupError, chosen, error, names, run_action};
 use super::exceptions;
 use super::options::Options;
@@ -124,7 +125,7 @@ async fn reset_offsets(options: &Options, group: &str, admin: &mut Admin, consol
         Err(error) => return Err(Failure::Message(error.to_string()).into()),
     }
     let from_file = reset::read_file(options, &[group.to_owned()], console)?;
-    let offsets = reset::plan_group(options, GroupKind::Share, group, from_file.as_ref(), admin, console).await?;
+    let offsets = reset::plan_group(options, OffsetKind::Share, group, from_file.as_ref(), admin, console).await?;
     let mut plan = Plan::new();
     if !offsets.is_empty() {
         if options.has("execute") {

@@ -1,7 +1,6 @@
 //! kafka-streams-application-reset: rewinds a stream application's input and deletes its internal topics.
 
-mod reset;
-
+use vltava_admin::reset::streams::Reset;
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_host::clock;
 
@@ -12,7 +11,6 @@ use crate::console::Console;
 use crate::error::Failure;
 use crate::place::Place;
 use crate::time::{parse_datetime, parse_duration};
-pub(crate) use reset::Reset;
 
 const OPTIONS: &[OptionSpec] = &[
     value("application-id", "id", "REQUIRED: The application.id."),
@@ -51,7 +49,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let mut admin = reach(&target, console).await?;
     let failed = |error| Failure::Message(format!("ERROR: {error:#}"));
 
-    let mut reset = Reset::plan(&mut admin, id, Some(&inputs), to).await.map_err(failed)?;
+    let mut reset = Reset::plan(&mut admin, id, Some(&inputs), to, &mut Vec::<String>::new()).await.map_err(failed)?;
     if let Some(other) = chosen.iter().find(|topic| !reset.internal_topics.contains(topic)) {
         return Err(Failure::Message(format!("ERROR: {other} is not an internal topic of {id}")));
     }

@@ -33,9 +33,10 @@ impl Admin {
     /// Looks up each partition's offset for a timestamp in milliseconds, or for a special one such as [`LATEST`]. The
     /// offset is -1 if there is none.
     pub async fn list_offsets(&mut self, wanted: &BTreeMap<Partition, i64>) -> Result<ByPartition<i64>, AdminError> {
-        let newest = wanted.values().any(|timestamp| *timestamp == EARLIEST_PENDING_UPLOAD);
-        let version = if newest { LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD } else { LIST_OFFSETS_VERSION };
+        // The closure captures nothing, or the compiler could not prove that the future is `Send`.
         self.call_leaders(wanted, async |admin: &mut Self, leader, wanted| {
+            let newest = wanted.values().any(|timestamp| *timestamp == EARLIEST_PENDING_UPLOAD);
+            let version = if newest { LIST_OFFSETS_VERSION_OF_PENDING_UPLOAD } else { LIST_OFFSETS_VERSION };
             let topics = by_topic(wanted.iter().map(|(partition, timestamp)| (partition, *timestamp)));
             let topics = topics.into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|(partition_index, timestamp)| {

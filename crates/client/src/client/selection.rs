@@ -103,7 +103,7 @@ impl Client {
 
     fn candidates(&mut self) -> Vec<Candidate> {
         let mut addresses = self.rotated(self.brokers.values().cloned());
-        let bootstrap = self.bootstrap.iter().filter(|address| !address.is_empty() && !addresses.contains(address));
+        let bootstrap = self.bootstrap.iter().filter(|address| !addresses.contains(address));
         let bootstrap = self.rotated(bootstrap.cloned());
         addresses.extend(bootstrap);
         addresses.sort_by_key(|address| Some(address) != self.selection.first_address.as_ref());

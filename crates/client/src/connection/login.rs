@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use vltava_host::task::Boxed;
 use vltava_protocol::make;
 use vltava_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use vltava_security::sasl;
@@ -15,7 +16,14 @@ const HANDSHAKE_VERSION: i16 = 1;
 const AUTHENTICATE_VERSION: i16 = 2;
 
 /// Logs in, and returns the session's lifetime if it has one. The caller must have no request in flight.
-pub(super) async fn log_in(
+pub(super) fn log_in<'a>(
+    connection: &'a mut Connection,
+    config: &'a sasl::ClientConfig,
+) -> Boxed<'a, Result<Option<Duration>, ClientError>> {
+    Box::pin(authenticate(connection, config))
+}
+
+async fn authenticate(
     connection: &mut Connection,
     config: &sasl::ClientConfig,
 ) -> Result<Option<Duration>, ClientError> {

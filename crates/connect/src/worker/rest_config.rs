@@ -1,5 +1,7 @@
 //! The settings of the REST listener.
 
+use vltava_types::HostPort;
+
 use crate::{Config, ConfigError, Kind, Properties, ReadProperties, Setting};
 
 pub(crate) const CREDENTIALS: &str = "vltava.rest.credentials.file";
@@ -57,10 +59,9 @@ impl RestConfig {
 
 /// As in Kafka, an empty host stands for all interfaces.
 fn address(listener: &str) -> Option<(String, u16)> {
-    let (scheme, address) = listener.split_once("://")?;
-    let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
-    let host = if host.is_empty() { "0.0.0.0" } else { host.trim_matches(['[', ']']) };
-    (scheme.eq_ignore_ascii_case("http") && !host.contains(',')).then_some((host.to_owned(), port.parse().ok()?))
+    let (scheme, HostPort { host, port }) = HostPort::parse_listener(listener.trim_end_matches('/'))?;
+    let host = if host.is_empty() { "0.0.0.0".to_owned() } else { host };
+    (scheme == "HTTP" && !listener.contains(',')).then_some((host, port))
 }
 
 #[cfg(test)]

@@ -1,9 +1,13 @@
 //! The configs of topics and brokers: described and changed.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_acl::Operation;
+use vltava_admin::offers::can_set_broker_config;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{ApiError, ClientError};
 use vltava_protocol::make;
@@ -11,7 +15,9 @@ use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource
 use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
 use super::brokers::{self, Broker};
-use super::{Named, Reply, done};
+use super::{Named, Reply, done, offers};
+use crate::Error;
+use crate::cluster::{Cluster, may};
 use crate::sessions::User;
 
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -39,9 +45,11 @@ pub struct BrokerConfig {
     value: Option<String>,
 }
 
-pub async fn of_topic(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let response = cluster.call_any(DESCRIBE_CONFIGS_VERSION, &request(ConfigResourceType::Topic, &name)).await?;
-    reply(response, |source| match source {
+pub async fn of_topic(user: User, Query(Named { name }): Query<Named>) -> Reply {
+    let response = user.cluster.call_any(DESCRIBE_CONFIGS_VERSION, &request(ConfigResourceType::Topic, &name)).await?;
+    let topic = offers::topic(&user, &name).await?;
+    let scopes = |config: &str| topic.can_configure(config).then(|| vec!["topic"]);
+    reply(response, &scopes, |source| match source {
         DYNAMIC_TOPIC_CONFIG => "topic",
         DYNAMIC_BROKER_CONFIG..=STATIC_BROKER_CONFIG => "broker",
         _ => "default",
@@ -52,7 +60,13 @@ pub async fn of_topic(User { cluster, .. }: User, Query(Named { name }): Query<N
 pub async fn of_broker(User { cluster, .. }: User, Query(Broker { id }): Query<Broker>) -> Reply {
     let request = request(ConfigResourceType::Broker, &id.to_string());
     let response = cluster.call(&brokers::address(&cluster, id).await?, DESCRIBE_CONFIGS_VERSION, &request).await?;
-    reply(response, |source| match source {
+    let may_change = may(&cluster.describe().await?, Operation::AlterConfigs);
+    let scopes = |config: &str| {
+        let all = [("broker", Some(id)), ("cluster", None)].into_iter();
+        let settable = all.filter(|(_, broker)| can_set_broker_config(*broker, config));
+        may_change.then(|| Vec::from_iter(settable.map(|(scope, _)| scope)))
+    };
+    reply(response, &scopes, |source| match source {
         DYNAMIC_BROKER_CONFIG => "broker",
         DYNAMIC_DEFAULT_BROKER_CONFIG => "cluster",
         STATIC_BROKER_CONFIG => "static",
@@ -73,6 +87,24 @@ pub async fn change_broker(User { cluster, .. }: User, Json(new): Json<BrokerCon
     done()
 }
 
+/// The configs that have a value, from the broker at `address` or from any.
+pub async fn values(
+    cluster: &Cluster,
+    address: Option<&str>,
+    kind: ConfigResourceType,
+    name: &str,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut request = request(kind, name);
+    request.include_documentation = false;
+    let mut response = match address {
+        Some(address) => cluster.call(address, DESCRIBE_CONFIGS_VERSION, &request).await?,
+        None => cluster.call_any(DESCRIBE_CONFIGS_VERSION, &request).await?,
+    };
+    let result = response.results.pop().ok_or(ClientError::Incomplete)?;
+    Error::check(result.error_code)?;
+    Ok(result.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+}
+
 fn request(kind: ConfigResourceType, name: &str) -> DescribeConfigsRequest {
     let resource = make!(DescribeConfigsResource {
         resource_type: kind as i8,
@@ -83,7 +115,12 @@ fn request(kind: ConfigResourceType, name: &str) -> DescribeConfigsRequest {
 }
 
 /// The most specific sources come first. Brokers leave out the values of sensitive configs.
-fn reply(mut response: DescribeConfigsResponse, source_name: fn(i8) -> &'static str) -> Reply {
+/// `scopes` says where a config can be set, and is `None` if not even an override can be removed.
+fn reply(
+    mut response: DescribeConfigsResponse,
+    scopes: &dyn Fn(&str) -> Option<Vec<&'static str>>,
+    source_name: fn(i8) -> &'static str,
+) -> Reply {
     let mut result = response.results.pop().ok_or(ClientError::Incomplete)?;
     ApiError::check(result.error_code, result.error_message.as_ref())?;
     result.configs.sort_by_key(|config| (config.config_source, config.name.clone()));
@@ -94,6 +131,7 @@ fn reply(mut response: DescribeConfigsResponse, source_name: fn(i8) -> &'static 
             "source": source_name(config.config_source),
             "sensitive": config.is_sensitive,
             "read_only": config.read_only,
+            "scopes": scopes(config.name.as_str()),
             "documentation": config.documentation.as_deref(),
         })
     });

@@ -1,26 +1,32 @@
-//! Groups with their members and their lag.
+//! Groups of every kind, with their members and their lag.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
+use vltava_admin::groups::{Group, Kind, Member};
+use vltava_admin::lag::{FETCH_VERSION, Lag, Lags};
+use vltava_admin::progress::Progress;
 use vltava_client::ClientError;
+use vltava_client::admin::{BrokerAddress, Committed, LATEST, ShareOffsets};
+use vltava_host::clock;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
-    ConsumerGroupDescribeRequest, DecodeLimits, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    OffsetFetchRequest, decode_consumer_protocol_assignment,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
+    ShareGroupDescribeRequest,
 };
 use vltava_types::ErrorCode;
 
-use super::lag::Lags;
 use super::{Long, Named, Paging, Reply, done};
 use crate::Error;
-use crate::cluster::{ByPartition, Cluster, Layout, address, lookup};
+use crate::cluster::{Cluster, Layout, address};
 use crate::sessions::User;
 
 const LIST_GROUPS_VERSION: i16 = 5;
@@ -28,6 +34,11 @@ const FIND_COORDINATOR_VERSION: i16 = 3;
 const OFFSET_FETCH_VERSION: i16 = 8;
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
+/// Of ShareGroupDescribe and DescribeShareGroupOffsets.
+const SHARE_VERSION: i16 = 1;
+
+/// No further round of fetches for the lag starts after this time.
+const FETCH_BUDGET: Duration = Duration::from_millis(80);
 
 /// Groups in one round of OffsetFetch requests, which bounds the responses held at once.
 const GROUPS_PER_ROUND: usize = 250;
@@ -42,46 +53,22 @@ pub struct Listing {
     pub layout: Layout,
     /// Each with its coordinator.
     groups: BTreeMap<String, (i32, ListedGroup)>,
-    /// The share groups, which `groups` leaves out.
+    /// The share groups among them.
     pub queues: BTreeMap<String, (i32, ListedGroup)>,
     /// Why groups may be missing.
     pub warnings: Vec<String>,
 }
 
-#[derive(Serialize)]
-struct Described {
-    state: String,
-    protocol: &'static str,
-    assignor: String,
-    members: Vec<Member>,
-}
-
-#[derive(Serialize)]
-struct Member {
-    id: String,
-    instance: Option<String>,
-    client: String,
-    host: String,
-    assignment: BTreeMap<String, Vec<i32>>,
-}
-
 pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
     let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
     let (groups, page) = paging.select(groups);
-    let committed = committed_of_all(&cluster, &layout, &groups).await;
-    let lags = Lags::measure(&cluster, &committed, true).await?;
+    let progress = progress_of_all(&cluster, &layout, &groups).await;
+    let lags = measure(&cluster, &progress, BTreeSet::new(), true).await?;
     let groups = groups.iter().map(|(name, (coordinator, group))| {
-        let offsets = committed.get(name);
-        let lag = offsets.filter(|offsets| !offsets.is_empty()).map(|offsets| lags.total(offsets)).unwrap_or_default();
-        json!({
-            "name": name,
-            "state": group.group_state.as_str(),
-            "protocol": group.group_type.as_str(),
-            "coordinator": coordinator,
-            "topics": offsets.into_iter().flat_map(BTreeMap::keys).collect::<Vec<_>>(),
-            "lag": lag.records.map(Long),
-            "lag_ms": lag.millis.map(Long),
-        })
+        let mut row = row(group, progress.get(name).map(|progress| lags.total(progress, None)).unwrap_or_default());
+        row["coordinator"] = json!(coordinator);
+        row["topics"] = json!(progress.get(name).map(Progress::topics).unwrap_or_default());
+        row
     });
     Ok(Json(json!({ "page": page, "groups": groups.collect::<Vec<_>>(), "warnings": warnings })))
 }
@@ -91,73 +78,65 @@ pub async fn of_topics(User { cluster, .. }: User, Query(topics): Query<Topics>)
     let wanted: BTreeSet<&str> = topics.names.split(',').collect();
     let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
     let groups: Vec<_> = groups.into_iter().collect();
-    let mut committed = BTreeMap::new();
+    let mut progress = BTreeMap::new();
     for groups in groups.chunks(GROUPS_PER_ROUND) {
-        for (group, mut offsets) in committed_of_all(&cluster, &layout, groups).await {
-            offsets.retain(|topic, _| wanted.contains(topic.as_str()));
-            committed.insert(group, offsets);
+        for (group, mut found) in progress_of_all(&cluster, &layout, groups).await {
+            found.retain_topics(&wanted);
+            progress.insert(group, found);
         }
     }
-    let lags = Lags::measure(&cluster, &committed, wanted.len() == 1).await?;
+    let lags = measure(&cluster, &progress, BTreeSet::new(), wanted.len() == 1).await?;
     let mut rows = Vec::new();
     for (name, (_, group)) in &groups {
-        for (topic, offsets) in committed.get(name).into_iter().flatten() {
-            let lag = lags.total([(topic, offsets)]);
-            rows.push(json!({
-                "topic": topic,
-                "name": name,
-                "state": group.group_state.as_str(),
-                "lag": lag.records.map(Long),
-                "lag_ms": lag.millis.map(Long),
-            }));
+        let Some(progress) = progress.get(name) else { continue };
+        for topic in progress.topics() {
+            let mut row = row(group, lags.total(progress, Some(topic)));
+            row["topic"] = json!(topic);
+            rows.push(row);
         }
     }
     Ok(Json(json!({ "groups": rows, "warnings": warnings })))
 }
 
 pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let (coordinator_id, coordinator) = coordinator(&cluster, &name).await?;
-    let group = members(&cluster, &coordinator, &name).await?;
-    let request = make!(OffsetFetchRequest { groups: vec![all_offsets(&name)] });
-    let response = cluster.call(&coordinator, OFFSET_FETCH_VERSION, &request).await?;
-    let mut offsets = offsets(response.groups.first().ok_or(ClientError::Incomplete)?)?;
-    let mut owners: BTreeMap<(&str, i32), Option<&Member>> = BTreeMap::new();
-    for member in &group.members {
-        for (topic, partitions) in &member.assignment {
-            offsets.entry(topic.clone()).or_default();
-            owners.extend(partitions.iter().map(|partition| ((topic.as_str(), *partition), Some(member))));
-        }
-    }
-    let committed = BTreeMap::from([(name.clone(), offsets)]);
-    let lags = Lags::measure(&cluster, &committed, true).await?;
-    let offsets = &committed[&name];
-    for (topic, partitions) in offsets {
-        for partition in partitions.keys() {
-            owners.entry((topic, *partition)).or_default();
-        }
-    }
-    let partitions = owners.into_iter().map(|((topic, partition), owner)| {
-        let offset = lookup(offsets, topic, partition);
-        let lag = offset.map(|offset| lags.of(topic, partition, offset)).unwrap_or_default();
-        json!({
-            "topic": topic,
-            "partition": partition,
-            "offset": offset.map(Long),
-            "end": lags.end(topic, partition).map(Long),
+    let group = group(&cluster, &name).await?;
+    let coordinator = address(&group.coordinator.host, group.coordinator.port);
+    let progress = if group.kind == Kind::Share {
+        let response = cluster.call(&coordinator, SHARE_VERSION, &ShareOffsets::request(&[&name])).await?;
+        Progress::Share(ShareOffsets::from_response(response.groups.first().ok_or(ClientError::Incomplete)?)?)
+    } else {
+        let response = cluster.call(&coordinator, OFFSET_FETCH_VERSION, &offset_fetch(&[&name])).await?;
+        committed(response.groups.first().ok_or(ClientError::Incomplete)?)?
+    };
+    let topics = group.partitions(&progress).into_iter().map(|(topic, _)| topic).collect();
+    let progress = BTreeMap::from([(name.clone(), progress)]);
+    let lags = measure(&cluster, &progress, topics, true).await?;
+    let partitions = group.rows_with_lag(&progress[&name], &lags).into_iter().map(|(row, lag)| {
+        let shown = json!({
+            "topic": row.topic,
+            "partition": row.partition,
+            "offset": row.offset.map(Long),
+            "end": row.log_end_offset.map(Long),
             "lag": lag.records.map(Long),
             "lag_ms": lag.millis.map(Long),
-            "client": owner.map(|member| &member.client),
-        })
+            "client": row.client_id,
+        });
+        ((row.topic, row.partition), shown)
     });
-    let partitions: Vec<Value> = partitions.collect();
-    let lag = lags.total(offsets);
-    let has_offsets = offsets.values().any(|partitions| !partitions.is_empty());
+    let lag = lags.total(&progress[&name], None);
     Ok(Json(json!({
-        "group": group,
-        "coordinator": coordinator_id,
-        "partitions": partitions,
-        "lag": lag.records.filter(|_| has_offsets).map(Long),
-        "lag_ms": lag.millis.filter(|_| has_offsets).map(Long),
+        "group": {
+            "state": group.state,
+            "protocol": group.kind.group_type(),
+            "kind": group.kind.name(),
+            "has_offsets": group.kind.has_offsets(),
+            "assignor": group.assignor,
+            "members": group.members.iter().map(member).collect::<Vec<_>>(),
+        },
+        "coordinator": group.coordinator.id,
+        "partitions": Vec::from_iter(BTreeMap::from_iter(partitions).into_values()),
+        "lag": lag.records.map(Long),
+        "lag_ms": lag.millis.map(Long),
     })))
 }
 
@@ -166,12 +145,13 @@ pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named
     done()
 }
 
-/// The id and the address of a group's coordinator.
-pub async fn coordinator(cluster: &Cluster, group: &str) -> Result<(i32, String), Error> {
+/// A group's coordinator, and its address as text.
+pub async fn coordinator(cluster: &Cluster, group: &str) -> Result<(BrokerAddress, String), Error> {
     let request = make!(FindCoordinatorRequest { key: group.into() });
     let found = cluster.call_any(FIND_COORDINATOR_VERSION, &request).await?;
     Error::check(found.error_code)?;
-    Ok((found.node_id, address(&found.host, found.port)))
+    let broker = BrokerAddress { id: found.node_id, host: found.host.to_string(), port: found.port };
+    Ok((broker, address(&found.host, found.port)))
 }
 
 pub async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
@@ -183,78 +163,117 @@ pub async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
             Err(error) => warnings.push(format!("the groups of broker {broker} are missing: {}", error.message)),
         }
     }
-    let (queues, groups) = groups.into_iter().partition(|(_, (_, group))| group.group_type.as_str() == "share");
-    Ok(Listing { layout, groups, queues, warnings })
+    let queues = groups.iter().filter(|(_, (_, group))| Kind::of(group) == Kind::Share).cloned().collect();
+    Ok(Listing { layout, groups: groups.into_iter().collect(), queues, warnings })
+}
+
+fn row(group: &ListedGroup, lag: Lag) -> Value {
+    let kind = Kind::of(group);
+    json!({
+        "name": group.group_id.as_str(),
+        "state": group.group_state.as_str(),
+        "protocol": group.group_type.as_str(),
+        "kind": kind.name(),
+        "has_offsets": kind.has_offsets(),
+        "lag": lag.records.map(Long),
+        "lag_ms": lag.millis.map(Long),
+    })
+}
+
+fn member(Member { id, instance_id, client_id, host, partitions, .. }: &Member) -> Value {
+    let mut assignment: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (topic, index) in partitions {
+        assignment.entry(topic).or_default().push(*index);
+    }
+    json!({ "id": id, "instance": instance_id, "client": client_id, "host": host, "assignment": assignment })
+}
+
+/// Covers the groups' topics and `topics`. The session keeps what was fetched, so a page's next request gets further.
+async fn measure(
+    cluster: &Cluster,
+    groups: &BTreeMap<String, Progress>,
+    mut topics: BTreeSet<String>,
+    with_time: bool,
+) -> Result<Lags, Error> {
+    topics.extend(groups.values().flat_map(Progress::topics).cloned());
+    let layout = cluster.layout(Some(Vec::from_iter(topics))).await?;
+    let mut ends = BTreeMap::new();
+    for (topic, offsets) in cluster.offsets(&layout, LATEST, false).await {
+        ends.extend(offsets.into_iter().map(|(index, end)| ((topic.clone(), index), end)));
+    }
+    let mut lags = Lags::new(layout.topics.values(), ends, clock::now().value());
+    for progress in groups.values() {
+        lags.add(progress, with_time, &cluster.record_times.lock());
+    }
+    let deadline = Instant::now() + FETCH_BUDGET;
+    while Instant::now() < deadline
+        && let Some(requests) = lags.requests()
+    {
+        let responses = cluster.call_each(&layout, FETCH_VERSION, requests).await;
+        lags.on_responses(responses.into_values().flatten(), &mut cluster.record_times.lock());
+    }
+    Ok(lags)
 }
 
 /// Leaves out a group whose coordinator fails.
-async fn committed_of_all(
+async fn progress_of_all(
     cluster: &Cluster,
     layout: &Layout,
     groups: &[(String, (i32, ListedGroup))],
-) -> BTreeMap<String, ByPartition<i64>> {
-    let mut requests: BTreeMap<i32, OffsetFetchRequest> = BTreeMap::new();
-    for (name, (coordinator, _)) in groups {
-        requests.entry(*coordinator).or_default().groups.push(all_offsets(name));
+) -> BTreeMap<String, Progress> {
+    let [mut queues, mut others]: [BTreeMap<i32, Vec<&str>>; 2] = Default::default();
+    for (name, (coordinator, group)) in groups {
+        let names = if Kind::of(group) == Kind::Share { &mut queues } else { &mut others };
+        names.entry(*coordinator).or_default().push(name);
     }
-    let responses = cluster.call_each(layout, OFFSET_FETCH_VERSION, requests).await;
-    let groups = responses.into_values().flatten().flat_map(|response| response.groups);
-    groups.filter_map(|group| Some((group.group_id.to_string(), offsets(&group).ok()?))).collect()
+    let queues = queues.iter().map(|(broker, names)| (*broker, ShareOffsets::request(names))).collect();
+    let others = others.iter().map(|(broker, names)| (*broker, offset_fetch(names))).collect();
+    let queues = cluster.call_each(layout, SHARE_VERSION, queues).await;
+    let others = cluster.call_each(layout, OFFSET_FETCH_VERSION, others).await;
+    let queues = (queues.values().flatten().flat_map(|response| &response.groups))
+        .map(|group| (&group.group_id, ShareOffsets::from_response(group).ok().map(Progress::Share)));
+    let others = (others.values().flatten().flat_map(|response| &response.groups))
+        .map(|group| (&group.group_id, committed(group).ok()));
+    queues.chain(others).filter_map(|(name, progress)| Some((name.to_string(), progress?))).collect()
 }
 
-fn all_offsets(group: &str) -> OffsetFetchRequestGroup {
-    make!(OffsetFetchRequestGroup { group_id: group.into(), member_epoch: -1, topics: None })
+fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
+    let all = |id: &&str| make!(OffsetFetchRequestGroup { group_id: (*id).into(), member_epoch: -1, topics: None });
+    make!(OffsetFetchRequest { groups: groups.iter().map(all).collect() })
 }
 
-fn offsets(group: &OffsetFetchResponseGroup) -> Result<ByPartition<i64>, Error> {
+fn committed(group: &OffsetFetchResponseGroup) -> Result<Progress, Error> {
     Error::check(group.error_code)?;
-    let topics = group.topics.iter().map(|topic| {
-        let committed = topic.partitions.iter().filter(|p| p.error_code == 0 && p.committed_offset >= 0);
-        (topic.name.to_string(), committed.map(|p| (p.partition_index, p.committed_offset)).collect())
-    });
-    Ok(topics.collect())
+    let mut offsets = BTreeMap::new();
+    for topic in &group.topics {
+        for found in topic.partitions.iter().filter(|it| it.error_code == 0 && it.committed_offset >= 0) {
+            let committed = Committed { offset: found.committed_offset, leader_epoch: found.committed_leader_epoch };
+            offsets.insert((topic.name.to_string(), found.partition_index), committed);
+        }
+    }
+    Ok(Progress::Committed(offsets))
 }
 
-/// Each of the two describing requests reports a group of the other protocol as not found.
-async fn members(cluster: &Cluster, coordinator: &str, name: &str) -> Result<Described, Error> {
+/// As [`Group::describe`], through the pooled connections.
+async fn group(cluster: &Cluster, name: &str) -> Result<Group, Error> {
+    let (broker, address) = coordinator(cluster, name).await?;
     let request = make!(DescribeGroupsRequest { groups: vec![name.into()] });
-    let mut response = cluster.call(coordinator, DESCRIBE_GROUPS_VERSION, &request).await?;
-    let group = response.groups.pop().ok_or(ClientError::Incomplete)?;
-    if group.error_code == ErrorCode::GroupIdNotFound.code() {
-        return consumer_group_members(cluster, coordinator, name).await;
+    let group = cluster.call(&address, DESCRIBE_GROUPS_VERSION, &request).await?.groups.pop();
+    if let Some(group) = group.filter(|group| is_found(group.error_code)) {
+        return Error::check(group.error_code).map(|()| Group::of_classic_group((broker, group)));
     }
-    Error::check(group.error_code)?;
-    let members = group.members.into_iter().map(|member| {
-        // Only consumers have assignments of this form.
-        let assignment = decode_consumer_protocol_assignment(member.member_assignment, DecodeLimits::default());
-        let topics = assignment.into_iter().flat_map(|(_, assignment)| assignment.assigned_partitions);
-        Member {
-            id: member.member_id.to_string(),
-            instance: member.group_instance_id.map(|id| id.to_string()),
-            client: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            assignment: topics.map(|topic| (topic.topic.to_string(), topic.partitions)).collect(),
-        }
-    });
-    let (state, assignor) = (group.group_state.to_string(), group.protocol_data.to_string());
-    Ok(Described { state, protocol: "classic", assignor, members: members.collect() })
+    let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![name.into()] });
+    let group = cluster.call(&address, CONSUMER_GROUP_DESCRIBE_VERSION, &request).await?.groups.pop();
+    if let Some(group) = group.filter(|group| is_found(group.error_code)) {
+        return Error::check(group.error_code).map(|()| Group::of_consumer_group((broker, group)));
+    }
+    let request = make!(ShareGroupDescribeRequest { group_ids: vec![name.into()] });
+    let group = cluster.call(&address, SHARE_VERSION, &request).await?.groups.pop();
+    let group = group.filter(|group| is_found(group.error_code)).ok_or(ErrorCode::GroupIdNotFound)?;
+    Error::check(group.error_code).map(|()| Group::of_share_group((broker, group)))
 }
 
-async fn consumer_group_members(cluster: &Cluster, coordinator: &str, name: &str) -> Result<Described, Error> {
-    let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![name.into()] });
-    let mut response = cluster.call(coordinator, CONSUMER_GROUP_DESCRIBE_VERSION, &request).await?;
-    let group = response.groups.pop().ok_or(ClientError::Incomplete)?;
-    Error::check(group.error_code)?;
-    let members = group.members.into_iter().map(|member| {
-        let topics = member.assignment.topic_partitions.into_iter();
-        Member {
-            id: member.member_id.to_string(),
-            instance: member.instance_id.map(|id| id.to_string()),
-            client: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            assignment: topics.map(|topic| (topic.topic_name.to_string(), topic.partitions)).collect(),
-        }
-    });
-    let (state, assignor) = (group.group_state.to_string(), group.assignor_name.to_string());
-    Ok(Described { state, protocol: "consumer", assignor, members: members.collect() })
+/// A broker answers UNSUPPORTED_VERSION for a type of group that is turned off.
+fn is_found(code: i16) -> bool {
+    !matches!(ErrorCode::from_code(code), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
 }

@@ -1,19 +1,24 @@
 //! The mirrors of other clusters, and their lag.
 
+pub mod changes;
+mod settings;
+
+use std::sync::Arc;
+
 use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
 use serde_json::{Value, json};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::status::{PartitionStatus, Summary};
+use vltava_admin::mirrors::status::{self, MirrorStatus, PartitionStatus, Summary};
+use vltava_admin::mirrors::{Failure, MirrorAdmin};
 
-use super::{Long, Reply};
-use crate::Error;
+use super::{Long, Named, Reply};
+use crate::jobs::Kind;
 use crate::sessions::User;
+use crate::{Error, Shared};
 
-pub async fn list(User { cluster, .. }: User) -> Reply {
-    let mirrors = MirrorAdmin::list(cluster.admin().await?).await.map_err(|failure| match failure.is_retriable {
-        true => Error::unavailable(failure.message),
-        false => Error::new(axum::http::StatusCode::FORBIDDEN, failure.message),
-    })?;
+pub async fn list(user: User) -> Reply {
+    let mirrors = all(&user).await?;
     let mirrors = mirrors.iter().map(|mirror| {
         let topics =
             mirror.by_topic().map(|all| json!({ "name": all[0].topic, "partitions": all.len(), "lag": lag(all) }));
@@ -29,6 +34,48 @@ pub async fn list(User { cluster, .. }: User) -> Reply {
         })
     });
     Ok(Json(json!({ "mirrors": mirrors.collect::<Vec<_>>() })))
+}
+
+pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named { name }): Query<Named>) -> Reply {
+    let mirror = all(&user).await?.into_iter().find(|mirror| mirror.name == name);
+    let mirror = mirror.ok_or_else(|| Error::new(StatusCode::NOT_FOUND, "no such mirror"))?;
+    let copying = mirror.partitions.iter().map(|partition| {
+        let end = (partition.state != status::State::Offline).then_some(Long(partition.high_watermark));
+        let lag = lag(std::slice::from_ref(partition));
+        json!({ "name": partition.topic, "partition": partition.partition, "end": end, "lag": lag })
+    });
+    let promoted = mirror.promoted.iter().flat_map(|(topic, ends)| {
+        ends.iter().enumerate().map(move |(index, end)| {
+            json!({ "name": topic, "partition": index, "end": Long(*end), "lag": { "state": "promoted" } })
+        })
+    });
+    Ok(Json(json!({
+        "source": mirror.source,
+        "settings": settings::describe(&mirror),
+        "state": mirror.state(),
+        "is_paused": mirror.is_paused,
+        "is_finished": mirror.is_finished,
+        "read_only_topics": mirror.topics.len(),
+        "offsets_age_ms": mirror.offsets_age_ms,
+        "lag": lag(&mirror.partitions),
+        "partitions": copying.chain(promoted).collect::<Vec<_>>(),
+        "problems": mirror.obstacles(),
+        "warnings": mirror.warnings,
+        "jobs": shared.jobs.list(&user, &[Kind::Verification, Kind::Promotion], &name),
+    })))
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        if failure.is_retriable { Self::unavailable(failure.message) } else { Self::invalid(failure.message) }
+    }
+}
+
+async fn all(user: &User) -> Result<Vec<MirrorStatus>, Error> {
+    MirrorAdmin::list(user.cluster.admin().await?).await.map_err(|failure| match failure.is_retriable {
+        true => failure.into(),
+        false => Error::new(StatusCode::FORBIDDEN, failure.message),
+    })
 }
 
 fn lag(partitions: &[PartitionStatus]) -> Value {

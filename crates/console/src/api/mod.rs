@@ -3,10 +3,12 @@
 mod brokers;
 mod configs;
 mod connect;
+mod findings;
 mod groups;
-mod lag;
+mod jobs;
 mod login;
 mod mirrors;
+mod offers;
 mod overview;
 mod produce;
 mod purge;
@@ -55,6 +57,7 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/login", post(login::log_in))
             .route("/api/logout", post(login::log_out))
             .route("/api/cluster", get(overview::cluster))
+            .route("/api/findings", get(findings::list))
             .route("/api/throughput", get(overview::throughput))
             .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
             .route("/api/broker/directories", get(brokers::log_directories))
@@ -71,6 +74,12 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/produce", post(produce::produce))
             .route("/api/subjects", get(schemas::subjects))
             .route("/api/subject", get(schemas::subject))
+            .route("/api/schema", get(schemas::by_id))
+            .route("/api/subject/check", post(schemas::changes::check))
+            .route("/api/subject/register", post(schemas::changes::register))
+            .route("/api/subject/delete", post(schemas::changes::delete))
+            .route("/api/subject/delete/preview", post(schemas::changes::preview_deletion))
+            .route("/api/compatibility", post(schemas::changes::set_compatibility))
             .route("/api/groups", get(groups::list))
             .route("/api/group", get(groups::describe))
             .route("/api/group/preview", post(reset::preview))
@@ -79,7 +88,25 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/queues", get(queues::list))
             .route("/api/queue", get(queues::describe))
             .route("/api/queue/configs", get(queues::configs))
+            .route("/api/queues/create", post(queues::changes::create))
+            .route("/api/queue/configure", post(queues::changes::configure))
+            .route("/api/queue/delete", post(queues::changes::delete))
+            .route("/api/queue/redrive", post(queues::changes::redrive))
             .route("/api/mirrors", get(mirrors::list))
+            .route("/api/mirrors/assess", post(mirrors::changes::assess))
+            .route("/api/mirrors/create", post(mirrors::changes::create))
+            .route("/api/mirror", get(mirrors::describe))
+            .route("/api/mirror/update", post(mirrors::changes::update))
+            .route("/api/mirror/pause", post(mirrors::changes::pause))
+            .route("/api/mirror/resume", post(mirrors::changes::resume))
+            .route("/api/mirror/delete", post(mirrors::changes::delete))
+            .route("/api/mirror/verify", post(mirrors::changes::verify))
+            .route("/api/mirror/promote", post(mirrors::changes::promote))
+            .route("/api/mirror/promote/preview", post(mirrors::changes::preview_promotion))
+            .route("/api/job", get(jobs::poll))
+            .route("/api/cluster/offers", get(offers::of_cluster))
+            .route("/api/topic/offers", get(offers::of_topic))
+            .route("/api/group/offers", get(offers::of_group))
             .route("/api/transactions", get(transactions::list))
             .route("/api/transactions/abort", post(transactions::abort))
             .route("/api/users", get(security::users).post(security::change_user))

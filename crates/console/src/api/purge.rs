@@ -10,6 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_admin::place::Place;
+use vltava_admin::reset::Target;
 use vltava_client::ApiError;
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_types::ErrorCode;
@@ -64,18 +66,17 @@ pub async fn preview(User { cluster, .. }: User, Json(wanted): Json<Wanted>) -> 
         let [Some(start), Some(by_time), Some(end)] = found else {
             return Err(Error::unavailable(format!("the leader of partition {partition} does not answer")));
         };
-        let new = match wanted.before {
+        let place = match wanted.before {
             Limit::Offset(Long(offset)) if !(0..=end).contains(&offset) => {
                 let message = format!("the offset must be between 0 and {end}, the end of partition {partition}");
                 return Err(Error::invalid(message));
             }
-            Limit::Offset(Long(offset)) => offset,
-            Limit::Time(_) if by_time >= 0 => by_time.min(end),
-            Limit::Time(_) | Limit::End => end,
+            Limit::Offset(Long(offset)) => Place::Offset(offset),
+            Limit::Time(Long(time)) => Place::Time(time.max(0)),
+            Limit::End => Place::LATEST,
         };
-        rows.push(
-            json!({ "partition": partition, "start": Long(start), "new": Long(new.max(start)), "end": Long(end) }),
-        );
+        let new = Target::Place(place).change(None, start, end, Some(by_time)).map_or(start, |change| change.new);
+        rows.push(json!({ "partition": partition, "start": Long(start), "new": Long(new), "end": Long(end) }));
     }
     if rows.is_empty() {
         return Err(Error::invalid("the topic has no such partition"));

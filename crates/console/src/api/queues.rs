@@ -1,26 +1,28 @@
 //! Share groups with their members, and their records by state. An unknown count is null.
 
+pub mod changes;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::Query;
+use axum::extract::{Query, State};
 use serde_json::{Value, json};
 use vltava_client::ClientError;
 use vltava_client::admin::{ConfigResourceType, ShareDetails, ShareOffsets};
 use vltava_host::clock;
 use vltava_protocol::make;
-use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use vltava_protocol::messages::ShareGroupDescribeRequest;
 use vltava_protocol::messages::share_group_describe_response::Member;
-use vltava_protocol::messages::{DescribeConfigsRequest, ShareGroupDescribeRequest};
 
 use super::groups::{Listing, coordinator, listing};
 use super::{Long, Named, Paging, Reply};
-use crate::Error;
+use crate::jobs::Kind;
 use crate::sessions::User;
+use crate::{Error, Shared};
 
 const DESCRIBE_VERSION: i16 = 1;
 const DESCRIBE_OFFSETS_VERSION: i16 = 1;
-const DESCRIBE_CONFIGS_VERSION: i16 = 4;
 
 pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
     let Listing { layout, queues, warnings, .. } = listing(&cluster).await?;
@@ -48,8 +50,9 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
     Ok(Json(json!({ "page": page, "queues": queues.collect::<Vec<_>>(), "warnings": warnings })))
 }
 
-pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let (_, address) = coordinator(&cluster, &name).await?;
+pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named { name }): Query<Named>) -> Reply {
+    let cluster = &user.cluster;
+    let (_, address) = coordinator(cluster, &name).await?;
     let described = cluster.call(&address, DESCRIBE_VERSION, &describe_request(&[&name])).await?;
     let group = described.groups.first().ok_or(ClientError::Incomplete)?;
     Error::check(group.error_code)?;
@@ -60,6 +63,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
         json!({ "topic": topic, "partition": index, "start": start, "counts": counts })
     });
     Ok(Json(json!({
+        "jobs": shared.jobs.list(&user, &[Kind::Redrive], &name),
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(),
         "counts": offsets.total().as_ref().map(counts),
@@ -69,12 +73,7 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
 
 /// The group's configs by name. They need another right than its records do.
 pub async fn configs(User { cluster, .. }: User, Query(Named { name }): Query<Named>) -> Reply {
-    let (resource_type, resource_name) = (ConfigResourceType::Group as i8, name.as_str().into());
-    let resources = vec![make!(DescribeConfigsResource { resource_type, resource_name })];
-    let response = cluster.call_any(DESCRIBE_CONFIGS_VERSION, &make!(DescribeConfigsRequest { resources })).await?;
-    let group = response.results.first().ok_or(ClientError::Incomplete)?;
-    Error::check(group.error_code)?;
-    Ok(Json(group.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref())).collect()))
+    Ok(Json(json!(super::configs::values(&cluster, None, ConfigResourceType::Group, &name).await?)))
 }
 
 fn describe_request(names: &[&str]) -> ShareGroupDescribeRequest {

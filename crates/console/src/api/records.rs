@@ -4,13 +4,7 @@
 //! `progress` has a cursor after the records sent so far, or null if none are left, and the page sends the last one back
 //! to continue. A `warning` says why records were not decoded. Closing the connection cancels the read.
 
-mod backward;
-mod decoding;
-mod filter;
-mod forward;
-mod scan;
-mod search;
-mod selection;
+mod render;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,9 +20,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vltava_admin::records::backward::{self, Backward};
+use vltava_admin::records::feeder::Feeder;
+use vltava_admin::records::forward::Forward;
+use vltava_admin::records::scan::{Range, Ranges, Scan};
+use vltava_admin::records::selection::{Render, Selection};
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_client::consumer::{IsolationLevel, OffsetReset};
-use vltava_client::{Consumer, ConsumerRecord, Start, TopicPartition};
+use vltava_client::{Consumer, Start, TopicPartition};
 use vltava_host::task;
 use vltava_types::Offset;
 
@@ -36,11 +35,9 @@ use super::{Long, tiering};
 use crate::cluster::{Cluster, lookup};
 use crate::sessions::User;
 use crate::{Body, Error, MAX_READS, Shared};
-use backward::Backward;
-use decoding::Decoder;
-use forward::Forward;
-use scan::{Range, Ranges, Scan};
-use selection::Selection;
+
+/// Records in one response; for a tail, in one progress interval.
+const MAX_LIMIT: usize = 500;
 
 /// One response ends after this long. The session is checked again when the page continues.
 const READ_TIME: Duration = Duration::from_secs(20);
@@ -72,7 +69,7 @@ pub struct Wanted {
     /// Text that the key, the value or a header must contain, in any case.
     #[serde(default)]
     query: String,
-    /// See [`filter`].
+    /// See [`vltava_admin::records::filter`].
     #[serde(default)]
     filter: String,
     limit: usize,
@@ -110,7 +107,12 @@ pub async fn read(
     user: User,
     Json(wanted): Json<Wanted>,
 ) -> Result<Response, Error> {
-    let selection = Selection::new(&wanted)?;
+    let (max_limit, render): (usize, Render) =
+        if wanted.whole { (1, render::whole) } else { (MAX_LIMIT, render::preview) };
+    if !(1..=max_limit).contains(&wanted.limit) {
+        return Err(Error::invalid(format!("the limit must be between 1 and {max_limit}")));
+    }
+    let selection = Selection::new(&wanted.query, &wanted.filter, wanted.limit, render)?;
     let permit = Arc::clone(&shared.reads).try_acquire_owned();
     let permit = permit.map_err(|_| Error::busy(format!("the console is running {MAX_READS} searches and tails")))?;
     let (ranges, logs) = ranges(&user.cluster, &wanted).await?;
@@ -119,14 +121,14 @@ pub async fn read(
         Origin::Newest => Box::new(Backward::new(selection, ranges)),
         from => Box::new(Forward::new(selection, ranges, from == Origin::Tail)),
     };
-    let mut decoder = Decoder::new(user.schemas().ok());
+    let mut feeder = Feeder::new(user.schemas().ok());
     let (lines, mut receiver) = mpsc::channel(4);
     task::spawn(async move {
         let _permit = permit;
         let work = async {
             send(&lines, json!({ "start": logs })).await;
             flush(scan.as_mut(), &lines).await;
-            let last = match run(&user.cluster, &mut consumer, &mut decoder, scan.as_mut(), &wanted, &lines).await {
+            let last = match run(&user.cluster, &mut consumer, &mut feeder, scan.as_mut(), &wanted, &lines).await {
                 Ok(()) => json!({ "end": true }),
                 Err(error) => json!({ "error": error.message }),
             };
@@ -212,7 +214,7 @@ fn consumer(cluster: &Cluster, wanted: &Wanted, partitions: usize) -> Consumer {
 async fn run(
     cluster: &Cluster,
     consumer: &mut Consumer,
-    decoder: &mut Decoder,
+    feeder: &mut Feeder,
     scan: &mut dyn Scan,
     wanted: &Wanted,
     lines: &mpsc::Sender<String>,
@@ -231,12 +233,12 @@ async fn run(
             consumer.assign(assignment.into_iter().map(start));
         }
         let records = consumer.poll(if is_backward { BACKWARD_WAIT } else { POLL_TIMEOUT }).await?;
-        if !feed(scan, decoder, &records, started + READ_TIME).await {
+        if !feeder.feed(scan, &records, started + READ_TIME).await {
             // The consumer's positions are past records that the scan has not seen.
             continue;
         }
-        if decoder.warning.is_some() && !std::mem::replace(&mut has_warned, true) {
-            send(lines, json!({ "warning": decoder.warning })).await;
+        if feeder.warning.is_some() && !std::mem::replace(&mut has_warned, true) {
+            send(lines, json!({ "warning": feeder.warning })).await;
         }
         let is_due = reported.elapsed() >= PROGRESS_INTERVAL;
         // A forward read may have thousands of partitions assigned.
@@ -265,32 +267,19 @@ async fn run(
     Ok(())
 }
 
-/// Decodes the records and hands them to the scan. Returns false if the deadline left some out.
-async fn feed(scan: &mut dyn Scan, decoder: &mut Decoder, mut records: &[ConsumerRecord], deadline: Instant) -> bool {
-    while !records.is_empty() {
-        let Ok((count, decodings)) = tokio::time::timeout_at(deadline, decoder.step(records)).await else {
-            return false;
-        };
-        scan.take(&records[..count], &decodings);
-        records = &records[count..];
-        if deadline <= Instant::now() {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    records.is_empty()
-}
-
 async fn flush(scan: &mut dyn Scan, lines: &mpsc::Sender<String>) {
     let (records, progress) = scan.report();
     for record in records {
         send(lines, json!({ "record": record })).await;
     }
+    let cursor: Vec<_> =
+        progress.open_ranges().map(|(index, range)| (*index, Long(range.start), Long(range.end))).collect();
     let progress = json!({
         "scanned": progress.scanned,
         "matched": progress.matched,
-        "remaining": progress.remaining(),
-        "cursor": progress.cursor(),
+        "remaining": Long(progress.remaining()),
+        "cursor": (!cursor.is_empty()).then_some(cursor),
+        "filter_warnings": progress.filter_warnings,
         "full": progress.is_full,
     });
     send(lines, json!({ "progress": progress })).await;

@@ -1,5 +1,7 @@
 //! The subjects of the schema registry, their versions, and the differences between two versions.
 
+pub mod changes;
+
 use std::time::Duration;
 
 use axum::Json;
@@ -7,7 +9,9 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use similar::TextDiff;
-use vltava_schema_client::{Client, Registered, Version};
+use vltava_admin::schemas::{Mode, find};
+use vltava_schema::wire::SchemaId;
+use vltava_schema_client::{Client, Definition, Version};
 
 use super::{Paging, Reply};
 use crate::Error;
@@ -25,41 +29,63 @@ pub struct Wanted {
     base: Option<i32>,
 }
 
-pub async fn subjects(user: User, Query(paging): Query<Paging>) -> Reply {
+#[derive(Deserialize)]
+pub struct Including {
+    /// What is soft-deleted.
+    #[serde(default)]
+    deleted: bool,
+}
+
+#[derive(Deserialize)]
+pub struct Identified {
+    id: i32,
+}
+
+pub async fn subjects(
+    user: User,
+    Query(paging): Query<Paging>,
+    Query(Including { deleted }): Query<Including>,
+) -> Reply {
     let client = user.schemas()?;
-    let (names, page) = paging.select(client.subjects(false).await?.into_iter().map(|name| (name, ())));
+    let (names, page) = paging.select(client.subjects(deleted).await?.into_iter().map(|name| (name, ())));
     let mut subjects = Vec::new();
     for (name, ()) in names {
-        let latest = match client.version(&name, Version::Latest).await {
+        let (latest, is_deleted) = match find(&client, &name, Version::Latest, deleted).await {
             // It was deleted meanwhile.
             Err(error) if error.status() == Some(404) => continue,
             latest => latest?,
         };
-        subjects.push(
-            json!({ "name": name, "format": latest.definition.format, "version": latest.version, "id": latest.id }),
-        );
+        let (format, version, id) = (latest.definition.format, latest.version, latest.id);
+        subjects.push(json!({ "name": name, "format": format, "version": version, "id": id, "deleted": is_deleted }));
     }
-    Ok(Json(json!({ "subjects": subjects, "page": page })))
+    let (level, offers) = (client.global_compatibility().await.ok(), offers(&client, None).await?);
+    Ok(Json(json!({ "subjects": subjects, "page": page, "compatibility": level, "offers": offers })))
 }
 
-pub async fn subject(user: User, Query(Wanted { name, version, base }): Query<Wanted>) -> Reply {
+pub async fn subject(
+    user: User,
+    Query(Wanted { name, version, base }): Query<Wanted>,
+    Query(Including { deleted }): Query<Including>,
+) -> Reply {
     let client = user.schemas()?;
-    let shown = client.version(&name, version.map_or(Version::Latest, Version::Number)).await?;
-    let versions = client.versions(&name, false).await?;
+    let (shown, is_deleted) = find(&client, &name, version.map_or(Version::Latest, Version::Number), deleted).await?;
+    let versions = client.versions(&name, deleted).await?;
     // The chosen one may have been deleted since.
     let base = base.filter(|base| *base == 0 || versions.contains(base));
     let base =
         base.or_else(|| versions.iter().copied().rfind(|number| *number < shown.version)).filter(|base| *base > 0);
-    let new = text(&client, &shown).await?;
+    let new = text(&client, &shown.definition).await?;
     let (old, base_references) = match base {
         Some(base) => {
-            let base = client.version(&name, Version::Number(base)).await?;
-            (text(&client, &base).await?, base.definition.references)
+            let (base, _) = find(&client, &name, Version::Number(base), deleted).await?;
+            (text(&client, &base.definition).await?, base.definition.references)
         }
         None => (new.clone(), shown.definition.references.clone()),
     };
     Ok(Json(json!({
         "compatibility": client.compatibility(&name).await?,
+        "offers": offers(&client, Some(&name)).await?,
+        "deleted": is_deleted,
         "versions": versions,
         "version": shown.version,
         "id": shown.id,
@@ -71,12 +97,23 @@ pub async fn subject(user: User, Query(Wanted { name, version, base }): Query<Wa
     })))
 }
 
+pub async fn by_id(user: User, Query(Identified { id }): Query<Identified>) -> Reply {
+    let client = user.schemas()?;
+    let text = text(&client, &client.definition(SchemaId::Id(id)).await?).await?;
+    Ok(Json(json!({ "text": text })))
+}
+
+async fn offers(client: &Client, subject: Option<&str>) -> Result<Value, Error> {
+    let mode = Mode::of(client, subject).await?;
+    Ok(json!({ "register": mode.allows_registration(), "change": mode.allows_changes() }))
+}
+
 /// Laid out in lines, or as it is stored if it or one of its references cannot be read.
-async fn text(client: &Client, version: &Registered) -> Result<String, Error> {
-    let text = match client.parse(&version.definition).await {
+async fn text(client: &Client, definition: &Definition) -> Result<String, Error> {
+    let text = match client.parse(definition).await {
         Ok(schema) => schema.pretty(),
         Err(error) if error.is_retriable() => return Err(error.into()),
-        Err(_) => version.definition.text.clone(),
+        Err(_) => definition.text.clone(),
     };
     Ok(format!("{}\n", text.trim_end()))
 }

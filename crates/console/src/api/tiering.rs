@@ -1,9 +1,9 @@
 //! What the brokers report about a topic's tiered storage.
 
 use vltava_acl::Operation;
+use vltava_admin::tiering::{Failure, Request, Status, TIERED_STORAGE};
 use vltava_protocol::make;
 use vltava_protocol::messages::IncrementalAlterConfigsRequest;
-use vltava_remote_admin::{Failure, Request, Status, TIERED_STORAGE};
 
 use crate::cluster::{Cluster, Layout, may};
 

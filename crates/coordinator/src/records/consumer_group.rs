@@ -24,14 +24,14 @@ const PATTERN: i16 = 16;
 
 const VALUE_VERSION: i16 = 0;
 
-pub(crate) type Partitions = BTreeSet<TopicPartition>;
+pub type Partitions = BTreeSet<TopicPartition>;
 
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
-pub(crate) type AssignedPartitions = BTreeMap<TopicPartition, i32>;
+pub type AssignedPartitions = BTreeMap<TopicPartition, i32>;
 
 /// A record of one group. The string is a member id or a pattern; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ConsumerGroupRecord {
+pub enum ConsumerGroupRecord {
     GroupMetadata(Option<GroupMetadata>),
     MemberMetadata(String, Option<MemberMetadata>),
     TargetMetadata(Option<TargetMetadata>),
@@ -41,14 +41,14 @@ pub(crate) enum ConsumerGroupRecord {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GroupMetadata {
+pub struct GroupMetadata {
     pub epoch: i32,
     /// Changes when a subscribed topic is created, deleted or given more partitions.
     pub topics_hash: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TargetMetadata {
+pub struct TargetMetadata {
     /// The group epoch for which the target assignment was computed.
     pub epoch: i32,
     /// When it was computed, or when the last member left; 0 if unknown.
@@ -56,7 +56,7 @@ pub(crate) struct TargetMetadata {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemberMetadata {
+pub struct MemberMetadata {
     pub instance_id: Option<String>,
     pub rack_id: Option<String>,
     pub client_id: String,
@@ -72,14 +72,14 @@ pub(crate) struct MemberMetadata {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ClassicMetadata {
+pub struct ClassicMetadata {
     pub session_timeout_ms: i32,
     /// Assignor names with their embedded subscriptions, in order of preference.
     pub protocols: Vec<(String, Bytes)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CurrentAssignment {
+pub struct CurrentAssignment {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub state: MemberState,
@@ -89,7 +89,7 @@ pub(crate) struct CurrentAssignment {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum MemberState {
+pub enum MemberState {
     /// The member holds the target of its epoch.
     #[default]
     Stable = 0,
@@ -101,7 +101,7 @@ pub(crate) enum MemberState {
 
 /// The topics that match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ResolvedPattern {
+pub struct ResolvedPattern {
     pub topics: BTreeSet<String>,
     /// The metadata offset at which they were matched.
     pub version: i64,
@@ -127,7 +127,7 @@ impl ConsumerGroupRecord {
         Ok(Some((group_id?, decoded)))
     }
 
-    pub fn encode(&self, group_id: &str) -> LogRecord {
+    pub(crate) fn encode(&self, group_id: &str) -> LogRecord {
         let (kind, name, value) = match self {
             Self::GroupMetadata(value) => (GROUP_METADATA, None, value.as_ref().map(encode_value)),
             Self::MemberMetadata(id, value) => (MEMBER_METADATA, Some(id), value.as_ref().map(encode_value)),
@@ -147,7 +147,7 @@ impl ConsumerGroupRecord {
 }
 
 /// Groups partition numbers by topic, as records and responses list them.
-pub(crate) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<TopicId, Vec<i32>> {
+pub fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> BTreeMap<TopicId, Vec<i32>> {
     let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
         topics.entry(partition.topic_id).or_default().push(partition.partition.value());

@@ -19,7 +19,7 @@ const SHARE_PARTITION: i16 = 0x564c;
 
 /// A record of one group. The string is a member id; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ShareGroupRecord {
+pub enum ShareGroupRecord {
     Group(Option<GroupMetadata>),
     Member(String, Option<MemberMetadata>),
     Assignment(String, Option<Assignment>),
@@ -27,14 +27,14 @@ pub(crate) enum ShareGroupRecord {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct GroupMetadata {
+pub struct GroupMetadata {
     pub epoch: i32,
     /// Changes when a subscribed topic is created, deleted or given more partitions.
     pub topics_hash: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemberMetadata {
+pub struct MemberMetadata {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
@@ -42,7 +42,7 @@ pub(crate) struct MemberMetadata {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Assignment {
+pub struct Assignment {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub partitions: Partitions,
@@ -50,7 +50,7 @@ pub(crate) struct Assignment {
 
 /// A share partition, with the numbers of its last [`StateWrite`](vltava_types::share::StateWrite).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoredPartition {
+pub struct StoredPartition {
     pub leader_epoch: LeaderEpoch,
     /// 0 until a leader loads this state.
     pub owner: u64,
@@ -78,7 +78,7 @@ impl ShareGroupRecord {
         Ok(Some((group_id?, decoded)))
     }
 
-    pub fn encode(&self, group_id: &str) -> LogRecord {
+    pub(crate) fn encode(&self, group_id: &str) -> LogRecord {
         let (kind, value) = match self {
             Self::Group(value) => (GROUP_METADATA, value.as_ref().map(encode_value)),
             Self::Member(_, value) => (MEMBER_METADATA, value.as_ref().map(encode_value)),

@@ -228,6 +228,12 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
     }
 }
 
+/// Whether a broker config can be set to any value at all, for one broker or as the default of all.
+#[must_use]
+pub fn is_broker_config_settable(resource: &ConfigResource, name: &str) -> bool {
+    check_scopes(resource, &[&name.to_owned()]).is_ok() && why_not_applied(resource, name, "").is_none()
+}
+
 /// Rejects read-only broker configs, and per-broker configs at the cluster level.
 fn check_scopes(resource: &ConfigResource, changed: &[&String]) -> Result<(), ControllerError> {
     let scoped = |scope: DynamicScope| {

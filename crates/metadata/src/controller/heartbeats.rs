@@ -155,7 +155,7 @@ fn handle_failed_logs(draft: &mut Draft<'_>, request: &Heartbeat) {
     }
 }
 
-/// Acts on the broker's sole copies, lost logs and refused truncations.
+/// Acts on the broker's sole copies, deletions, lost logs and refused truncations.
 fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     if !ElectionState::is_recorded(&draft.image) {
         return;
@@ -168,6 +168,12 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     for &id in &evidence.sole_copies {
         if let Some(mut update) = begin(draft, id).filter(|update| update.target.is_sole_candidate(broker_id)) {
             update.state.sole_copy = Some(broker_id);
+            draft.apply(update);
+        }
+    }
+    for &(id, deletion) in &evidence.deletions {
+        if let Some(mut update) = begin(draft, id).filter(|it| it.state.lacks_deletion(&it.target, deletion)) {
+            update.state.deleted = Some(deletion);
             draft.apply(update);
         }
     }

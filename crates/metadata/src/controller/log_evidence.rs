@@ -19,6 +19,8 @@ pub struct LogEvidence {
     pub sole_copies: Vec<TopicPartition>,
     /// The overruled replicas whose log now matches that of the leader of this epoch.
     pub matches: Vec<(TopicPartition, LeaderEpoch)>,
+    /// The deletions that this broker has made as a leader. See [`crate::ElectionState::deleted`].
+    pub deletions: Vec<(TopicPartition, (LeaderEpoch, Offset))>,
 }
 
 /// What an election needs to know about a log besides its [`LogEnd`].

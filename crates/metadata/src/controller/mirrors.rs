@@ -17,6 +17,7 @@ use crate::mirrors::{MirrorRecord, MirrorSettings, MirroredTopic, PartitionFlag,
 use crate::quotas::{QuotaEntity, QuotaValues};
 use crate::record::MetadataRecord;
 
+pub use following::is_config_alterable;
 pub(super) use following::{check_configs_alterable, check_not_followed, release};
 
 const MAX_MIRRORS: usize = 32;

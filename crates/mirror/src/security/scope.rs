@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use vltava_acl::{AclBinding, AclSet, Operation, PatternType, Permission, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
+use vltava_admin::mirrors::Failure;
 use vltava_metadata::controller::security::MAX_STORED;
 use vltava_metadata::mirrors::{MirrorImage, Owned};
-use vltava_mirror_admin::Failure;
 
 pub struct Scope<'a> {
     /// The topics of both clusters.

@@ -3,8 +3,8 @@
 //! A group's coordinator is the broker that lists it. FindCoordinator is not used, because it can create a topic.
 
 use vltava_acl::Operation;
+use vltava_admin::mirrors::Failure;
 use vltava_client::ClientError;
-use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;

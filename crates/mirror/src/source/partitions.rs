@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use vltava_admin::mirrors::Failure;
 use vltava_client::ClientError;
 use vltava_client::admin::{EARLIEST, LATEST};
-use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::fetch_response::PartitionData;

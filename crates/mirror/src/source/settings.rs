@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
+use vltava_admin::mirrors::Failure;
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::controller::security::{QuotaAlteration, check_acl};
 use vltava_metadata::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
-use vltava_mirror_admin::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use vltava_protocol::messages::describe_client_quotas_response::EntityData;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use vltava_mirror_admin::status::Verification;
+use vltava_admin::mirrors::status::Verification;
 use vltava_types::Offset;
 
 use super::digest::Digest;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
+use vltava_admin::tiering::Failure;
+use vltava_admin::tiering::restore::GroupsReport;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{RestoreState, StoreId};
-use vltava_remote_admin::Failure;
-use vltava_remote_admin::restore::GroupsReport;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::{CONCURRENT_REQUESTS, Restorer};

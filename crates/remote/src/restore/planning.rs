@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use vltava_admin::tiering::Failure;
+use vltava_admin::tiering::restore::{Options, PartitionReport, Plan, State};
 use vltava_host::clock;
 use vltava_metadata::controller::CreateTopic;
 use vltava_metadata::controller::remote::{RemoteChange, RestoreTopic};
 use vltava_metadata::remote::{Generation, RestoreSource, SegmentId, gaps};
-use vltava_remote_admin::Failure;
-use vltava_remote_admin::restore::{Options, PartitionReport, Plan, State};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicId};
 
 use super::{CONCURRENT_REQUESTS, Restorer, numbers, reports, selection};

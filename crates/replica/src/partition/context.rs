@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_replication::{HeldPromises, IsolatedBroker};
-use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::authority::GivenPromises;
 use super::{Partition, RemoteReader};
@@ -55,6 +55,8 @@ pub struct PartitionContext {
     pub(crate) sole_copies: Mutex<BTreeSet<TopicPartition>>,
     /// The overruled followers whose log matches that of the leader of this epoch.
     pub(crate) matches: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
+    /// Each partition's last DeleteRecords, until the controller has recorded it.
+    pub(crate) deletions: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, Offset)>>,
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
@@ -82,6 +84,7 @@ impl PartitionContext {
             offline_changed: Arc::default(),
             refusals: Mutex::default(),
             sole_copies: Mutex::default(),
+            deletions: Mutex::default(),
             matches: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),

@@ -98,7 +98,7 @@ impl Partition {
             ),
         };
         if self.transition(event) {
-            tracing::error!(partition = %self.name, %error, "{message}");
+            tracing::error!(name: "until-repaired", partition = %self.name, %error, "{message}");
             self.context.offline_changed.notify_one();
         }
         self.schedule_tick();
@@ -150,7 +150,8 @@ impl Partition {
     }
 
     /// Whether the log is corrupt and still served, because there is no other copy.
-    pub(crate) fn is_last_copy(&self) -> bool {
+    #[must_use]
+    pub fn is_last_copy(&self) -> bool {
         matches!(self.status().integrity, Integrity::LastCopy { .. })
     }
 
@@ -161,6 +162,7 @@ impl Partition {
             && self.transition(Event::Corrupted)
         {
             tracing::error!(
+                name: "until-repaired",
                 partition = %self.name, "the log is corrupt and another copy now exists: no longer serving it"
             );
         }
@@ -169,7 +171,10 @@ impl Partition {
     /// Serves the readable batches of a corrupt log, because no other copy is available.
     pub(crate) fn serve_as_last_copy(&self) {
         if self.transition(Event::NoOtherCopy { now_ms: self.context.now_ms() }) {
-            tracing::error!(partition = %self.name, "this corrupt log is the only copy: serving its readable records");
+            tracing::error!(
+                name: "until-repaired",
+                partition = %self.name, "this corrupt log is the only copy: serving its readable records"
+            );
             // Flushes were skipped while the log was unusable, and no append may follow to trigger one.
             self.mark_dirty();
         }

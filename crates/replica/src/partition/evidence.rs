@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
-use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction};
+use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets};
 use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
 
@@ -112,6 +112,7 @@ impl Partition {
     pub(super) fn set_aside_diverged(&self, log: &Log, offsets: Range<Offset>) -> Result<(), StorageError> {
         self.set_aside(log, offsets.clone(), SetAsideReason::Diverged)?;
         tracing::error!(
+            name: "has-own-check",
             partition = %self.name, from = %offsets.start, end = %offsets.end,
             "set aside records that the leader lacks and that may have been acknowledged; see `vltava set-aside list`"
         );
@@ -147,6 +148,31 @@ impl Partition {
             self.context.sole_copies.lock().insert(self.id);
             self.context.offline_changed.notify_one();
         }
+    }
+
+    /// Tells the controller of a DeleteRecords. It already knows where a tiered partition starts.
+    pub(super) fn report_deletion(&self, state: &State, last_epoch: LeaderEpoch, end: Offset) {
+        if state.tier.is_none() {
+            self.context.deletions.lock().insert(self.id, (last_epoch, end));
+            self.context.offline_changed.notify_one();
+        }
+    }
+
+    /// Returns a new leader's offsets, after it has repeated a DeleteRecords that its checkpoint has lost.
+    pub(super) fn repeat_deletion(&self, state: &mut State) -> LogOffsets {
+        let mut offsets = state.role.offsets();
+        if let (None, Some(log)) = (&state.tier, &mut state.log)
+            && let Some(start) = state.discard_policy.forgotten_deletion(offsets, log.epochs())
+            && log.advance_log_start_offset(start).is_ok()
+        {
+            tracing::info!(partition = %self.name, %start, "restored the log start offset from the metadata");
+            offsets.log_start_offset = start;
+            // Only committed records can be deleted.
+            offsets.high_watermark = offsets.high_watermark.max(start);
+            log.producers_mut().on_high_watermark(offsets.high_watermark);
+            self.context.log_starts_moved.notify_one();
+        }
+        offsets
     }
 
     /// On a leader that may have lost its first records: hands over to a follower that has them, or accepts the log's

@@ -363,6 +363,7 @@ impl Partition {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let log = state.log.as_mut().expect("the log was checked above");
+        let last_epoch = log.epochs().epoch_of(offset.plus(-1)).filter(|_| offsets.log_start_offset < offset);
         if let Err(error) = log.advance_log_start_offset(offset) {
             return Err(self.on_read_error(&error));
         }
@@ -372,6 +373,9 @@ impl Partition {
         }
         self.on_log_start_moved(&mut state, log_start_offset);
         self.checkpoint_log_start_if_moved(&state);
+        if let Some(last_epoch) = last_epoch {
+            self.report_deletion(&state, last_epoch, offset);
+        }
         Ok(log_start_offset)
     }
 

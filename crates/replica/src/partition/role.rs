@@ -62,7 +62,7 @@ impl Partition {
                 if self.continue_remote_log(&mut state, leader_epoch).is_err() {
                     return;
                 }
-                let offsets = state.role.offsets();
+                let offsets = self.repeat_deletion(&mut state);
                 state.sequence_gaps.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };
                 // The new epoch starts at the log end offset (KIP-101). The high watermark stays as it is, although
@@ -194,7 +194,10 @@ impl Partition {
     /// blocked on the disk.
     pub(crate) fn step_down(&self, leader_epoch: LeaderEpoch) {
         if self.transition(Event::DiskHung(leader_epoch)) {
-            tracing::error!(partition = %self.name, %leader_epoch, "stepping down as leader: the disk hangs");
+            tracing::error!(
+                name: "until-repaired",
+                partition = %self.name, %leader_epoch, "stepping down as leader: the disk hangs"
+            );
             self.context.offline_changed.notify_one();
         }
     }

@@ -80,6 +80,7 @@ impl LogCleaner {
                     // A pass that sent no outcome would occupy its cleaner thread forever.
                     let outcome = cleaning.unwrap_or_else(|_| {
                         tracing::error!(
+                            name: "until-compacted",
                             partition = %partition.name(), "the log cannot be compacted: the cleaner panicked"
                         );
                         Outcome::Uncleanable
@@ -97,7 +98,10 @@ impl LogCleaner {
         let now = clock::now();
         for partition in self.partitions.all() {
             if let Err(error) = partition.remove_deleted_files(now) {
-                tracing::error!(partition = %partition.name(), %error, "removing deleted files failed");
+                tracing::error!(
+                    partition = %partition.name(), %error, is_disk_full = error.is_full(),
+                    "removing deleted files failed"
+                );
             }
         }
     }

@@ -23,14 +23,12 @@ const TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
 /// The most nodes that a broker asks.
 const MAX_NODES: usize = 6;
 
-/// A sole voter serves without the other brokers, so it relies on its own clock when they have been silent this long.
-const SOLE_VOTER_WAIT_MS: i64 = 10 * 60_000;
-
 pub(super) struct ClockMonitor {
     broker: Arc<LocalBroker>,
     clock: Arc<ClusterClock>,
     readings: BTreeMap<BrokerId, Reading>,
-    last_answer_ms: i64,
+    /// See [`OtherClocks::valid_until_ms`].
+    valid_until_ms: i64,
     /// The last offsets that were published. They outlast their readings.
     offsets_ms: Vec<i64>,
     /// The state that was logged last.
@@ -41,8 +39,7 @@ pub(super) struct ClockMonitor {
 
 struct Reading {
     at_ms: i64,
-    /// `None` for a node whose release does not report its clock.
-    offset_ms: Option<i64>,
+    offset_ms: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +56,7 @@ impl ClockMonitor {
             broker: Arc::clone(broker),
             clock: Arc::clone(clock),
             readings: BTreeMap::new(),
-            last_answer_ms: clock.monotonic_ms(),
+            valid_until_ms: i64::MIN,
             offsets_ms: vec![],
             state: State::Right,
             first_comparison: None,
@@ -109,11 +106,11 @@ impl ClockMonitor {
             // A process that was paused can get an old answer before it notices the timeout.
             let is_recent = Duration::from_millis(at_ms.abs_diff(began_ms)) <= TIMEOUT;
             if let (true, Ok(time)) = (is_recent, answer) {
-                let offset_ms = time.map(|time| time.value().saturating_sub(at_ms));
+                let offset_ms = time.value().saturating_sub(at_ms);
                 self.readings.insert(id, Reading { at_ms, offset_ms });
-                self.last_answer_ms = at_ms;
+                self.valid_until_ms = at_ms + MAX_READING_AGE_MS;
                 self.publish();
-                if offset_ms.is_some() && self.clock.read().skew_ms.saturating_abs() <= TOLERANCE_MS {
+                if self.clock.read().skew_ms.saturating_abs() <= TOLERANCE_MS {
                     self.first_comparison = None;
                 }
             }
@@ -121,20 +118,21 @@ impl ClockMonitor {
     }
 
     fn publish(&mut self) {
-        let mut offsets_ms: Vec<i64> = self.readings.values().filter_map(|reading| reading.offset_ms).collect();
-        offsets_ms.sort_unstable();
-        let are_all_older_releases = offsets_ms.is_empty() && !self.readings.is_empty();
+        let is_alone = self.nodes().is_empty();
+        if !self.readings.is_empty() || is_alone {
+            self.offsets_ms = self.readings.values().map(|reading| reading.offset_ms).collect();
+            self.offsets_ms.sort_unstable();
+        }
+        // A sole voter is fully operational without the other brokers, so it keeps extrapolating their clocks.
         let is_sole_voter = self.broker.controller.voters().endpoints.keys().all(|id| *id == self.broker.id());
-        let has_waited = self.clock.monotonic_ms() - self.last_answer_ms > SOLE_VOTER_WAIT_MS;
-        let is_alone = self.nodes().is_empty() || (is_sole_voter && has_waited);
-        let valid_until_ms = if offsets_ms.is_empty() { i64::MIN } else { self.last_answer_ms + MAX_READING_AGE_MS };
-        if !self.readings.is_empty() || self.nodes().is_empty() {
-            self.offsets_ms = offsets_ms;
+        let now_ms = self.clock.monotonic_ms();
+        if is_sole_voter && now_ms <= self.valid_until_ms {
+            self.valid_until_ms = now_ms + MAX_READING_AGE_MS;
         }
         self.clock.set(OtherClocks {
             offsets_ms: self.offsets_ms.clone(),
-            valid_until_ms,
-            are_required: !is_alone && !are_all_older_releases,
+            valid_until_ms: self.valid_until_ms,
+            are_required: !is_alone,
         });
     }
 
@@ -157,7 +155,8 @@ impl ClockMonitor {
                 "this broker's clock differs from the other nodes'; data expires by the earlier time. Synchronize the clocks"
             ),
             State::Unconfirmed if time.awaits_reading => tracing::warn!(
-                "no other node has reported its clock; nothing expires until one does, and LogAppendTime topics reject writes"
+                "no other node has reported its clock; nothing expires until one does, and LogAppendTime topics reject \
+                 writes. Start another node, or remove retired brokers with `kafka-cluster unregister`"
             ),
             State::Unconfirmed => {
                 tracing::warn!("no other node has reported its clock; nothing expires until one does")

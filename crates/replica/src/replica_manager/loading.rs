@@ -63,7 +63,10 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
                     add_or_resolve_duplicate(&mut loaded.found, log);
                 }
                 for failure in failures {
-                    tracing::error!(partition = %failure.partition, error = %failure.error, "log cannot be opened");
+                    tracing::error!(
+                        name: "until-repaired",
+                        partition = %failure.partition, error = %failure.error, "log cannot be opened"
+                    );
                     epochs.insert(BrokerEpoch::NONE);
                     loaded.absent.insert(failure.partition.clone(), Absent::Unreadable(failure));
                 }
@@ -74,7 +77,10 @@ pub(super) async fn load_all(broker: &Arc<LocalBroker>, logs: &LogManager) -> Re
             // The limit applies to the process. This directory has not failed, and the others would hit the same limit.
             Err(error @ StorageError::TooManyFiles { .. }) => return Err(error),
             Err(error) => {
-                tracing::error!(log_dir = %log_dir.path().display(), %error, "log directory failed");
+                tracing::error!(
+                    name: "has-own-check",
+                    log_dir = %log_dir.path().display(), %error, "log directory failed"
+                );
                 epochs.insert(BrokerEpoch::NONE);
                 log_dir.mark_failed();
                 logs.take_offline(&log_dir);
@@ -127,7 +133,10 @@ async fn load_directory(
 fn check_for_new_loss(log: &LoadedLog) -> bool {
     let RecoveryReport { lost_below, hole_from, is_hole_known, .. } = &log.recovery;
     if lost_below.is_some() || hole_from.is_some() {
-        tracing::error!(partition = %log.partition, ?lost_below, ?hole_from, "the disk has lost records");
+        tracing::error!(
+            name: "until-replicated",
+            partition = %log.partition, ?lost_below, ?hole_from, "the disk has lost records"
+        );
     }
     // A last copy may stay corrupt for a long time. A known hole must not cost the other partitions their eligibility.
     let has_new_hole = hole_from.is_some() && !is_hole_known;
@@ -140,7 +149,7 @@ fn report_lost_logs(loaded: &Loaded) {
     let found: BTreeSet<&PartitionName> = loaded.found.keys().map(|(name, _)| name).collect();
     let is_lost = |(name, absent): &(&PartitionName, &Absent)| matches!(absent, Absent::Lost) && !found.contains(name);
     for (partition, _) in loaded.absent.iter().filter(is_lost) {
-        tracing::error!(%partition, "the directory of a replica is missing");
+        tracing::error!(name: "until-repaired", %partition, "the directory of a replica is missing");
     }
 }
 

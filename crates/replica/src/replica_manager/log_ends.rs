@@ -70,7 +70,7 @@ impl LogEndReporter {
     fn pending_evidence(&self) -> LogEvidence {
         let absent = self.partitions.absent();
         let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
-        let mut matches = self.context.matches.lock();
+        let (mut matches, mut deletions) = (self.context.matches.lock(), self.context.deletions.lock());
         // Read under the locks, so that it is no older than the image that caused an entry.
         let (image, own_id) = (self.broker.committed_image(), self.broker.id());
         let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
@@ -83,6 +83,9 @@ impl LogEndReporter {
             assigned(id).is_some_and(|partition| partition.is_sole_candidate(own_id))
                 && ElectionState::of(&image, *id).sole_copy.is_none()
         });
+        deletions.retain(|id, deletion| {
+            assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).lacks_deletion(partition, *deletion))
+        });
         let is_lost = |id: &TopicPartition| {
             !self.log_dirs.has_unloaded_directories()
                 && assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).is_replaceable(partition))
@@ -92,6 +95,7 @@ impl LogEndReporter {
         evidence.refusals = refusals.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
         evidence.matches = matches.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
         evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
+        evidence.deletions = deletions.iter().map(|(id, deletion)| (*id, *deletion)).take(max).collect();
         evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
         evidence
     }

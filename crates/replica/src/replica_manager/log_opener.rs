@@ -327,6 +327,7 @@ impl LogOpener {
         match action_for(cause, *is_leader_candidate) {
             MissingLogAction::StayOffline => {
                 tracing::error!(
+                    name: "until-repaired",
                     partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log"
                 );
                 Err(NotOpened::Absent)
@@ -377,7 +378,7 @@ impl LogOpener {
         }
         let is_retry = matches!(self.partitions.why_not_opened(replica.id), Some(NotOpened::NotCreated { .. }));
         if !is_retry {
-            tracing::error!(partition = %replica.name, %error, "cannot create the log");
+            tracing::error!(name: "until-repaired", partition = %replica.name, %error, "cannot create the log");
         }
         self.log_counts.lock().by_directory.entry(log_dir.directory_id()).and_modify(|count| *count -= 1);
         replica.not_created()

@@ -136,7 +136,10 @@ fn remove(mut logs: Vec<UnwantedLog>, deadline: Option<Instant>) -> Batch {
     while let Some(disk) = logs.first().map(|unwanted| Arc::clone(&unwanted.disk)) {
         let on_disk = logs.extract_if(.., |unwanted| Arc::ptr_eq(&unwanted.disk, &disk)).collect();
         if let Err(error) = remove_from(&disk, on_disk, deadline, &mut batch) {
-            tracing::error!(log_dir = %disk.log_dir.path().display(), %error, "cannot remove logs");
+            tracing::error!(
+                log_dir = %disk.log_dir.path().display(), %error, is_disk_full = error.is_full(),
+                "cannot remove logs"
+            );
             disk.on_error(&error);
         }
     }

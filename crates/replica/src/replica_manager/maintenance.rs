@@ -66,7 +66,10 @@ impl Maintenance {
             let partitions = if self.config.is_cleanup_paused(deletion_time) { vec![] } else { self.partitions.all() };
             for partition in partitions {
                 if let Err(error) = partition.clean_up(deletion_time, producer_expiration_ms) {
-                    tracing::error!(partition = %partition.name(), %error, "retention failed");
+                    tracing::error!(
+                        partition = %partition.name(), %error, is_disk_full = error.is_full(),
+                        "retention failed"
+                    );
                 }
             }
             for disk in self.log_dirs.healthy_disks() {

@@ -234,6 +234,7 @@ fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: BrokerId) -
     policy.unverified_epoch = state.unverified_epoch;
     policy.missing_below = state.missing_below;
     policy.handover_epoch = state.handover_epoch;
+    policy.deleted = state.deleted;
     policy.may_refuse = ElectionState::is_recorded(image);
     policy.is_overruled = state.overruled.contains(&replica);
     policy

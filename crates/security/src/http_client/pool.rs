@@ -74,13 +74,15 @@ impl HttpPool {
         Some(idle.remove(newest).sender)
     }
 
-    async fn connect(&self, host: &str, port: u16) -> Result<Sender, Cause> {
-        let stream = net::connect(host, port).await?;
-        stream.set_nodelay(true)?;
-        match &self.client.tls {
-            Some(tls) => start(tls.connect(host, stream).await?).await,
-            None => start(stream).await,
-        }
+    fn connect<'a>(&'a self, host: &'a str, port: u16) -> task::Boxed<'a, Result<Sender, Cause>> {
+        Box::pin(async move {
+            let stream = net::connect(host, port).await?;
+            stream.set_nodelay(true)?;
+            match &self.client.tls {
+                Some(tls) => start(tls.connect(host, stream).await?).await,
+                None => start(stream).await,
+            }
+        })
     }
 }
 

@@ -2,14 +2,13 @@
 
 mod ber;
 mod jceks;
+mod jks;
 mod pem;
 mod pkcs12;
 
 use std::sync::Arc;
 
-use jks::decoder::Decoder;
 use p12_keystore::Pkcs12Archive;
-use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
@@ -64,13 +63,7 @@ pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<Chain, String
                 .map(|bag| bag.cert.as_der().to_vec().into())
                 .collect()
         }
-        Store::Jks(entries) => (entries.iter())
-            .filter_map(|entry| match entry {
-                jks::Entry::TrustedCertificate(entry) => Some(&entry.certificate),
-                jks::Entry::PrivateKey(entry) => entry.certificate_chain.first(),
-            })
-            .map(|certificate| certificate.content.clone().into())
-            .collect(),
+        Store::Jks(entries) => entries.iter().filter_map(|entry| entry.chain.first().cloned()).collect(),
     };
     if certificates.is_empty() {
         return Err("it holds no certificate".into());
@@ -142,21 +135,10 @@ fn pkcs12_identity(archive: &Pkcs12Archive) -> (Option<PrivateKeyDer<'static>>, 
 
 /// As in Java, a store is read without its integrity check if no password is given.
 fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, String> {
-    const CORRUPT: &str = "the JKS store is corrupt";
-    let (mut content, stored_digest) = bytes.split_last_chunk::<{ digest::SHA1_OUTPUT_LEN }>().ok_or(CORRUPT)?;
-    // The library would check the digest only after it has allocated by the lengths in a corrupt file.
-    if let Some(value) = password.value {
-        let input = [&utf16(value), jks::common::WHITENER_MESSAGE, content].concat();
-        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != stored_digest {
-            return Err(password.refused());
-        }
+    if password.value.is_some_and(|value| !jks::is_intact(bytes, value)) {
+        return Err(password.refused());
     }
-    let mut decoder = Decoder::new(&mut content);
-    let mut read_entries = || -> jks::Result<_> {
-        let (_magic, version, count) = (decoder.read_u32()?, decoder.read_u32()?, decoder.read_u32()?);
-        (0..count).map(|_| Ok(decoder.read_entry(version)?.1)).collect()
-    };
-    read_entries().map_err(|error| format!("{CORRUPT} ({error})"))
+    jks::entries(bytes).ok_or_else(|| "the JKS store is corrupt, or holds a secret key".into())
 }
 
 fn jks_identity(
@@ -164,19 +146,15 @@ fn jks_identity(
     password: Password<'_>,
     key_password: Password<'_>,
 ) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
-    let keys = entries.iter().filter_map(|entry| match entry {
-        jks::Entry::PrivateKey(entry) => Some(entry),
-        jks::Entry::TrustedCertificate(_) => None,
-    });
-    let Some(entry) = first_key(keys) else {
+    let keys = entries.iter().filter_map(|entry| Some((entry.protected_key.as_ref()?, &entry.chain)));
+    let Some((protected, chain)) = first_key(keys) else {
         return Ok((None, Vec::new()));
     };
     let store_password = password.value.ok_or_else(|| password.refused())?;
     let secret = key_password.value.unwrap_or(store_password);
-    let key = jks::keyprotector::decrypt(&entry.private_key, &utf16(secret), <[u8]>::to_vec).ok();
-    let key = key.or_else(|| jceks::decrypt(&entry.private_key, secret)).ok_or_else(|| key_password.refused())?;
-    let chain = entry.certificate_chain.iter().map(|certificate| certificate.content.clone().into()).collect();
-    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain))
+    let key = jks::decrypt(protected, secret).or_else(|| jceks::decrypt(protected, secret));
+    let key = key.ok_or_else(|| key_password.refused())?;
+    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain.clone()))
 }
 
 fn first_key<T>(mut keys: impl Iterator<Item = T>) -> Option<T> {
@@ -185,8 +163,4 @@ fn first_key<T>(mut keys: impl Iterator<Item = T>) -> Option<T> {
         tracing::warn!("the key store holds several private keys; only the first is used");
     }
     first
-}
-
-fn utf16(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

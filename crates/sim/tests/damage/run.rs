@@ -74,12 +74,6 @@ pub fn run(case: Case) -> Outcome {
     let served = run.wait_for("the clients do not finish", |_| served.take().ok_or_else(String::new));
     run.audit(&served);
     read_replicas(run.cluster.view(victim).unwrap().broker().unwrap());
-    if case.is_emptied && case.kind == "log-start-offset-checkpoint" {
-        // A leader deletes nothing on its followers' word, so the victim learns a forgotten deletion only as a follower.
-        run.cluster.kill(victim);
-        run.advance(SHORT_GAP);
-        run.cluster.restart(victim);
-    }
     run.wait_for("the replicas differ", |run| check_equal(&run.cluster));
     run.outcome
 }

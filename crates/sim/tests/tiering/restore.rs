@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use tokio::join;
 use tokio::time::{sleep, timeout};
-use vltava_remote_admin::restore::{Options, PartitionReport, RestoreAdmin, State};
+use vltava_admin::tiering::restore::{Options, PartitionReport, RestoreAdmin, State};
 use vltava_types::Offset;
 
 use crate::clients::{Writer, admin, create, delete_records, eventually, reassign};

@@ -11,7 +11,7 @@ use vltava_types::{LeaderEpoch, TopicId};
 
 use super::{Entry, LoadedLog, LogDir};
 use crate::error::{AtPath, none_if_corrupt};
-use crate::{LogConfig, PartitionName, StorageError, checked_file, partition_metadata, segment_list};
+use crate::{Log, LogConfig, PartitionName, StorageError, checked_file, partition_metadata, segment_list};
 
 /// In a partition's directory: the topic id that an operator asks for.
 const REQUEST_FILE: &str = "vltava-adopt";
@@ -52,24 +52,22 @@ impl LogDir {
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
         let path = self.path.join(partition.to_string());
-        let mut labels = segment_list::of_other_topics(&path, topic_id)?;
-        if !labels.is_empty() {
+        let other_lists = segment_list::of_other_topics(&path, topic_id)?;
+        if !other_lists.is_empty() {
             segment_list::keep_all_segments(&path)?;
         }
-        // These files name other topics, and may keep the log from opening.
-        labels.insert(0, path.join(partition_metadata::FILE_NAME));
-        let removed: Vec<_> = labels.iter().filter_map(|file| Some((file, fs::read(file).ok()?))).collect();
-        for file in &labels {
-            fs::remove_if_present(file).at(file)?;
-        }
-        let mut loaded = self.load_one(partition, &path, false, config)?;
+        // The files that name a topic stay as they are until the log is accepted.
+        let mut loaded =
+            self.load_with(partition, false, |options| Log::recover(&path, TopicId::ZERO, config, options))?;
         loaded.log.flush()?;
         if let Some(latest) = loaded.log.epochs().latest().filter(|latest| latest.epoch > leader_epoch) {
-            for (file, contents) in removed.iter().rev() {
-                fs::write_atomically(file, contents).at_or_full(file)?;
-            }
             let reason = format!("the log has leader epoch {}, but the partition only {leader_epoch}", latest.epoch);
             return Err(StorageError::Foreign { path, reason });
+        }
+        // The own list goes first. Beside another topic's, an outdated one would set confirmed segments aside.
+        for lists in [&[segment_list::path_of(&path, topic_id)][..], &other_lists] {
+            lists.iter().try_for_each(|list| fs::remove_if_present(list).at(list))?;
+            fs::sync_dir(&path).at(&path)?;
         }
         partition_metadata::write(&path, topic_id)?;
         loaded.log.topic_id = topic_id;

@@ -264,28 +264,33 @@ impl LogDir {
         }
     }
 
-    pub(super) fn load_one(
+    fn load_one(
         self: &Arc<Self>,
         partition: &PartitionName,
         directory: &Path,
         clean_shutdown: bool,
         config: Arc<LogConfig>,
     ) -> Result<LoadedLog, StorageError> {
+        self.load_with(partition, clean_shutdown, |options| Log::open(directory, config, options))
+    }
+
+    pub(super) fn load_with(
+        self: &Arc<Self>,
+        partition: &PartitionName,
+        clean_shutdown: bool,
+        open: impl FnOnce(LogOptions) -> Result<(Log, RecoveryReport), StorageError>,
+    ) -> Result<LoadedLog, StorageError> {
         let high_watermark = self.high_watermarks.get(partition).unwrap_or_default();
-        let (mut log, recovery) = Log::open(
-            directory,
-            config,
-            LogOptions {
-                log_start_offset: self.log_start_offsets.get(partition).unwrap_or_default(),
-                recovery_point: self.recovery_points.get(partition).unwrap_or_default(),
-                high_watermark,
-                clean_shutdown,
-                defer_flush: true,
-                distrusts_cache: self.distrusts_cache,
-                progress: self.progress.clone(),
-                recovery_points: Some(self.recovery_points_of(partition)),
-            },
-        )?;
+        let (mut log, recovery) = open(LogOptions {
+            log_start_offset: self.log_start_offsets.get(partition).unwrap_or_default(),
+            recovery_point: self.recovery_points.get(partition).unwrap_or_default(),
+            high_watermark,
+            clean_shutdown,
+            defer_flush: true,
+            distrusts_cache: self.distrusts_cache,
+            progress: self.progress.clone(),
+            recovery_points: Some(self.recovery_points_of(partition)),
+        })?;
         log.attach_journal(&self.journal, partition);
         let start_epoch = self.start_epochs.get(partition);
         log.start_epoch = start_epoch.filter(|it| (it.topic_id, it.offset) == (log.topic_id, log.log_start_offset));
@@ -300,7 +305,10 @@ impl LogDir {
             );
         }
         if let Some(lost_below) = recovery.lost_below {
-            tracing::error!(%partition, log_end_offset = %log.log_end_offset(), %lost_below, "the disk lost records");
+            tracing::error!(
+                name: "until-replicated",
+                %partition, log_end_offset = %log.log_end_offset(), %lost_below, "the disk lost records"
+            );
         }
         // Records that are appended in place of lost ones have not been compacted.
         self.cleaned.lower(partition, log.log_end_offset())?;

@@ -1,5 +1,6 @@
 //! Compaction: which records are retained, and the effect of a crash, truncation, retention or move during a pass.
 
+mod adoption;
 mod copies;
 mod transactions;
 

@@ -4,14 +4,14 @@
 //! after signing it, so no other certificate that the nodes trust can be issued.
 
 use std::fs::DirBuilder;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, SECRETS};
-use vltava_cli::settings_file::read_settings;
+use vltava_cli::settings_file::{read_settings, write_private};
 use vltava_client::Security;
 use vltava_host::{clock, fs, random};
 use vltava_security::tls::{Acceptor, CertificateAuthority};
@@ -134,24 +134,6 @@ pub fn refuse_if_secured(data_dir: &Path) -> anyhow::Result<()> {
 pub fn remove_client_properties(data_dir: &Path) -> io::Result<()> {
     let file = data_dir.join(CLIENT_PROPERTIES);
     if fs::read_to_string(&file).is_ok_and(|text| text.starts_with(HEADER)) { fs::remove_file(file) } else { Ok(()) }
-}
-
-/// Replaces a file with one that only its owner can read.
-pub fn write_private(path: &Path, contents: &str) -> anyhow::Result<()> {
-    // An unchanged file is left alone, since the disk may be full.
-    let is_private = fs::metadata(path).is_ok_and(|metadata| metadata.mode() & 0o077 == 0);
-    if is_private && fs::read(path).is_ok_and(|old| old == contents.as_bytes()) {
-        return Ok(());
-    }
-    let write = || -> io::Result<()> {
-        let temporary = path.with_added_extension("tmp");
-        fs::remove_if_present(&temporary)?;
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        file.write_all(contents.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(temporary, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn password(file: &Path) -> anyhow::Result<String> {

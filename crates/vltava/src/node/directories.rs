@@ -30,7 +30,10 @@ impl Directories {
                 if error.is_full() || *path == config.metadata_log_dir || failed.len() == paths.len() {
                     bail!("the directory {} cannot be used: {error}", path.display());
                 }
-                tracing::error!(path = %path.display(), %error, "a log directory failed; continuing without it");
+                tracing::error!(
+                    name: "has-own-check",
+                    path = %path.display(), %error, "a log directory failed; continuing without it"
+                );
             }
             let metadata = if paths.contains(&config.metadata_log_dir) {
                 None
@@ -129,7 +132,10 @@ fn set_aside_malformed_identities(config: &BrokerConfig) -> anyhow::Result<()> {
             LogDir::set_aside_meta_properties(path)
                 .with_context(|| format!("{} is malformed, and cannot be set aside", file.display()))?;
         } else {
-            tracing::error!("{} is malformed; if its directory belongs to this node, remove the file", file.display());
+            tracing::error!(
+                name: "until-restart",
+                "{} is malformed; if its directory belongs to this node, remove the file", file.display()
+            );
         }
     }
     Ok(())

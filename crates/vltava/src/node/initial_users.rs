@@ -49,7 +49,7 @@ pub async fn store(users: Vec<InitialUser>, quorum: Handle) {
                 return tracing::info!(target: AUDIT, ?users, "stored the initial SCRAM users");
             }
             Ok(ControllerResponse::StoreInitialUsers(Err(error))) => {
-                tracing::error!("the controller refused {INITIAL_USERS}: {}", error.message);
+                tracing::error!(name: "every-30-seconds", "the controller refused {INITIAL_USERS}: {}", error.message);
                 tokio::time::sleep(CALL_TIMEOUT).await;
             }
             _ => tokio::time::sleep(RETRY_BACKOFF).await,

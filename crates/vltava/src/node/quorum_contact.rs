@@ -80,6 +80,7 @@ async fn check_regularly(quorum: Handle, timeout: Duration, confirmations: watch
             is_reported = true;
             let voters: Vec<String> = quorum.status().voters.iter().map(|voter| voter.node_id.to_string()).collect();
             tracing::error!(
+                name: "has-own-check",
                 voters = voters.join(","),
                 "the metadata quorum is lost: a majority of its voters is down or unreachable, and this node's metadata is stale"
             );

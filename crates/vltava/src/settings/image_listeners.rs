@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use vltava_broker::config::Values;
+use vltava_types::HostPort;
 
 const DEFAULT_PORT: &str = "9092";
 
@@ -49,8 +50,7 @@ pub fn fill_in(properties: &mut BTreeMap<String, String>, is_confluent_style: bo
 }
 
 pub(super) fn name_and_port(listener: &str) -> Option<(String, String)> {
-    let (name, address) = listener.split_once("://")?;
-    Some((name.to_ascii_uppercase(), address.rsplit_once(':')?.1.to_owned()))
+    HostPort::parse_listener(listener).map(|(name, address)| (name, address.port.to_string()))
 }
 
 /// The first controller listener, on the port that `controller.quorum.voters` gives for this node.
@@ -64,7 +64,7 @@ pub(super) fn own_voter_port(properties: &BTreeMap<String, String>) -> Option<St
     let is_broker_id = !properties.contains_key("node.id") && properties.contains_key("broker.id");
     let prefix = format!("{}@", values.int(if is_broker_id { "broker.id" } else { "node.id" }));
     let voters = values.list("controller.quorum.voters");
-    Some(voters.iter().find_map(|voter| voter.strip_prefix(&prefix))?.rsplit_once(':')?.1.to_owned())
+    Some(HostPort::parse(voters.iter().find_map(|voter| voter.strip_prefix(&prefix))?)?.port.to_string())
 }
 
 #[cfg(test)]

@@ -71,8 +71,7 @@ fn advice(quorum: &str, node_id: i32, address: &HostPort) -> String {
             format!("It has broker.id {node_id} too; give each broker its own broker.id, port and log.dirs. ")
         }
         [(first_id, first)] => {
-            let first_port =
-                first.rsplit_once(':').and_then(|(_, port)| port.trim().parse().ok()).unwrap_or(address.port);
+            let first_port = HostPort::parse(first).map_or(address.port, |first| first.port);
             let (third_id, port) = guess_third((first_id, first_port), (node_id, address.port));
             let third = HostPort { host: address.host.clone(), port };
             let voters = BTreeMap::from([

@@ -59,6 +59,7 @@ impl Publisher {
                 Ok(separate) => {
                     reported_at = Some(Instant::now());
                     tracing::error!(
+                        name: "every-30-seconds",
                         "the brokers at {} have the same zookeeper.connect but belong to a separate cluster; clusters \
                          cannot be merged. Keep the data of one, and restart the other brokers with empty directories",
                         format_addresses(&separate)

@@ -6,7 +6,7 @@ use vltava_protocol::messages::*;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::Change;
-use crate::api::config_resources::ResourceType;
+use crate::api::config_resource_type::ResourceType;
 
 pub fn create_topics(request: &CreateTopicsRequest, response: &CreateTopicsResponse) -> Vec<Change> {
     let results = response.topics.iter().filter(|_| !request.validate_only);

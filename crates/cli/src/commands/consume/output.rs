@@ -1,13 +1,11 @@
 //! Records as table rows, JSON, YAML or in a format string.
 
-use std::borrow::Cow;
-
 use anstyle::{AnsiColor, Style};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use vltava_admin::records::decoding::Decoded;
 use vltava_client::ConsumerRecord;
 use vltava_schema::wire::SchemaId;
-use vltava_schema_client::Decoded;
 
 use super::encoding::{hex, iso_8601};
 use super::schemas::Contents;
@@ -38,8 +36,8 @@ impl Output {
 
     pub fn write(&self, record: &ConsumerRecord, contents: &Contents, out: &mut Vec<u8>) {
         let line = match self {
-            Self::Template(template) => return template.write(&with_json(record, contents), out),
-            Self::Table { topic_width, colours } => row(&with_json(record, contents), *topic_width, *colours),
+            Self::Template(template) => return template.write(&contents.apply(record), out),
+            Self::Table { topic_width, colours } => row(&contents.apply(record), *topic_width, *colours),
             Self::Json => {
                 let fields: Vec<_> =
                     fields(record, contents).map(|(name, value)| format!("\"{name}\": {value}")).collect();
@@ -55,29 +53,18 @@ impl Output {
     }
 }
 
-/// The record with JSON text in place of the bytes that were decoded.
-fn with_json<'a>(record: &'a ConsumerRecord, contents: &Contents) -> Cow<'a, ConsumerRecord> {
-    let mut record = Cow::Borrowed(record);
-    if let Some(key) = &contents.key {
-        record.to_mut().key = Some(key.json.to_string().into());
-    }
-    if let Some(value) = &contents.value {
-        record.to_mut().value = Some(value.json.to_string().into());
-    }
-    record
-}
-
 /// Each field as JSON text, which keeps the digits of decoded numbers.
 fn fields(record: &ConsumerRecord, contents: &Contents) -> impl Iterator<Item = (&'static str, String)> {
     let Contents { key, value } = contents;
     let fields = raw_fields(record).map(|(name, raw)| match (name, key, value) {
-        ("key", Some(decoded), _) | ("value", _, Some(decoded)) => (name, decoded.json.to_string()),
+        ("key", Some(decoded), _) | ("value", _, Some(decoded)) => (name, decoded.json.clone()),
         ("key_encoding", Some(decoded), _) | ("value_encoding", _, Some(decoded)) => {
-            (name, json!(decoded.format.name().to_lowercase()).to_string())
+            let encoding = decoded.schema.map_or("group", |(_, format)| format.name());
+            (name, json!(encoding.to_lowercase()).to_string())
         }
         _ => (name, raw.to_string()),
     });
-    let id = |name, decoded: &Option<Decoded>| match decoded.as_ref()?.id {
+    let id = |name, decoded: &Option<Decoded>| match decoded.as_ref()?.schema?.0 {
         SchemaId::Id(id) => Some((name, id.to_string())),
         SchemaId::Guid(guid) => Some((name, format!("\"{guid}\""))),
     };

@@ -2,37 +2,32 @@
 //!
 //! The registry is looked up at the first such record, so other topics cost nothing.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
-use anyhow::{Context as _, anyhow};
-use bytes::Bytes;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::time::Instant;
+use vltava_admin::records::decoding::{self, DecodeError, Decoded, PAUSE, schema_id, with_json};
+use vltava_admin::records::filter::Filter;
 use vltava_client::ConsumerRecord;
-use vltava_schema::wire::{self, Part, SchemaId};
-use vltava_schema::{FieldFilter, Json};
-use vltava_schema_client::{Client, Decoded, Error};
+use vltava_schema::wire::Part;
 
 use super::Consume;
 use crate::commands::registry::{NOT_FOUND, Registry};
 use crate::console::Console;
 
-/// After the registry has failed, records with uncached schemas stay undecoded for this long.
-const PAUSE: Duration = Duration::from_secs(15);
 const MAX_WARNINGS: usize = 5;
-/// After this many keys with unknown ids, keys are taken to be binary unless their schema is cached.
-const MAX_UNKNOWN_KEYS: usize = 100;
 
 #[derive(Debug, Args)]
 pub struct SchemaOptions {
-    /// Only records whose decoded or JSON value has this field: PATH=VALUE, or PATH~TEXT for a part of it, as in
-    /// customer.name=Ann. May be repeated.
-    #[arg(long = "where", value_name = "FILTER")]
-    value_filters: Vec<FieldFilter>,
-    /// The same for the key. The path . is the whole key.
-    #[arg(long = "where-key", value_name = "FILTER")]
-    key_filters: Vec<FieldFilter>,
+    /// Only records that pass this filter of their decoded or JSON fields, such as customer.name=Ann or 'total > 10 and
+    /// not (key = "test" or headers.region ~ eu)'. May be repeated.
+    #[arg(long = "where", value_name = "FILTER", value_parser = |text: &str| Filter::parse_within(text, Part::Value))]
+    value_filters: Vec<Filter>,
+    /// The same, with paths that begin in the key. The path . is the whole key.
+    #[arg(long = "where-key", value_name = "FILTER", value_parser = |text: &str| Filter::parse_within(text, Part::Key))]
+    key_filters: Vec<Filter>,
     /// Decode Avro, Protobuf and JSON Schema records also for --values and --format, and stop if that fails.
     #[arg(long)]
     decode: bool,
@@ -52,24 +47,50 @@ pub struct Contents {
 
 pub struct Decoder<'a> {
     arguments: &'a Consume,
-    /// The inner `None` is a cluster without a registry.
-    client: Option<Option<Client>>,
-    paused_until: Option<Instant>,
-    warnings: usize,
-    unknown_keys: usize,
-    /// For each path that was searched, whether any record had it.
-    paths: BTreeMap<&'a str, bool>,
+    records: decoding::Decoder,
+    /// When the registry may be looked for. `None` once the cluster has said whether it has one.
+    next_lookup: Option<Instant>,
+    failures: usize,
+    filters: Vec<Filter>,
+    searched: u64,
+    has_match: bool,
+    printed_warnings: BTreeSet<String>,
+}
+
+impl Contents {
+    pub fn apply<'a>(&self, record: &'a ConsumerRecord) -> Cow<'a, ConsumerRecord> {
+        with_json(record, self.key.as_ref(), self.value.as_ref())
+    }
 }
 
 impl<'a> Decoder<'a> {
-    pub const fn new(arguments: &'a Consume) -> Self {
-        Self { arguments, client: None, paused_until: None, warnings: 0, unknown_keys: 0, paths: BTreeMap::new() }
+    pub fn new(arguments: &'a Consume) -> Self {
+        Self {
+            arguments,
+            records: decoding::Decoder::new(None),
+            next_lookup: Some(Instant::now()),
+            failures: 0,
+            filters: arguments.schemas.value_filters.iter().chain(&arguments.schemas.key_filters).cloned().collect(),
+            searched: 0,
+            has_match: false,
+            printed_warnings: BTreeSet::new(),
+        }
     }
 
-    /// A misspelled path would otherwise look like a search without matches.
-    pub fn finish(&self, console: &mut Console<'_>) -> anyhow::Result<()> {
-        for (path, _) in self.paths.iter().filter(|(_, was_found)| !**was_found) {
-            console.complain(format_args!("warning: no searched record has the field {path}"))?;
+    /// Prints each warning of the filters once.
+    pub fn warn(&mut self, console: &mut Console<'_>) -> anyhow::Result<()> {
+        for warning in self.filters.iter().flat_map(Filter::warnings) {
+            if self.printed_warnings.insert(warning.clone()) {
+                console.complain(format_args!("warning: {warning}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn finish(&mut self, console: &mut Console<'_>) -> anyhow::Result<()> {
+        self.warn(console)?;
+        if !self.filters.is_empty() && !self.has_match {
+            console.complain(format_args!("no record matches the filter ({} searched)", self.searched))?;
         }
         Ok(())
     }
@@ -83,108 +104,78 @@ impl<'a> Decoder<'a> {
         let Consume { schemas: options, values, format, .. } = self.arguments;
         let decodes = options.decode || !(options.raw || *values || format.is_some());
         let mut contents = Contents::default();
-        for (part, bytes, filters, is_shown, shown) in [
-            (Part::Value, &record.value, &options.value_filters, decodes, &mut contents.value),
-            (Part::Key, &record.key, &options.key_filters, decodes && !values, &mut contents.key),
-        ] {
-            let decoded = match bytes {
-                Some(bytes) if is_shown || !filters.is_empty() => {
-                    self.decode(record, part, bytes, !filters.is_empty(), console).await?
-                }
-                _ => None,
-            };
-            let test = |json: &Json| {
-                filters.iter().all(|filter| {
-                    let was_found = self.paths.entry(filter.path()).or_default();
-                    *was_found = *was_found || filter.has_path(json);
-                    filter.matches(json)
-                })
-            };
-            if !filters.is_empty() && !matches(test, decoded.as_ref(), bytes.as_ref()) {
-                return Ok(None);
+        for (part, decoded) in [(Part::Value, &mut contents.value), (Part::Key, &mut contents.key)] {
+            if self.is_searched(part) {
+                *decoded = self.decode(record, part, console).await?;
             }
-            *shown = decoded.filter(|_| is_shown);
+        }
+        self.searched += 1;
+        let searched = contents.apply(record);
+        if !self.filters.iter_mut().all(|filter| filter.matches(&searched)) {
+            return Ok(None);
+        }
+        self.has_match = true;
+        for (part, is_shown, decoded) in
+            [(Part::Value, decodes, &mut contents.value), (Part::Key, decodes && !values, &mut contents.key)]
+        {
+            if !is_shown {
+                *decoded = None;
+            } else if !self.is_searched(part) {
+                *decoded = self.decode(record, part, console).await?;
+            }
         }
         Ok(Some(contents))
     }
 
+    fn is_searched(&self, part: Part) -> bool {
+        self.filters.iter().any(|filter| filter.reads(part))
+    }
+
+    /// A failure ends the command if it would falsify the result, and is a warning otherwise.
     async fn decode(
         &mut self,
         record: &ConsumerRecord,
         part: Part,
-        bytes: &[u8],
-        is_searched: bool,
         console: &mut Console<'_>,
     ) -> anyhow::Result<Option<Decoded>> {
-        let header = record
-            .headers
-            .iter()
-            .rfind(|header| header.key == part.header())
-            .and_then(|header| header.value.as_deref());
-        // A small number in eight bytes starts like the id 0.
-        let Some(id) = wire::schema_id(bytes, header).filter(|id| !matches!(id, SchemaId::Id(..=0))) else {
-            return Ok(None);
+        let (is_demanded, is_searched) = (self.arguments.schemas.decode, self.is_searched(part));
+        let found = match schema_id(record, part) {
+            Some(_) => self.find_registry(is_demanded || is_searched).await,
+            None => Ok(()),
+        };
+        let (is_caused_by_record, error) = match found {
+            Err(error) => (false, error),
+            Ok(()) => match self.records.decode(record, part, is_searched).await {
+                Ok(decoded) => return Ok(decoded),
+                Err(DecodeError::Skipped(_)) => return Ok(None),
+                Err(error) => (error.is_caused_by_record(), error.into()),
+            },
         };
         // Binary keys are common, and some start like a frame.
-        let may_be_binary = part == Part::Key && !is_searched;
-        let is_cached = || self.client.iter().flatten().any(|client| client.cached(id).is_some());
-        let is_new = may_be_binary && !is_cached();
-        if is_new && self.unknown_keys >= MAX_UNKNOWN_KEYS {
-            return Ok(None);
-        }
-        let is_demanded = self.arguments.schemas.decode;
-        let error = match self.fetch(id, bytes, header, is_demanded || is_searched).await {
-            Ok(decoded) => return Ok(decoded),
-            Err(error) => error,
-        };
-        let cause = error.downcast_ref::<Error>();
-        if may_be_binary && cause.is_some_and(Error::is_caused_by_record) {
-            self.unknown_keys += usize::from(is_new);
+        if part == Part::Key && !is_searched && is_caused_by_record {
             return Ok(None);
         }
         let place =
             format!("cannot decode the {} of {} at {}:{}", part.name(), record.topic, record.partition, record.offset);
-        if is_demanded || (is_searched && !cause.is_some_and(Error::is_caused_by_record)) {
+        if is_demanded || (is_searched && !is_caused_by_record) {
             return Err(error).context(place);
         }
-        if cause.is_none_or(Error::is_retriable) {
-            self.paused_until = Some(Instant::now() + PAUSE);
-        }
-        self.warnings += 1;
-        if self.warnings <= MAX_WARNINGS {
-            let last = if self.warnings == MAX_WARNINGS { "; further such records are not reported" } else { "" };
+        self.failures += 1;
+        if self.failures <= MAX_WARNINGS {
+            let last = if self.failures == MAX_WARNINGS { "; further such records are not reported" } else { "" };
             console.complain(format_args!("warning: {place}: {error:#}{last}"))?;
         }
         Ok(None)
     }
 
-    async fn fetch(
-        &mut self,
-        id: SchemaId,
-        bytes: &[u8],
-        header: Option<&[u8]>,
-        is_needed: bool,
-    ) -> anyhow::Result<Option<Decoded>> {
-        let is_paused = !is_needed && self.paused_until.is_some_and(|end| Instant::now() < end);
-        if self.client.is_none() && !is_paused {
+    async fn find_registry(&mut self, is_needed: bool) -> anyhow::Result<()> {
+        if self.next_lookup.is_some_and(|time| is_needed || time <= Instant::now()) {
             let Consume { schemas, common, settings, .. } = self.arguments;
-            self.client = Some(Box::pin(schemas.registry.find(common, settings)).await?);
+            let found = Box::pin(schemas.registry.find(common, settings)).await;
+            self.next_lookup = found.is_err().then(|| Instant::now() + PAUSE);
+            self.records.registry = found?;
         }
-        match &self.client {
-            Some(Some(client)) if !is_paused || client.cached(id).is_some() => Ok(client.decode(bytes, header).await?),
-            _ if is_needed => Err(anyhow!(NOT_FOUND)),
-            _ => Ok(None),
-        }
-    }
-}
-
-/// Bytes without a schema are searched as JSON, or else as one string.
-fn matches(test: impl FnOnce(&Json) -> bool, decoded: Option<&Decoded>, bytes: Option<&Bytes>) -> bool {
-    match (decoded, bytes) {
-        (Some(decoded), _) => test(&decoded.json),
-        (None, Some(bytes)) => {
-            str::from_utf8(bytes).is_ok_and(|text| test(&Json::parse(text).unwrap_or_else(|_| text.into())))
-        }
-        (None, None) => test(&Json::Null),
+        ensure!(!is_needed || self.records.registry.is_some(), NOT_FOUND);
+        Ok(())
     }
 }

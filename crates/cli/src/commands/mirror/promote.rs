@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
-use vltava_mirror_admin::promotion::{Options, prepare};
-use vltava_mirror_admin::status::{MirrorStatus, PartitionStatus};
+use vltava_admin::mirrors::promotion::{DEFAULT_MAX_STALL_SECONDS, Options, prepare};
+use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus};
 
 use super::Named;
 use crate::commands::Outcome;
@@ -30,7 +30,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 5, value_name = "SECONDS")]
     quiet_period: u32,
     /// How long to wait without progress, for example for an open transaction.
-    #[arg(long, default_value_t = 120, value_name = "SECONDS")]
+    #[arg(long, default_value_t = DEFAULT_MAX_STALL_SECONDS, value_name = "SECONDS")]
     wait: u32,
     #[command(flatten)]
     mirror: Named,

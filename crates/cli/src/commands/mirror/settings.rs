@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use clap::Args;
-use indicatif::HumanBytes;
 use serde_json::json;
-use vltava_client::Admin;
-use vltava_mirror_admin::TopicPattern;
-use vltava_mirror_admin::messages::{Finding, Settings};
+use vltava_admin::mirrors::messages::{Finding, Settings};
+use vltava_admin::mirrors::setup;
+use vltava_types::HostPort;
 
 use super::Named;
 use crate::commands::Outcome;
@@ -69,18 +68,7 @@ pub async fn create(Create { options, dry_run, mirror }: Create, console: &mut C
     if dry_run {
         return assess(&mirror, settings, console).await;
     }
-    let mut admin = mirror.admin(console).await?;
-    admin.create(settings).await?;
-    match admin.survey(TopicPattern::ALL).await {
-        Ok(survey) => {
-            let skipped =
-                survey.skipped.iter().map(|(topic, reason)| format!("topic {topic} is not followed: {reason}"));
-            for warning in skipped.chain(survey.warnings) {
-                console.complain(format_args!("warning: {warning}"))?;
-            }
-        }
-        Err(failure) => console.complain(format_args!("warning: {failure}"))?,
-    }
+    setup::create(&mut mirror.admin(console).await?, settings, console).await?;
     mirror.report("created", console)?;
     Ok(console.complain(format_args!("follow it with `vltava mirror status {} --wait`", mirror.name))?)
 }
@@ -88,56 +76,25 @@ pub async fn create(Create { options, dry_run, mirror }: Create, console: &mut C
 pub async fn update(Update { options, mirror }: Update, console: &mut Console<'_>) -> Outcome {
     let settings = options.settings()?;
     ensure!(settings != Settings::default(), "name a setting to change, such as --throttle");
-    let mut admin = mirror.admin(console).await?;
-    admin.update(settings).await?;
-    let status = admin.status().await?;
-    let (included, excluded) = (TopicPattern::new(&status.pattern)?, TopicPattern::new(&status.exclude)?);
-    for topic in status.topics.keys().filter(|topic| !included.matches(topic) || excluded.matches(topic)) {
-        console.complain(format_args!("warning: topic {topic} is still copied until you delete or promote it here"))?;
-    }
+    setup::update(&mut mirror.admin(console).await?, settings, console).await?;
     mirror.report("updated", console)
 }
 
 async fn assess(mirror: &Named, settings: Settings, console: &mut Console<'_>) -> Outcome {
-    let mut assessment = mirror.admin(console).await?.assess(settings).await?;
-    if let Some(needed) = assessment.needed_bytes.map(i64::unsigned_abs) {
-        let free =
-            free_bytes(&mut mirror.common.admin(console).await?).await.context("cannot read the free space here")?;
-        let detail =
-            format!("{} for all replicas; the log directories here have {} free", HumanBytes(needed), HumanBytes(free));
-        assessment.findings.push(Finding {
-            kind: "space".into(),
-            name: String::new(),
-            is_carried_over: needed < free,
-            detail,
-        });
-    }
+    let mut findings = setup::assess(&mut mirror.admin(console).await?, settings).await?;
     // What needs attention comes last, next to the prompt.
-    assessment.findings.sort_by_key(|finding| !finding.is_carried_over);
+    findings.sort_by_key(|finding| !finding.is_carried_over);
     let mut report = Report::new(&["kind", "name", "carries_over", "detail"]).with_alarm(|_, value| *value == false);
-    for Finding { kind, name, is_carried_over, detail } in assessment.findings {
+    for Finding { kind, name, is_carried_over, detail } in findings {
         report.push(vec![json!(kind), json!(name), json!(is_carried_over), json!(detail)]);
     }
     mirror.common.show(&report, console)
 }
 
-async fn free_bytes(admin: &mut Admin) -> anyhow::Result<u64> {
-    let mut free = 0;
-    for broker in admin.describe_cluster(false).await?.brokers {
-        let directories = admin.describe_log_dirs(broker.broker_id).await?;
-        free += directories.iter().filter_map(|directory| u64::try_from(directory.usable_bytes).ok()).sum::<u64>();
-    }
-    Ok(free)
-}
-
 impl Options {
     fn settings(self) -> anyhow::Result<Settings> {
-        // As Kafka's clients do, accept a listener's name before an address.
-        let without_listeners = |source: String| {
-            let addresses =
-                source.split(',').map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
-            addresses.map(str::trim).collect::<Vec<_>>().join(",")
-        };
+        // The brokers of an earlier release read only `host:port`.
+        let without_listeners = |source: String| HostPort::normalize_list(&source).collect::<Vec<_>>().join(",");
         Ok(Settings {
             source: self.source.map(without_listeners),
             source_config: self.source_config.as_deref().map(read_source_config).transpose()?,

@@ -1,24 +1,17 @@
 //! `vltava mirror list` and `status`.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use clap::Args;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
-use vltava_mirror_admin::MirrorAdmin;
-use vltava_mirror_admin::status::{MirrorStatus, PartitionStatus, State, Summary};
+use vltava_admin::mirrors::MirrorAdmin;
+use vltava_admin::mirrors::setup::caught_up;
+use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus, State, Summary};
 
 use super::Named;
 use crate::commands::report::Report;
 use crate::commands::{Common, Outcome};
 use crate::console::Console;
 use crate::progress::Progress;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// A copy of a source that receives writes is never exactly level. `--wait` ends within this lag.
-const CLOSE_ENOUGH_MS: i64 = 2000;
 
 const LAG_COLUMNS: [&str; 4] = ["state", "lag_records", "lag_seconds", "percent_copied"];
 
@@ -68,52 +61,18 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 
 pub async fn run(Arguments { partitions, wait, mirror }: Arguments, console: &mut Console<'_>) -> Outcome {
     let mut admin = mirror.admin(console).await?;
-    let status =
-        if wait { caught_up(&mut admin, mirror.common.limit(), console).await? } else { admin.status().await? };
+    let status = if wait {
+        let mut progress = Progress::new("records copied", 0);
+        caught_up(&mut admin, mirror.common.limit(), |lag| Ok(progress.show_left(lag, console)?)).await?
+    } else {
+        admin.status().await?
+    };
     mirror.common.show(&if partitions { by_partition(&status) } else { by_topic(&status) }, console)?;
     status.warnings.iter().try_for_each(|warning| console.complain(format_args!("warning: {warning}")))?;
-    let mut problems = status.all_problems();
-    let has = |state| status.partitions.iter().any(|partition| partition.state == state);
-    problems.extend(has(State::Offline).then(|| "some partitions have no leader here; see `vltava doctor`".to_owned()));
-    let stopped = status.partitions.iter().filter(|partition| partition.state == State::Stopped);
-    problems.extend(stopped.map(PartitionStatus::advice));
-    problems.dedup();
-    let is_empty = status.topics.is_empty() && status.promoted.is_empty() && !status.is_finished;
-    problems.extend(is_empty.then(|| "the mirror has no topics".to_owned()));
+    let problems = status.obstacles();
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
     ensure!(!wait || !status.is_paused, "the mirror is paused; run `vltava mirror resume {}`", mirror.name);
     Ok(())
-}
-
-/// Also returns if the mirror is paused, or has had problems and no progress for `limit`.
-async fn caught_up(
-    admin: &mut MirrorAdmin,
-    limit: Duration,
-    console: &mut Console<'_>,
-) -> anyhow::Result<MirrorStatus> {
-    let mut progress = Progress::new("records copied", 0);
-    let (mut least_lag, mut progress_at) = (i64::MAX, Instant::now());
-    let mut close_since = None;
-    loop {
-        // A leader learns of a write that precedes this command only with its next fetch.
-        sleep(POLL_INTERVAL).await;
-        let status = admin.status().await?;
-        let is_healthy = Summary::of(&status.partitions).state <= State::Starting && status.all_problems().is_empty();
-        let lag: i64 = status.partitions.iter().filter_map(PartitionStatus::lag_records).sum();
-        progress.show_left(lag.unsigned_abs(), console)?;
-        if is_healthy || lag < least_lag {
-            (least_lag, progress_at) = (lag, Instant::now());
-        }
-        let is_close = |it: &PartitionStatus| it.has_caught_up && it.lag_ms.is_some_and(|ms| ms < CLOSE_ENOUGH_MS);
-        let is_done = is_healthy && status.partitions.iter().all(is_close) && {
-            // Offsets that were read earlier may be capped.
-            let close_for = close_since.get_or_insert_with(Instant::now).elapsed();
-            status.offsets_age_ms.is_some_and(|age| Duration::from_millis(age) <= close_for)
-        };
-        if is_done || status.is_finished || status.is_paused || progress_at.elapsed() > limit {
-            return Ok(status);
-        }
-    }
 }
 
 fn by_topic(status: &MirrorStatus) -> Report {

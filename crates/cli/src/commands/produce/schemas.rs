@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
+use vltava_admin::schemas::subject_and_version;
 use vltava_client::ProducerRecord;
 use vltava_schema::wire::Part;
 use vltava_schema::{Format, Json, Schema};
@@ -10,7 +11,6 @@ use vltava_schema_client::{Client, Error, Serializer};
 
 use crate::commands::Common;
 use crate::commands::registry::Registry;
-use crate::commands::schemas::subject_and_version;
 
 #[derive(Debug, Args)]
 pub struct SchemaOptions {

@@ -1,36 +1,10 @@
-//! A queue's group configs, and its dead-letter topic.
+//! The options for a queue's settings.
 
-use std::collections::BTreeMap;
-
-use anyhow::ensure;
 use clap::Args;
 use jiff::{Span, SpanRelativeTo};
-use serde_json::json;
-use vltava_client::admin::{ConfigChange, ConfigResourceType};
-use vltava_client::{Admin, AdminError, ApiError, ClientError};
-use vltava_protocol::make;
-use vltava_protocol::messages::WireId as _;
-use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use vltava_types::{ErrorCode, TopicId};
+use vltava_admin::queues::Settings;
 
-use crate::commands::report::Report;
-use crate::commands::{Outcome, pair};
-use crate::console::Console;
-use crate::failures::cannot;
-use crate::place::Place;
-
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-pub const ISOLATION_LEVEL: &str = "share.isolation.level";
-const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
-const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
-const NAME_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
-const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
-const KEEP_EVERY_RECORD: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-
-/// Room for the headers that a dead letter adds to its record.
-const HEADER_BYTES: i32 = 64 * 1024;
-const MAX_REPLICAS: usize = 3;
+use crate::commands::pair;
 
 #[derive(Debug, Args)]
 pub struct QueueSettings {
@@ -57,158 +31,18 @@ pub struct QueueSettings {
     configs: Vec<(String, String)>,
 }
 
-impl QueueSettings {
-    /// Adds the defaults that differ from the broker's.
-    pub fn for_new_queue(mut self, queue: &str, from: Place) -> Self {
-        let reset = if from == Place::LATEST { "latest" } else { "earliest" };
-        // With read_uncommitted, members would get the records of an interrupted redrive twice.
-        let defaults = [(ISOLATION_LEVEL, "read_committed"), ("share.auto.offset.reset", reset)];
-        self.configs.splice(..0, defaults.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        if !self.no_dead_letters && self.configs.iter().all(|(name, _)| name != DEAD_LETTER_TOPIC) {
-            self.dead_letter_topic.get_or_insert_with(|| format!("dlq.{queue}"));
-        }
-        self
-    }
-
-    /// An invalid value creates no topic, and the group never names a topic that is not ready.
-    pub async fn apply(self, admin: &mut Admin, queue: &str, topics: &[String], console: &mut Console<'_>) -> Outcome {
-        let numbers = [
-            ("share.delivery.count.limit", self.delivery_limit),
-            ("share.record.lock.duration.ms", self.lock),
-            ("vltava.share.redelivery.backoff.ms", self.backoff),
-            ("vltava.share.redelivery.backoff.max.ms", self.max_backoff),
-        ];
-        let mut configs: BTreeMap<_, _> =
-            self.configs.iter().map(|(name, value)| (name.as_str(), Some(value.clone()))).collect();
-        configs.extend(numbers.into_iter().filter_map(|(name, value)| Some((name, Some(value?.to_string())))));
-        configs.extend(self.no_dead_letters.then_some((DEAD_LETTER_TOPIC, None)));
-        if let Some(topic) = &self.dead_letter_topic {
-            check_name(admin, topic, topics).await?;
-            configs.entry(COPY_RECORDS).or_insert_with(|| Some("true".to_owned()));
-        }
-        alter(admin, ConfigResourceType::Group, queue, configs).await?;
-        let Some(topic) = self.dead_letter_topic else { return Ok(()) };
-        prepare_dead_letter_topic(admin, &topic, topics, console).await?;
-        alter(admin, ConfigResourceType::Group, queue, [(DEAD_LETTER_TOPIC, Some(topic))]).await
-    }
-}
-
-pub async fn report(admin: &mut Admin, queue: &str) -> anyhow::Result<Report> {
-    let mut report = Report::new(&["name", "value"]);
-    for (name, value) in describe(admin, ConfigResourceType::Group, queue).await? {
-        if ["share.", "vltava.share.", "errors."].iter().any(|prefix| name.starts_with(prefix)) {
-            report.push(vec![json!(name), json!(value)]);
+impl From<QueueSettings> for Settings {
+    fn from(given: QueueSettings) -> Self {
+        Self {
+            delivery_limit: given.delivery_limit,
+            lock_ms: given.lock,
+            backoff_ms: given.backoff,
+            max_backoff_ms: given.max_backoff,
+            dead_letter_topic: given.dead_letter_topic,
+            no_dead_letters: given.no_dead_letters,
+            configs: given.configs,
         }
     }
-    Ok(report)
-}
-
-/// The configs that have a value.
-pub async fn describe(
-    admin: &mut Admin,
-    kind: ConfigResourceType,
-    name: &str,
-) -> anyhow::Result<BTreeMap<String, String>> {
-    let broker = name.parse().ok().filter(|_| kind == ConfigResourceType::Broker);
-    let described = async {
-        let found =
-            admin.describe_configs(broker, &[(kind, name.to_owned())]).await?.pop().ok_or(ClientError::Incomplete)?;
-        ApiError::check(found.error_code, found.error_message.as_ref())?;
-        Ok(found.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
-    };
-    described.await.map_err(cannot(format!("describe the configs of {name}")))
-}
-
-/// Creates a topic with one partition and up to three replicas. Returns false if it exists.
-pub async fn create_topic(admin: &mut Admin, name: &str, configs: &[(&str, &str)]) -> anyhow::Result<bool> {
-    let what = || cannot(format!("create the topic {name}"));
-    if topic_exists(admin, name).await? {
-        return Ok(false);
-    }
-    let brokers = admin.describe_cluster(true).await.map_err(what())?.brokers.len();
-    let config =
-        |&(name, value): &(&str, &str)| make!(CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = make!(CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: brokers.min(MAX_REPLICAS) as i16,
-        configs: configs.iter().map(config).collect(),
-    });
-    match admin.create_topic(topic).await {
-        Err(AdminError::Api(ApiError { code: ErrorCode::TopicAlreadyExists, .. })) => Ok(false),
-        outcome => outcome.map(|()| true).map_err(what()),
-    }
-}
-
-pub async fn topic_exists(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
-    Ok(find_topic(admin, name).await?.is_some())
-}
-
-/// The topic's id and its number of partitions.
-pub async fn find_topic(admin: &mut Admin, name: &str) -> anyhow::Result<Option<(TopicId, usize)>> {
-    let what = || cannot(format!("look up {name}"));
-    let topic = admin.topics(Some(&[name.to_owned()])).await.map_err(what())?.pop().ok_or(ClientError::Incomplete)?;
-    match ApiError::check(topic.error_code, None) {
-        Err(ApiError { code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException, .. }) => Ok(None),
-        Err(error) => Err(what()(error.into())),
-        Ok(()) => Ok(Some((TopicId::from_wire(topic.topic_id), topic.partitions.len()))),
-    }
-}
-
-/// Brokers accept any name in the config, and only report a wrong one at the first dead letter.
-async fn check_name(admin: &mut Admin, name: &str, sources: &[String]) -> Outcome {
-    const ADVICE: &str = "name another with --dead-letter-topic";
-    ensure!(sources.iter().all(|source| source != name), "the queue reads {name}; {ADVICE}");
-    let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    ensure!(is_legal, "{name:?} is not a topic name; {ADVICE}");
-    let brokers = admin.describe_cluster(false).await.map_err(cannot("list brokers"))?.brokers;
-    let broker = brokers.first().ok_or(ClientError::NoBroker)?.broker_id.to_string();
-    // The user may lack DescribeConfigs on the cluster.
-    let configs = describe(admin, ConfigResourceType::Broker, &broker).await.unwrap_or_default();
-    let prefix = configs.get(NAME_PREFIX).map_or("", |prefix| prefix.trim());
-    ensure!(name.starts_with(prefix), "the dead-letter topic {name} must begin with {prefix:?}; {ADVICE}");
-    Ok(())
-}
-
-async fn prepare_dead_letter_topic(
-    admin: &mut Admin,
-    name: &str,
-    sources: &[String],
-    console: &mut Console<'_>,
-) -> Outcome {
-    let mut largest: i32 = 1 << 20;
-    for source in sources {
-        let configs = describe(admin, ConfigResourceType::Topic, source).await?;
-        largest = largest.max(configs.get(MAX_MESSAGE_BYTES).and_then(|bytes| bytes.parse().ok()).unwrap_or(0));
-    }
-    let max_bytes = largest.saturating_add(HEADER_BYTES).to_string();
-    let configs = [&[(GROUP_ENABLE, "true"), (MAX_MESSAGE_BYTES, &max_bytes)][..], &KEEP_EVERY_RECORD].concat();
-    if create_topic(admin, name, &configs).await? {
-        return Ok(console.complain(format_args!("created dead-letter topic {name}"))?);
-    }
-    let existing = describe(admin, ConfigResourceType::Topic, name).await?;
-    for (config, safe) in KEEP_EVERY_RECORD {
-        if let Some(value) = existing.get(config).filter(|value| *value != safe) {
-            console.complain(format_args!(
-                "warning: {name} can delete dead letters, because it has {config}={value}; {config}={safe} prevents that"
-            ))?;
-        }
-    }
-    alter(admin, ConfigResourceType::Topic, name, [(GROUP_ENABLE, Some("true".to_owned()))]).await
-}
-
-async fn alter<'a>(
-    admin: &mut Admin,
-    kind: ConfigResourceType,
-    name: &str,
-    configs: impl IntoIterator<Item = (&'a str, Option<String>)>,
-) -> Outcome {
-    let changes: Vec<_> =
-        configs.into_iter().map(|(name, value)| ConfigChange { name: name.to_owned(), value }).collect();
-    if changes.is_empty() {
-        return Ok(());
-    }
-    admin.alter_configs(None, kind, name, &changes).await.map_err(cannot(format!("configure {name}")))
 }
 
 fn millis(text: &str) -> Result<i32, &'static str> {

@@ -1,11 +1,13 @@
 //! `vltava queues list`, `describe` and `members`. An unknown count is null.
 
 use serde_json::{Value, json};
+use vltava_admin::lag::Lag;
+use vltava_admin::probe::Probe;
+use vltava_admin::queues;
 use vltava_client::admin::{ShareDetails, ShareOffsets};
 use vltava_host::clock;
 
 use super::Queue;
-use crate::commands::probe::Probe;
 use crate::commands::report::Report;
 use crate::commands::{Common, Outcome};
 use crate::console::Console;
@@ -25,7 +27,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
             Some(_) => failures.check(name, admin.share_offsets(name).await).unwrap_or_default(),
             None => ShareOffsets::default(),
         };
-        let lag = offsets.partitions.values().map(|it| it.lag).reduce(|sum, lag| Some(sum? + lag?)).flatten();
+        let lag = Lag::of_queue(&offsets, clock::now().value()).records;
         report.push(row([json!(name), json!(offsets.topics()), json!(members), json!(lag)], offsets.total().as_ref()));
         warn_of_problems(name, &offsets, console)?;
     }
@@ -33,7 +35,7 @@ pub async fn list(common: &Common, console: &mut Console<'_>) -> Outcome {
 }
 
 pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
-    let (_, offsets) = queue.open(console).await?;
+    let offsets = queues::offsets(&mut queue.common.admin(console).await?, &queue.name).await?;
     let (mut report, mut failures) =
         (with_counts(&["topic", "partition", "start_offset", "lag"]), Failures::to("describe"));
     for ((topic, index), found) in &offsets.partitions {

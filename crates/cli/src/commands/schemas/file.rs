@@ -4,11 +4,11 @@ use std::fmt;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use vltava_admin::schemas;
 use vltava_schema::limits::MAX_SCHEMA_BYTES;
-use vltava_schema::{Format, Json, Reference, Schema};
+use vltava_schema::{Format, Json, Schema};
 use vltava_schema_client::{Client, Definition};
 
-use super::subject_and_version;
 use crate::commands::pair;
 use crate::text_file;
 
@@ -34,13 +34,8 @@ impl SchemaFile {
 
     pub async fn with_references(&self, mut definition: Definition, client: &Client) -> anyhow::Result<Definition> {
         for (name, target) in &self.references {
-            let (subject, version) = subject_and_version(target);
-            let found = client.version(subject, version).await.with_context(|| format!("reference {name}"))?;
-            definition.references.push(Reference {
-                name: name.clone(),
-                subject: found.subject,
-                version: found.version,
-            });
+            let reference = schemas::reference(client, name, target).await;
+            definition.references.push(reference.with_context(|| format!("reference {name}"))?);
         }
         Ok(definition)
     }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::bail;
 use futures::future::join_all;
 use serde_json::{Value, json};
+use vltava_admin::tiering::TIERED_STORAGE;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
-use vltava_remote_admin::TIERED_STORAGE;
 
 use crate::console::Console;
 use crate::lookup::topic_name;
@@ -38,7 +38,7 @@ impl Sizes {
         let directories = brokers.into_iter().map(|id| async move { (id, admin.fork().describe_log_dirs(id).await) });
         let names = topics.iter().map(|topic| topic_name(topic).to_owned()).collect();
         let (directories, statuses) =
-            tokio::join!(join_all(directories), vltava_remote_admin::status(admin.fork(), Some(names)));
+            tokio::join!(join_all(directories), vltava_admin::tiering::status(admin.fork(), Some(names)));
         let mut sizes = Self::default();
         for (id, directories) in directories {
             match directories {

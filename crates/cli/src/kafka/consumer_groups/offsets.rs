@@ -1,68 +1,16 @@
 //! A group's offsets: shown beside the ends of the log, or deleted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use vltava_client::admin::{LATEST, Partition};
+use vltava_admin::groups::Row;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
-use super::description::Group;
 use super::{GroupError, error, reset};
 use crate::console::Console;
 use crate::kafka::exceptions;
 use crate::kafka::options::Options;
-
-/// One partition that a group has offsets for or consumes.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Row {
-    pub topic: String,
-    pub partition: i32,
-    pub leader_epoch: Option<i32>,
-    pub offset: Option<i64>,
-    pub log_end_offset: Option<i64>,
-    pub consumer_id: Option<String>,
-    pub host: Option<String>,
-    pub client_id: Option<String>,
-}
-
-/// The partitions of members, starting with the member that has the most, and then the unassigned partitions.
-pub async fn collect(name: &str, group: &Group, admin: &mut Admin) -> Result<Vec<Row>, AdminError> {
-    let committed = admin.committed_offsets(name).await?;
-    let assigned = group.members.iter().flat_map(|member| &member.partitions);
-    let all: BTreeMap<Partition, i64> =
-        committed.keys().chain(assigned).map(|partition| (partition.clone(), LATEST)).collect();
-    let ends = admin.list_offsets(&all).await?;
-    let row = |partition: &Partition| {
-        let committed = committed.get(partition);
-        Row {
-            topic: partition.0.clone(),
-            partition: partition.1,
-            leader_epoch: committed.map(|committed| committed.leader_epoch).filter(|epoch| *epoch >= 0),
-            offset: committed.map(|committed| committed.offset),
-            log_end_offset: ends.get(partition).and_then(|end| end.as_ref().ok()).copied(),
-            ..Row::default()
-        }
-    };
-    let mut rows = vec![];
-    let mut consumed = BTreeSet::new();
-    let mut members: Vec<_> = group.members.iter().filter(|member| !member.partitions.is_empty()).collect();
-    members.sort_by_key(|member| std::cmp::Reverse(member.partitions.len()));
-    for member in members {
-        let partitions: BTreeSet<&Partition> = member.partitions.iter().collect();
-        for partition in partitions {
-            consumed.insert(partition.clone());
-            rows.push(Row {
-                consumer_id: Some(member.id.clone()),
-                host: Some(member.host.clone()),
-                client_id: Some(member.client_id.clone()),
-                ..row(partition)
-            });
-        }
-    }
-    rows.extend(committed.keys().filter(|partition| !consumed.contains(*partition)).map(row));
-    Ok(rows)
-}
 
 /// Nothing if there are no rows.
 pub fn table(group: &str, rows: &[Row], is_verbose: bool) -> String {
@@ -100,6 +48,7 @@ pub fn table(group: &str, rows: &[Row], is_verbose: bool) -> String {
         ],
     );
     for row in rows {
+        // Kafka prints the plain difference, which counts transaction markers and can be negative.
         let lag = row.offset.zip(row.log_end_offset).map(|(offset, end)| end - offset);
         print(
             group,
@@ -210,7 +159,7 @@ mod tests {
             client_id: Some("consumer-g-1".to_owned()),
         };
         let idle = Row { topic: "t".to_owned(), partition: 1, log_end_offset: Some(4), ..Row::default() };
-        let shown = |is_verbose| table("g", &[consumed_again(&consumed), consumed_again(&idle)], is_verbose);
+        let shown = |is_verbose| table("g", &[consumed.clone(), idle.clone()], is_verbose);
         expect![[r#"
 
             GROUP           TOPIC           PARTITION  CURRENT-OFFSET  LOG-END-OFFSET  LAG             CONSUMER-ID           HOST            CLIENT-ID
@@ -226,15 +175,5 @@ mod tests {
         "#]]
         .assert_eq(&shown(true));
         assert_eq!(table("g", &[], false), "");
-    }
-
-    fn consumed_again(row: &Row) -> Row {
-        Row {
-            topic: row.topic.clone(),
-            consumer_id: row.consumer_id.clone(),
-            host: row.host.clone(),
-            client_id: row.client_id.clone(),
-            ..*row
-        }
     }
 }

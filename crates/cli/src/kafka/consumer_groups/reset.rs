@@ -1,16 +1,18 @@
-//! `--reset-offsets`: selects the partitions, computes their new offsets and prints the plan.
+//! `--reset-offsets`: reads the partitions and their target from Kafka's options, and prints the plan.
 
 mod offsets_file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use vltava_client::admin::{EARLIEST, LATEST, Partition};
+use vltava_admin::groups::{Group, if_found};
+use vltava_admin::place::Place;
+use vltava_admin::progress::OffsetKind;
+use vltava_admin::reset::{self, Change, Target};
+use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_host::clock;
-use vltava_types::ErrorCode;
 
-use super::description::Group;
 use super::{GroupError, error};
 use crate::console::Console;
 use crate::kafka::options::Options;
@@ -20,25 +22,6 @@ pub use offsets_file::csv;
 
 /// New offsets by group.
 pub type Plan = BTreeMap<String, BTreeMap<Partition, i64>>;
-
-/// The tool for share groups has no `--shift-by` and no `--by-duration`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum GroupKind {
-    Consumer,
-    Share,
-}
-
-impl GroupKind {
-    /// The group's partitions, each with its committed offset or its start offset.
-    async fn offsets(self, group: &str, admin: &mut Admin) -> Result<BTreeMap<Partition, Option<i64>>, AdminError> {
-        if self == Self::Share {
-            let partitions = admin.share_offsets(group).await?.partitions.into_iter();
-            return Ok(partitions.map(|(partition, found)| (partition, found.start_offset)).collect());
-        }
-        let committed = admin.committed_offsets(group).await?.into_iter();
-        Ok(committed.map(|(partition, found)| (partition, Some(found.offset))).collect())
-    }
-}
 
 /// Plans for each group, and carries it out if asked to.
 pub async fn run(
@@ -50,14 +33,11 @@ pub async fn run(
     let from_file = read_file(options, groups, console)?;
     let mut plan = Plan::new();
     for group in groups {
-        let state = match Group::describe(admin, group).await {
-            Ok(described) => described.state,
-            Err(AdminError::Api(ApiError { code: ErrorCode::GroupIdNotFound, .. })) => "Dead".to_owned(),
-            Err(error) => return Err(error.into()),
-        };
+        let described = if_found(Group::describe_unless_queue(admin, group).await)?;
+        let state = described.map_or_else(|| "Dead".to_owned(), |group| group.state);
         let mut offsets = BTreeMap::new();
         if state == "Empty" || state == "Dead" {
-            offsets = plan_group(options, GroupKind::Consumer, group, from_file.as_ref(), admin, console).await?;
+            offsets = plan_group(options, OffsetKind::Committed, group, from_file.as_ref(), admin, console).await?;
             if options.has("execute") && !offsets.is_empty() {
                 admin.commit_offsets(group, &offsets).await.map_err(without_class)?;
             }
@@ -87,7 +67,7 @@ pub fn read_file(options: &Options, groups: &[String], console: &mut Console<'_>
 
 pub async fn plan_group(
     options: &Options,
-    kind: GroupKind,
+    kind: OffsetKind,
     group: &str,
     from_file: Option<&Plan>,
     admin: &mut Admin,
@@ -95,76 +75,85 @@ pub async fn plan_group(
 ) -> Result<BTreeMap<Partition, i64>, GroupError> {
     let scope = scope(options, kind, group, admin).await?;
     check_scope(&scope, admin).await?;
-    let all = |offset: i64| scope.iter().map(|partition| (partition.clone(), offset)).collect::<BTreeMap<_, _>>();
-    if let Some(offset) = options.number("to-offset")? {
-        return within_log(all(offset), admin, console).await;
-    }
-    if options.has("to-earliest") {
-        return found(admin.list_offsets(&all(EARLIEST)).await?);
-    }
-    if options.has("to-latest") {
-        return found(admin.list_offsets(&all(LATEST)).await?);
-    }
-    if kind == GroupKind::Consumer
-        && let Some(shift) = options.number::<i64>("shift-by")?
-    {
-        let committed = admin.committed_offsets(group).await?;
-        let mut shifted = BTreeMap::new();
-        for partition in scope {
-            let Some(current) = committed.get(&partition) else {
-                let (topic, index) = partition;
-                let message = format!(
-                    "Cannot shift offset for partition {topic}-{index} since there is no current committed offset"
-                );
-                return Err(options.usage(&message).into());
-            };
-            shifted.insert(partition, current.offset.saturating_add(shift));
+    let target = target(options, kind)?;
+    let targets: BTreeMap<Partition, Target> = match (target, from_file.map(|plans| plans.get(group))) {
+        (Some(target), _) => scope.into_iter().map(|partition| (partition, target)).collect(),
+        (None, Some(Some(plan))) => {
+            check_scope(&plan.keys().cloned().collect(), admin).await?;
+            plan.iter().map(|(partition, offset)| (partition.clone(), Target::Place(Place::Offset(*offset)))).collect()
         }
-        return within_log(shifted, admin, console).await;
-    }
-    if let Some(text) = options.value("to-datetime")? {
-        let timestamp = parse_datetime(text)
-            .ok_or_else(|| GroupError::Failed(format!("java.text.ParseException: Unparseable date: \"{text}\"")))?;
-        return since(all(timestamp), admin, console).await;
-    }
-    if kind == GroupKind::Consumer
-        && let Some(text) = options.value("by-duration")?
-    {
-        let duration =
-            parse_duration(text).ok_or_else(|| GroupError::Failed("Text cannot be parsed to a Duration".to_owned()))?;
-        let timestamp = clock::now().value().saturating_sub(duration);
-        return since(all(timestamp), admin, console).await;
-    }
-    if let Some(plans) = from_file {
-        let Some(plan) = plans.get(group) else {
+        (None, Some(None)) => {
             error(&format!("No reset plan for group {group} found."), console)?;
             return Ok(BTreeMap::new());
-        };
-        check_scope(&plan.keys().cloned().collect(), admin).await?;
-        return within_log(plan.clone(), admin, console).await;
+        }
+        (None, None) => {
+            let scenarios = super::SCENARIOS.iter().map(|name| format!("[{name}]")).collect::<Vec<_>>().join(", ");
+            let message = format!("Option '[reset-offsets]' requires one of the following scenarios: [{scenarios}]");
+            return Err(options.usage(&message).into());
+        }
+    };
+    let old = match target {
+        Some(Target::Shift(_) | Target::Current) => kind.read(admin, group).await?.offsets(),
+        _ => BTreeMap::new(),
+    };
+    let mut changes = BTreeMap::new();
+    for (partition, change) in reset::resolve(admin, &targets, &old).await? {
+        changes.insert(partition, change.map_err(AdminError::Api)?);
     }
-    if options.has("to-current") {
-        let current = kind.offsets(group, admin).await?;
-        let known = scope.iter().filter_map(|partition| Some((partition.clone(), (*current.get(partition)?)?)));
-        let mut offsets: BTreeMap<_, _> = known.collect();
-        let unknown = all(LATEST).into_iter().filter(|(partition, _)| !offsets.contains_key(partition)).collect();
-        offsets.extend(found(admin.list_offsets(&unknown).await?)?);
-        return Ok(offsets);
+    if let Some((topic, index)) = targets.keys().find(|partition| !changes.contains_key(*partition)) {
+        let message =
+            format!("Cannot shift offset for partition {topic}-{index} since there is no current committed offset");
+        return Err(options.usage(&message).into());
     }
-    let scenarios = super::SCENARIOS.iter().map(|name| format!("[{name}]")).collect::<Vec<_>>().join(", ");
-    let message = format!("Option '[reset-offsets]' requires one of the following scenarios: [{scenarios}]");
-    Err(options.usage(&message).into())
+    for ((topic, index), Change { requested, new, start, end, .. }) in &changes {
+        match requested {
+            None => console.line(format_args!(
+                "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known offset."
+            ))?,
+            Some(offset) if offset != new => console.complain(format_args!(
+                "offset {offset} lies outside of the log of {topic}-{index}, which is from {start} to {end}: set to {new}"
+            ))?,
+            Some(_) => {}
+        }
+    }
+    Ok(reset::new_offsets(&changes))
+}
+
+/// The tool for share groups has no `--shift-by` and no `--by-duration`.
+fn target(options: &Options, kind: OffsetKind) -> Result<Option<Target>, GroupError> {
+    let place = if let Some(offset) = options.number("to-offset")? {
+        Place::Offset(offset)
+    } else if options.has("to-earliest") {
+        Place::EARLIEST
+    } else if options.has("to-latest") {
+        Place::LATEST
+    } else if kind == OffsetKind::Committed
+        && let Some(shift) = options.number("shift-by")?
+    {
+        return Ok(Some(Target::Shift(shift)));
+    } else if let Some(text) = options.value("to-datetime")? {
+        let invalid = || GroupError::Failed(format!("java.text.ParseException: Unparseable date: \"{text}\""));
+        Place::Time(parse_datetime(text).ok_or_else(invalid)?)
+    } else if kind == OffsetKind::Committed
+        && let Some(text) = options.value("by-duration")?
+    {
+        let invalid = || GroupError::Failed("Text cannot be parsed to a Duration".to_owned());
+        Place::Time(clock::now().value().saturating_sub(parse_duration(text).ok_or_else(invalid)?))
+    } else {
+        return Ok(options.has("to-current").then_some(Target::Current));
+    };
+    Ok(Some(Target::Place(place)))
 }
 
 /// The partitions to reset.
 async fn scope(
     options: &Options,
-    kind: GroupKind,
+    kind: OffsetKind,
     group: &str,
     admin: &mut Admin,
 ) -> Result<BTreeSet<Partition>, GroupError> {
     if options.has("all-topics") {
-        return Ok(kind.offsets(group, admin).await?.into_keys().collect());
+        return Ok(kind.read(admin, group).await?.offsets().into_keys().collect());
     }
     let mut scope = BTreeSet::new();
     for argument in options.values("topic") {
@@ -234,58 +223,6 @@ pub fn without_class(error: AdminError) -> GroupError {
         AdminError::Api(error) => GroupError::Failed(exceptions::message(&error)),
         other => other.into(),
     }
-}
-
-fn found(offsets: BTreeMap<Partition, Result<i64, ApiError>>) -> Result<BTreeMap<Partition, i64>, GroupError> {
-    let found = offsets.into_iter().map(|(partition, offset)| Ok((partition, offset.map_err(AdminError::Api)?)));
-    found.collect()
-}
-
-/// The first records since a time; the end of the log where there is none.
-async fn since(
-    wanted: BTreeMap<Partition, i64>,
-    admin: &mut Admin,
-    console: &mut Console<'_>,
-) -> Result<BTreeMap<Partition, i64>, GroupError> {
-    let mut offsets = found(admin.list_offsets(&wanted).await?)?;
-    let none: BTreeMap<Partition, i64> =
-        offsets.iter().filter(|(_, offset)| **offset < 0).map(|(partition, _)| (partition.clone(), LATEST)).collect();
-    for (topic, partition) in none.keys() {
-        console.line(format_args!(
-            "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
-        ))?;
-    }
-    offsets.extend(found(admin.list_offsets(&none).await?)?);
-    Ok(offsets)
-}
-
-/// Clamps offsets to the start and the end of the log.
-async fn within_log(
-    wanted: BTreeMap<Partition, i64>,
-    admin: &mut Admin,
-    console: &mut Console<'_>,
-) -> Result<BTreeMap<Partition, i64>, GroupError> {
-    let at = |place: i64| wanted.keys().map(|partition| (partition.clone(), place)).collect::<BTreeMap<_, _>>();
-    let starts = found(admin.list_offsets(&at(EARLIEST)).await?)?;
-    let ends = found(admin.list_offsets(&at(LATEST)).await?)?;
-    let mut offsets = BTreeMap::new();
-    for (partition, offset) in wanted {
-        let (start, end) = (starts.get(&partition).copied(), ends.get(&partition).copied());
-        let (Some(start), Some(end)) = (start, end) else { return Err(AdminError::from(incomplete()).into()) };
-        let set = offset.clamp(start, end.max(start));
-        if set != offset {
-            let (topic, index) = &partition;
-            console.complain(format_args!(
-                "offset {offset} lies outside of the log of {topic}-{index}, which is from {start} to {end}: set to {set}"
-            ))?;
-        }
-        offsets.insert(partition, set);
-    }
-    Ok(offsets)
-}
-
-const fn incomplete() -> vltava_client::ClientError {
-    vltava_client::ClientError::Incomplete
 }
 
 pub fn table(plan: &Plan) -> String {

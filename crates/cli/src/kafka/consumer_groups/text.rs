@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use vltava_admin::groups::{Group, Member};
 use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
 use super::super::groups::type_name;
-use super::description::{Group, Member};
 use crate::kafka::names::join;
 
 pub fn list(groups: &[ListedGroup], with_type: bool, with_state: bool) -> String {
@@ -148,6 +148,7 @@ mod tests {
             ..Member::default()
         };
         Group {
+            kind: vltava_admin::groups::Kind::Classic,
             coordinator: BrokerAddress { id: 2, host: "h".to_owned(), port: 9092 },
             state: "Stable".to_owned(),
             assignor: "range".to_owned(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vltava_protocol::make;
 use vltava_protocol::messages::add_raft_voter_request::Listener;
-use vltava_types::{DirectoryId, Uuid};
+use vltava_types::{DirectoryId, HostPort, Uuid};
 
 use super::GRAMMAR;
 use crate::bootstrap::Target;
@@ -101,14 +101,10 @@ fn controller_listeners(settings: &Settings) -> Result<Vec<Listener>, Failure> {
     let all: Vec<&str> = advertised.split(',').chain(required(settings, "listeners")?.split(',')).collect();
     let find = |name: &str| {
         all.iter().find_map(|listener| {
-            let (found, address) = listener.trim().split_once("://")?;
-            let (host, port) = address.rsplit_once(':').filter(|_| found.eq_ignore_ascii_case(name))?;
-            let host = if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) };
-            Some(make!(Listener {
-                name: name.to_uppercase().as_str().into(),
-                host: host.into(),
-                port: port.parse().ok()?
-            }))
+            let (name, address) =
+                HostPort::parse_listener(listener).filter(|(found, _)| found.eq_ignore_ascii_case(name))?;
+            let host = if address.host.is_empty() { "localhost" } else { address.host.as_str() };
+            Some(make!(Listener { name: name.as_str().into(), host: host.into(), port: address.port }))
         })
     };
     let names = required(settings, "controller.listener.names")?.split(',').map(str::trim);
@@ -117,11 +113,7 @@ fn controller_listeners(settings: &Settings) -> Result<Vec<Listener>, Failure> {
 }
 
 fn show(listener: &Listener) -> String {
-    if listener.host.contains(':') {
-        format!("{}://[{}]:{}", listener.name, listener.host, listener.port)
-    } else {
-        format!("{}://{}:{}", listener.name, listener.host, listener.port)
-    }
+    format!("{}://{}", listener.name, HostPort::join(&listener.host, listener.port))
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use vltava_admin::moves::throttles;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ApiError};
 use vltava_types::ErrorCode;
 
 use super::current::{directories, live_brokers, moves, replicas};
 use super::directory_moves::{begin, placed_replicas};
-use super::{MoveError, document, failures, name, throttles, timeout};
+use super::{MoveError, document, failures, name, timeout};
 use crate::console::Console;
 use crate::kafka::exceptions;
 use crate::kafka::options::Options;
@@ -67,7 +68,8 @@ pub async fn execute(
         )?;
     }
     if let Some(rate) = throttle {
-        throttles::set(rate, &in_progress, &targets, &current, admin).await?;
+        let wanted = targets.iter().map(|target| (target.partition.clone(), target.replicas.clone())).collect();
+        throttles::limit(rate, &throttles::ends(&in_progress, &wanted, &current), admin).await?;
         console.line(format_args!("The inter-broker throttle limit was set to {rate} B/s"))?;
     }
     if let Some(rate) = directory_throttle {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use vltava_admin::moves::placement;
 use vltava_client::Admin;
 use vltava_host::random;
 
 use super::current::{directories, replicas};
-use super::{MoveError, document, placement};
+use super::{MoveError, document};
 use crate::console::Console;
 use crate::kafka::names;
 use crate::kafka::options::Options;

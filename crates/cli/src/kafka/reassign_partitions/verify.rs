@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_admin::moves::throttles;
 use vltava_client::Admin;
 use vltava_client::admin::Partition;
 
@@ -9,7 +10,7 @@ use super::current::{live_brokers, moves, placements};
 use super::directory_moves::{begin, in_progress, placed_replicas};
 use super::document::Target;
 use super::progress::{directory_states, states};
-use super::{MoveError, document, failures, name, throttles, timeout};
+use super::{MoveError, document, failures, name, timeout};
 use crate::console::Console;
 use crate::kafka::names::join;
 use crate::kafka::options::Options;

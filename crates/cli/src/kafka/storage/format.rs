@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vltava_host::fs;
 use vltava_security::sasl::scram::{INITIAL_USERS, InitialUser};
-use vltava_types::Uuid;
+use vltava_types::{HostPort, Uuid};
 
 use super::GRAMMAR;
 use crate::console::Console;
@@ -107,8 +107,7 @@ fn address(entry: &str) -> Result<String, Failure> {
     let parse = || {
         let (voter, directory_id) = entry.rsplit_once(':')?;
         let (id, address) = voter.split_once('@')?;
-        let (host, port) = address.rsplit_once(':')?;
-        let is_valid = id.parse::<u32>().is_ok() && !host.is_empty() && port.parse::<u16>().is_ok();
+        let is_valid = id.parse::<u32>().is_ok() && !HostPort::parse(address)?.host.is_empty();
         (is_valid && directory_id.parse::<Uuid>().is_ok()).then(|| address.to_owned())
     };
     parse().ok_or_else(|| {

@@ -21,6 +21,13 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 const COMPACTION_CONFIGS: [&str; 4] =
     [CLEANUP_POLICY, "delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms"];
 
+/// Whether a config of a mirrored topic can be changed in this cluster.
+#[must_use]
+pub fn is_config_alterable(name: &str, is_paused: bool) -> bool {
+    // Resuming could not bring back what compaction has removed.
+    is_local_config(name) || (is_paused && !COMPACTION_CONFIGS.contains(&name))
+}
+
 /// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
 pub(in crate::controller) fn check_configs_alterable(
     image: &ClusterImage,
@@ -34,8 +41,7 @@ pub(in crate::controller) fn check_configs_alterable(
     let is_paused = image.mirrors.by_name[&topic.mirror].settings.is_paused;
     let is_allowed = |operation: &ConfigOperation| {
         let (Set { name, .. } | Delete { name } | Append { name, .. } | Subtract { name, .. }) = operation;
-        // Resuming could not bring back what compaction has removed.
-        is_local_config(name) || (is_paused && !COMPACTION_CONFIGS.contains(&name.as_str()))
+        is_config_alterable(name, is_paused)
     };
     if !replace_all && operations.iter().all(is_allowed) {
         return Ok(());

@@ -84,6 +84,7 @@ pub(super) async fn clean(
                 let after = partition.on_cleaning_failed(&error);
                 if after == AfterFailure::Uncleanable {
                     tracing::error!(
+                        name: "until-compacted",
                         partition = %partition.name(), %error,
                         "the log cannot be compacted and grows until this is resolved"
                     );

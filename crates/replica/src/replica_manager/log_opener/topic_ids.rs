@@ -45,7 +45,7 @@ impl LogOpener {
                 let directory = other.log.directory().to_owned();
                 let reason = format!("partition.metadata does not have the topic's id {}", replica.id.topic_id);
                 let error = StorageError::Foreign { path: directory.clone(), reason };
-                tracing::error!(partition = %name, %error, "log cannot be opened");
+                tracing::error!(name: "until-repaired", partition = %name, %error, "log cannot be opened");
                 let failure = LoadFailure { partition: name.clone(), directory, error };
                 self.absent.lock().insert(name.clone(), Absent::Unreadable(failure));
             }
@@ -63,7 +63,7 @@ impl LogOpener {
                 _ => SetAsideReason::UnknownTopicId,
             };
             if let Err(error) = log_dir.set_aside_directory(&log_dir.path().join(name.to_string()), reason) {
-                tracing::error!(partition = %name, %error, "cannot set a log aside");
+                tracing::error!(name: "until-repaired", partition = %name, %error, "cannot set a log aside");
                 return Err(if error.is_full() { replica.not_created() } else { NotOpened::Unusable });
             }
         }
@@ -101,11 +101,12 @@ impl LogOpener {
                     return Some(adopted);
                 }
                 Err(error) => {
-                    tracing::error!(partition = %name, %error, "cannot adopt the log; {copy}");
+                    tracing::error!(name: "until-repaired", partition = %name, %error, "cannot adopt the log; {copy}");
                     self.log_dirs.disk_of(log_dir)?.on_error(&error);
                 }
             },
             Some(_) => tracing::error!(
+                name: "until-repaired",
                 partition = %name,
                 "the only complete log {problem}. {condition}, run `{command} \
                  --topic-id={topic_id}` and restart the broker. Otherwise {copy}"

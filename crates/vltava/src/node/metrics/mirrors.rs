@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use vltava_admin::mirrors::status::Summary;
 use vltava_broker::Broker;
-use vltava_mirror_admin::status::Summary;
 
 use super::out::Out;
 

@@ -17,7 +17,7 @@ use vltava_security::Principal;
 use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerConfig, ServerExchange, Step};
 use vltava_types::ErrorCode;
 
-use crate::api::admission::{Budget, Share};
+use crate::api::memory::{Budget, Share};
 use crate::api::{Answer, Caller, CatchUpTimeout, Grants, RequestContext, api_versions};
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::ReadError;

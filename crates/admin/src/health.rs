@@ -1,0 +1,14 @@
+//! What is wrong with a cluster or puts it at risk, worst first, with the commands that fix it.
+//!
+//! [`collect`] takes a snapshot of the cluster, its [`Facts`], and changes nothing. The [`Verdict`] is a pure function of them.
+
+mod collection;
+mod diagnosis;
+mod facts;
+mod finding;
+mod verdict;
+
+pub use collection::{MAX_TRANSACTION_AGE_SECONDS, Target, collect};
+pub use facts::{Check, Facts};
+pub use finding::{Finding, Severity};
+pub use verdict::Verdict;

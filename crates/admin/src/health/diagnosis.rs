@@ -1,0 +1,119 @@
+//! Turns facts into findings. Pure: no I/O and no clock.
+
+mod maintenance;
+mod nodes;
+mod partitions;
+mod redundancy;
+mod reports;
+mod schemas;
+#[cfg(test)]
+mod tests;
+mod tiering;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::facts::{Cause, Check, Facts, Quorum};
+use super::finding::{Finding, Severity};
+use crate::failures::some_of;
+
+/// Worst first. Empty only if every check ran and found nothing.
+pub fn diagnose(facts: &Facts) -> Vec<Finding> {
+    let checks = [
+        connection,
+        reports::separate_clusters,
+        nodes::quorum,
+        nodes::brokers,
+        tiering::stores,
+        tiering::objects,
+        nodes::disks,
+        nodes::set_aside_data,
+        reports::problems,
+        reports::clocks,
+        partitions::replication,
+        redundancy::single_copies,
+        schemas::topic,
+        partitions::transactions,
+        queues,
+        partitions::reassignments,
+        partitions::mirrors,
+        maintenance::certificates,
+        maintenance::throttles,
+        maintenance::upgrade,
+        gaps,
+    ];
+    let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(facts)).collect();
+    // The other checks usually name the cause, with better advice.
+    if findings.iter().all(|finding| finding.severity == Severity::Unknown) {
+        findings.extend(reports::unready(facts));
+    }
+    findings.iter_mut().for_each(|finding| defer_to_quorum(finding, &facts.quorum));
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    findings
+}
+
+/// Without a quorum the metadata is stale, and healthy partitions look offline. Advice that rests on it could lose data.
+fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
+    let restore = match quorum {
+        Quorum::Available(_) => return,
+        Quorum::Lost => "Restore the quorum first, and run the doctor again: this may be stale.",
+        Quorum::Unknown => {
+            "The quorum could not be checked, so this may be stale. Restore the quorum first, or fix what prevents its \
+             check, and run the doctor again."
+        }
+    };
+    let harmless = match finding.check {
+        _ if finding.severity == Severity::Unknown => return,
+        Check::Connection | Check::Quorum | Check::Addresses | Check::Certificates => return,
+        // Either may be why the quorum is lost.
+        Check::Brokers => "Start it on its own data with `vltava serve FILE`. ",
+        Check::Disks => "Repair or enlarge the disk, and keep its data. ",
+        Check::Partitions
+        | Check::Nodes
+        | Check::Transactions
+        | Check::TieredStorage
+        | Check::Queues
+        | Check::Mirrors
+        | Check::Reassignments
+        | Check::Throttles
+        | Check::Upgrade => "",
+    };
+    (finding.fix, finding.command) = (format!("{harmless}{restore}"), None);
+}
+
+fn connection(facts: &Facts) -> Vec<Finding> {
+    let fix = "Correct --bootstrap-server and --command-config, or start the cluster's brokers on their own data.";
+    facts.connection_failure.iter().map(|failure| Finding::critical(Check::Connection, failure, fix)).collect()
+}
+
+fn queues(facts: &Facts) -> Vec<Finding> {
+    let fix = "Remove the cause, and the brokers write them. A partition stops delivering once they reach \
+               share.partition.max.record.locks. To see where they are:";
+    let mut findings = vec![];
+    for (queue, offsets) in facts.brokers.values().flat_map(|broker| &broker.queues) {
+        for (problem, count) in offsets.problems() {
+            let problem = format!("dead letters of queue {queue} are blocked ({count} pending): {problem}");
+            let finding = Finding::warning(Check::Queues, problem, fix);
+            findings.push(finding.with_command(["queues", "describe"]).with_operands([queue]));
+        }
+    }
+    findings
+}
+
+/// One finding for each check and cause.
+fn gaps(facts: &Facts) -> Vec<Finding> {
+    let mut subjects: BTreeMap<(Check, &Cause), BTreeSet<&str>> = BTreeMap::new();
+    for gap in &facts.gaps {
+        subjects.entry((gap.check, &gap.cause)).or_default().insert(&gap.subject);
+    }
+    let findings = subjects.into_iter().map(|((check, cause), subjects)| {
+        let scope = if subjects.contains("") { String::new() } else { format!(" for {}", some_of(subjects)) };
+        let (why, fix) = match cause {
+            Cause::Denied(permission) => ("permission denied", format!("Run the doctor as a user with {permission}.")),
+            Cause::TimedOut => ("no answer in time", "Run the doctor with a longer --timeout.".to_owned()),
+            Cause::Outage(outage) => (*outage, "Fix the problems above, and run the doctor again.".to_owned()),
+            Cause::Failed(error) => (error.as_str(), "Run the doctor again.".to_owned()),
+        };
+        Finding::new(Severity::Unknown, check, format!("not checked{scope}: {why}"), fix)
+    });
+    findings.collect()
+}

@@ -1,0 +1,193 @@
+//! The quorum, the brokers, their addresses and their disks.
+
+use indicatif::HumanBytes;
+
+use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
+use crate::health::finding::{Finding, Severity};
+
+/// A voter that lacks more committed entries than this is lagging.
+const MAX_VOTER_LAG: i64 = 1_000;
+
+/// A directory with less than this share of its disk free is nearly full.
+const MIN_FREE_PERCENT: i64 = 10;
+
+const ADD_VOTER: [&str; 4] = ["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"];
+const NEW_VOTER: &str = "with the controller role and a controller listener";
+
+pub fn quorum(facts: &Facts) -> Vec<Finding> {
+    let voters = match &facts.quorum {
+        Quorum::Unknown => return vec![],
+        Quorum::Lost => {
+            let problem = "the metadata quorum is lost: no leader can be elected, and no topic or ISR can change";
+            let fix = "Start the stopped voters on their own data with `vltava serve FILE`, until a majority runs. If they \
+                       run, check the network between their controller listeners. If their disks are gone, use \
+                       `vltava quorum recover`; see docs/operate/quorum.md#lost-quorum.";
+            return vec![Finding::critical(Check::Quorum, problem, fix)];
+        }
+        Quorum::Available(voters) => voters,
+    };
+    let mut findings = vec![];
+    let spare = voters.iter().filter(|voter| !voter.is_down).count().saturating_sub(voters.len() / 2 + 1);
+    for voter in voters {
+        let id = voter.id;
+        if voter.is_down {
+            let margin = if spare == 0 { "; one more failure stops the cluster" } else { "" };
+            let fix =
+                "Start it with `vltava serve FILE`. Only if it is gone for good, remove it and add another voter:";
+            let finding = Finding::warning(Check::Quorum, format!("voter {id} is down{margin}"), fix);
+            findings.push(finding.with_command(remove_voter(voter)));
+        } else if voter.lag > MAX_VOTER_LAG {
+            let problem = format!("voter {id} is {} entries behind the metadata log", voter.lag);
+            let fix = "A voter that has just started catches up by itself. If the lag does not shrink, free or replace \
+                       its metadata disk and restart it. Watch the lag:";
+            findings.push(Finding::warning(Check::Quorum, problem, fix).with_command(["quorum"]));
+        }
+    }
+    findings.extend(voter_count(voters, facts.brokers.len()));
+    findings
+}
+
+fn voter_count(voters: &[Voter], brokers: usize) -> Option<Finding> {
+    match voters {
+        [only] if brokers > 1 => {
+            let problem =
+                format!("node {} is the only voter: if it stops, all {brokers} brokers stop serving", only.id);
+            let fix = format!("Run two more nodes {NEW_VOTER}. On each, with its own properties file:");
+            Some(Finding::warning(Check::Quorum, problem, fix).with_command(ADD_VOTER))
+        }
+        [_, _] => {
+            let fix = format!("Run a third node {NEW_VOTER}. On that node, with its own properties file:");
+            let problem = "the quorum has 2 voters, and is lost if either stops";
+            Some(Finding::warning(Check::Quorum, problem, fix).with_command(ADD_VOTER))
+        }
+        _ if voters.len().is_multiple_of(2) => {
+            let surplus = voters.iter().max_by_key(|voter| (voter.is_down, !voter.is_leader, voter.id))?;
+            let count = voters.len();
+            let problem = format!("the quorum has {count} voters, which tolerate no more failures than {}", count - 1);
+            let fix = format!("Add a voter, or remove one. Node {} then keeps running without a vote:", surplus.id);
+            Some(Finding::warning(Check::Quorum, problem, fix).with_command(remove_voter(surplus)))
+        }
+        _ => None,
+    }
+}
+
+fn remove_voter(voter: &Voter) -> [String; 5] {
+    // A directory id may begin with a hyphen.
+    let directory = format!("--controller-directory-id={}", voter.directory_id);
+    ["kafka-metadata-quorum", "remove-controller", "--controller-id", &voter.id.to_string(), &directory]
+        .map(str::to_owned)
+}
+
+pub fn brokers(facts: &Facts) -> Vec<Finding> {
+    let finding = |(id, broker): (&i32, &Broker)| {
+        if broker.is_fenced {
+            return Some(fenced(*id, facts));
+        }
+        let (address, failure) = (&broker.address, broker.address_failure.as_ref()?);
+        let problem = format!("broker {id} is not reachable at its advertised address {address}: {failure}");
+        let advertise = "restart it with an address that they can reach: `vltava serve FILE --override \
+                         advertised.listeners=LISTENER://HOST:PORT`.";
+        let fix = if broker.is_silent {
+            format!(
+                "It has probably stopped or hangs. Start it with `vltava serve FILE`. Only if it runs and clients cannot \
+                 reach it either, {advertise}"
+            )
+        } else {
+            format!("If clients cannot reach it either, {advertise}")
+        };
+        Some(Finding::critical(Check::Addresses, problem, fix))
+    };
+    facts.brokers.iter().filter_map(finding).collect()
+}
+
+fn fenced(id: i32, facts: &Facts) -> Finding {
+    let problem = format!("broker {id} is fenced: it is stopped, starting, or isolated from the quorum");
+    let start = "Start it with `vltava serve FILE`. Only if it is gone for good,";
+    let id_text = id.to_string();
+    let hosted: Vec<&PartitionState> = facts.partitions.values().filter(|state| state.replicas.contains(&id)).collect();
+    // A drain copies from the leader to a live broker that has no replica yet.
+    let can_move = |state: &&PartitionState| {
+        state.leader.is_some()
+            && facts.brokers.iter().any(|(other, broker)| !broker.is_fenced && !state.replicas.contains(other))
+    };
+    if !hosted.iter().all(can_move) {
+        let fix = format!("{start} start a new broker with node.id={id} and an empty directory in its place.");
+        return Finding::warning(Check::Brokers, problem, fix);
+    }
+    if !hosted.is_empty() {
+        let fix = format!("{start} move its replicas to other brokers:");
+        return Finding::warning(Check::Brokers, problem, fix).with_command(["brokers", "drain", &id_text]);
+    }
+    let fix = format!("{start} unregister it:");
+    Finding::warning(Check::Brokers, problem, fix).with_command(["kafka-cluster", "unregister", "--id", &id_text])
+}
+
+pub fn disks(facts: &Facts) -> Vec<Finding> {
+    let directories = facts.brokers.iter().flat_map(|(id, broker)| {
+        broker.directories.iter().flatten().map(move |directory| (*id, broker.reserve_bytes, directory))
+    });
+    directories.filter_map(|(id, reserve_bytes, directory)| disk(id, reserve_bytes, directory, facts)).collect()
+}
+
+pub fn has_disk_problem(id: i32, facts: &Facts) -> bool {
+    let Some(broker) = facts.brokers.get(&id) else { return false };
+    broker.directories.iter().flatten().any(|directory| disk(id, broker.reserve_bytes, directory, facts).is_some())
+}
+
+pub fn set_aside_data(facts: &Facts) -> Vec<Finding> {
+    let finding = |id, Directory { path, last_copies, .. }: &Directory| {
+        let problem = format!(
+            "log directory {path} of broker {id} has set-aside data that may be the last copy (items: {last_copies})"
+        );
+        let fix = format!(
+            "Run `vltava set-aside list {path}` on its host. Export or adopt each item before it expires, then drop it."
+        );
+        (*last_copies > 0).then(|| Finding::warning(Check::Disks, problem, fix))
+    };
+    let brokers = facts.brokers.iter();
+    brokers
+        .flat_map(|(id, broker)| broker.directories.iter().flatten().filter_map(move |it| finding(*id, it)))
+        .collect()
+}
+
+fn disk(id: i32, reserve_bytes: i64, directory: &Directory, facts: &Facts) -> Option<Finding> {
+    let subject = format!("log directory {} of broker {id}", directory.path);
+    if directory.is_offline {
+        let fix = "Repair or replace the disk, and restart the broker with `vltava serve FILE`. It copies its replicas again.";
+        return Some(Finding::critical(Check::Disks, format!("{subject} is offline"), fix));
+    }
+    let (usable, total) = directory.space?;
+    let (severity, state) = if usable <= reserve_bytes {
+        (Severity::Critical, "is full and refuses writes")
+    } else if usable - reserve_bytes < total / 100 * MIN_FREE_PERCENT {
+        (Severity::Warning, "is nearly full")
+    } else {
+        return None;
+    };
+    let size = |bytes: i64| HumanBytes(bytes.unsigned_abs());
+    let problem = format!("{subject} {state}: {} of {} are free", size(usable), size(total));
+    // Retention deletes whole segments, so it frees nothing in a small replica.
+    let shrinkable = directory.largest_replicas.iter().filter(|(topic, bytes)| {
+        facts
+            .topics
+            .get(*topic)
+            .and_then(|config| config.deletable_segment_bytes)
+            .is_some_and(|segment| segment <= **bytes / 2)
+    });
+    let Some((topic, bytes)) = shrinkable.max_by_key(|(_, bytes)| **bytes) else {
+        let fix = "Enlarge the disk, delete other files on it, or delete topics. See what the broker stores:";
+        return Some(Finding::new(severity, Check::Disks, problem, fix).with_command([
+            "log-dirs",
+            "--broker",
+            &id.to_string(),
+        ]));
+    };
+    // `retention.bytes` would also delete a tiered topic's history in the object store.
+    let (setting, effect) = match facts.topics[topic].is_tiered {
+        true => ("local.retention.bytes", "removes only uploaded records from the disk"),
+        false => ("retention.bytes", "DELETES the older half of its largest partition"),
+    };
+    let fix = format!("Enlarge the disk. Or shrink {topic}, which {effect}:");
+    let finding = Finding::new(severity, Check::Disks, problem, fix).with_command(["configs", "set", "topic"]);
+    Some(finding.with_operands([topic.clone(), format!("{setting}={}", bytes / 2)]))
+}

@@ -1,0 +1,163 @@
+//! Partitions: their replication, their reassignments and their open transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_client::admin::Partition;
+
+use super::nodes::has_disk_problem;
+use crate::failures::brokers;
+use crate::health::facts::{Check, Facts, PartitionState, Transaction};
+use crate::health::finding::{Finding, Severity};
+use crate::moves::{name, names};
+
+/// A command names at most this many partitions. The next run of the doctor names the next ones.
+const MAX_OPERANDS: usize = 50;
+
+/// Worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    Offline,
+    UnderMinIsr,
+    UnderReplicated,
+}
+
+/// Partitions in the same condition for the same reason share a finding.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    condition: Condition,
+    /// The brokers with missing replicas that are down.
+    down: BTreeSet<i32>,
+    /// The brokers with missing replicas that run.
+    behind: BTreeSet<i32>,
+    /// The leader, if several followers run and none is in sync. One fault is likelier than one on each of them.
+    lone_leader: Option<i32>,
+}
+
+pub fn replication(facts: &Facts) -> Vec<Finding> {
+    let mut groups: BTreeMap<Group, Vec<&Partition>> = BTreeMap::new();
+    for (partition, state) in &facts.partitions {
+        let min_isr = facts.topics.get(&partition.0).map_or(1, |config| config.min_insync_replicas);
+        if let Some(group) = group(state, min_isr, facts) {
+            groups.entry(group).or_default().push(partition);
+        }
+    }
+    groups.iter().map(|(group, partitions)| finding(group, partitions)).collect()
+}
+
+fn group(state: &PartitionState, min_isr: usize, facts: &Facts) -> Option<Group> {
+    // A replica that a reassignment is still filling is not missing.
+    let is_missing = |id: &i32| !state.adding.contains(id) && (state.leader.is_none() || !state.isr.contains(id));
+    let missing: Vec<i32> = state.replicas.iter().copied().filter(is_missing).collect();
+    let condition = match state.leader {
+        None => Condition::Offline,
+        Some(_) if missing.is_empty() => return None,
+        Some(_) if state.isr.len() < min_isr => Condition::UnderMinIsr,
+        Some(_) => Condition::UnderReplicated,
+    };
+    let (down, behind): (BTreeSet<i32>, _) = missing.into_iter().partition(|id| facts.is_down(*id));
+    let is_alone = state.isr.len() == 1 && behind.iter().filter(|id| !has_disk_problem(**id, facts)).count() > 1;
+    Some(Group { condition, down, behind, lone_leader: state.leader.filter(|_| is_alone) })
+}
+
+fn finding(Group { condition, down, behind, lone_leader }: &Group, partitions: &[&Partition]) -> Finding {
+    let (severity, state) = match condition {
+        Condition::Offline => (Severity::Critical, "offline, without a leader"),
+        Condition::UnderMinIsr => (Severity::Critical, "under min.insync.replicas, refusing acks=all writes"),
+        Condition::UnderReplicated => (Severity::Warning, "under-replicated"),
+    };
+    let problem = format!("{state}: {}", names(partitions.iter().copied()));
+    let finding = |fix: String| Finding::new(severity, Check::Partitions, &problem, fix);
+    if !down.is_empty() {
+        let last_resort = match (condition, behind.is_empty()) {
+            (Condition::Offline, true) => {
+                " Only if the data is gone for good, start a new broker with the same node.id and an empty directory, and \
+                 run `vltava elect unclean TOPIC:PARTITION`, which LOSES all records of the partition."
+            }
+            (Condition::Offline, false) => {
+                " Only if the data is gone for good, run `vltava elect unclean TOPIC:PARTITION`, which LOSES the records \
+                 that the remaining replicas lack."
+            }
+            _ => "",
+        };
+        return finding(format!("Start {} with `vltava serve FILE`.{last_resort}", brokers(down)));
+    }
+    if *condition == Condition::Offline {
+        let fix = format!(
+            "No replica is known to have all records. Restore the disk of {} if you can. Otherwise elect a replica anyway, \
+             which LOSES the records that it lacks:",
+            brokers(behind)
+        );
+        let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));
+        return finding(fix).with_command(["elect", "unclean"]).with_operands(operands);
+    }
+    if let Some(leader) = lone_leader {
+        return finding(format!(
+            "No follower keeps up with the leader, broker {leader}. Unless they have just started or are throttled, \
+             check the network between broker {leader} and the other brokers."
+        ));
+    }
+    let fix = format!(
+        "The replicas on {0} rejoin when they have caught up. If they do not, fix any disk or throttle listed here, and \
+         check {0} for a slow disk (vltava_slow_log_dirs) or a cut link to the other brokers. Watch them grow:",
+        brokers(behind)
+    );
+    let options = behind.iter().flat_map(|id| ["--broker".to_owned(), id.to_string()]);
+    finding(fix).with_command(std::iter::once("log-dirs".to_owned()).chain(options))
+}
+
+pub fn reassignments(facts: &Facts) -> Vec<Finding> {
+    let finding = |(partition, state): (&Partition, &PartitionState)| {
+        let down: Vec<&i32> = state.adding.iter().filter(|id| facts.is_down(**id)).collect();
+        if down.is_empty() {
+            return None;
+        }
+        let problem = format!("the move of {} cannot complete without {}", name(partition), brokers(down));
+        let finding = Finding::warning(Check::Reassignments, problem, "Start the broker, or cancel the move:");
+        Some(finding.with_command(["reassign", "cancel"]).with_operands([partition.0.clone(), partition.1.to_string()]))
+    };
+    facts.partitions.iter().filter_map(finding).collect()
+}
+
+pub fn transactions(facts: &Facts) -> Vec<Finding> {
+    let mut reported = BTreeSet::new();
+    let distinct =
+        facts.transactions.iter().filter(|open| open.owner.as_ref().is_none_or(|(id, _)| reported.insert(id)));
+    distinct.map(transaction).collect()
+}
+
+fn transaction(open: &Transaction) -> Finding {
+    let (partition, seconds) = (name(&open.partition), open.age_ms / 1000);
+    let effect = format!("read_committed consumers of {partition} cannot pass offset {}", open.start_offset);
+    let Some((id, state)) = &open.owner else {
+        let problem =
+            format!("a transaction of producer {} hangs, unknown to its coordinator: {effect}", open.producer_id);
+        let fix =
+            "Coordinators hide the transactional ids that you may not describe. If you may describe all, abort it:";
+        let (topic, index) = &open.partition;
+        let options = [
+            format!("--topic={topic}"),
+            format!("--partition={index}"),
+            format!("--start-offset={}", open.start_offset),
+        ];
+        let words = ["kafka-transactions".to_owned(), "abort".to_owned()].into_iter().chain(options);
+        return Finding::critical(Check::Transactions, problem, fix).with_command(words);
+    };
+    let problem = format!("the transaction of {id} has been open for {seconds} s: {effect}");
+    if state == "Ongoing" {
+        let fix = "Let its application commit. Or abort it, which DISCARDS its records and fences its producer:";
+        return Finding::warning(Check::Transactions, problem, fix)
+            .with_command(["transactions", "abort"])
+            .with_operands([id]);
+    }
+    let fix = format!("It is in {state}, and ends when all of its partitions take writes. List them:");
+    Finding::warning(Check::Transactions, problem, fix).with_command(["transactions", "describe"]).with_operands([id])
+}
+
+pub fn mirrors(facts: &Facts) -> Vec<Finding> {
+    let findings = facts.mirrors.iter().filter_map(|mirror| {
+        let problem = format!("mirror {} is {}: {}", mirror.name, mirror.state(), mirror.all_problems().first()?);
+        let finding = Finding::warning(Check::Mirrors, problem, "Its status has all problems, and what to do:");
+        Some(finding.with_command(["mirror", "status"]).with_operands([&mirror.name]))
+    });
+    findings.collect()
+}

@@ -1,0 +1,386 @@
+use expect_test::{Expect, expect};
+use vltava_client::admin::FeatureLevels;
+use vltava_security::tls::{CertificateInfo, StoreKind};
+use vltava_types::TimestampMs;
+
+use super::{Finding, diagnose};
+use crate::health::facts::{
+    Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
+};
+use crate::tiering::{PartitionStatus, Status};
+
+const GIB: i64 = 1 << 30;
+const DAY_MS: i64 = 86_400_000;
+
+/// Diagnoses three healthy brokers with the partition t-0, after `change`.
+fn findings(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
+    let directory = Directory { path: "/data".to_owned(), space: Some((50 * GIB, 100 * GIB)), ..Directory::default() };
+    let broker = Broker { directories: Some(vec![directory]), reserve_bytes: 64 << 20, ..Broker::default() };
+    let state = PartitionState { leader: Some(1), replicas: vec![1, 2, 3], isr: vec![1, 2, 3], ..Default::default() };
+    let config = TopicConfig { min_insync_replicas: 2, deletable_segment_bytes: Some(GIB), ..TopicConfig::default() };
+    let mut facts = Facts {
+        quorum: Quorum::Available(voters(3)),
+        brokers: (1..=3).map(|id| (id, Broker { address: format!("b{id}:9092"), ..broker.clone() })).collect(),
+        partitions: [(("t".to_owned(), 0), state)].into(),
+        topics: [("t".to_owned(), config)].into(),
+        knows_reassignments: true,
+        ..Facts::default()
+    };
+    change(&mut facts);
+    diagnose(&facts)
+}
+
+fn check(change: impl FnOnce(&mut Facts), expected: Expect) {
+    let lines = findings(change).into_iter().map(|finding| {
+        let command = finding.command.map(|words| format!("  $ {}\n", words.join(" "))).unwrap_or_default();
+        format!("{} {}: {}\n{command}", finding.severity.name(), finding.check.name(), finding.problem)
+    });
+    expected.assert_eq(&lines.collect::<String>());
+}
+
+fn voters(count: i32) -> Vec<Voter> {
+    (1..=count).map(|id| Voter { id, directory_id: format!("d{id}"), is_leader: id == 1, ..Voter::default() }).collect()
+}
+
+fn broker(facts: &mut Facts, id: i32) -> &mut Broker {
+    facts.brokers.get_mut(&id).unwrap()
+}
+
+fn directory(facts: &mut Facts, id: i32) -> &mut Directory {
+    &mut broker(facts, id).directories.as_mut().unwrap()[0]
+}
+
+fn partition(facts: &mut Facts) -> &mut PartitionState {
+    facts.partitions.values_mut().next().unwrap()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings() {
+    check(|_| (), expect![""]);
+    let single_node = |facts: &mut Facts| {
+        facts.quorum = Quorum::Available(voters(1));
+        facts.brokers.retain(|id, _| *id == 1);
+        *partition(facts) = PartitionState { leader: Some(1), replicas: vec![1], isr: vec![1], ..Default::default() };
+    };
+    check(single_node, expect![""]);
+}
+
+#[test]
+fn the_number_and_health_of_voters() {
+    check(
+        |facts| facts.quorum = Quorum::Available(voters(1)),
+        expect![[r#"
+        warning quorum: node 1 is the only voter: if it stops, all 3 brokers stop serving
+          $ kafka-metadata-quorum --command-config server.properties add-controller
+    "#]],
+    );
+    check(
+        |facts| facts.quorum = Quorum::Available(voters(2)),
+        expect![[r#"
+        warning quorum: the quorum has 2 voters, and is lost if either stops
+          $ kafka-metadata-quorum --command-config server.properties add-controller
+    "#]],
+    );
+    let mut four = voters(4);
+    (four[1].is_down, four[2].lag, four[3].lag) = (true, 5_000, 3);
+    check(
+        |facts| facts.quorum = Quorum::Available(four),
+        expect![[r#"
+        warning quorum: voter 2 is down; one more failure stops the cluster
+          $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
+        warning quorum: voter 3 is 5000 entries behind the metadata log
+          $ quorum
+        warning quorum: the quorum has 4 voters, which tolerate no more failures than 3
+          $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
+    "#]],
+    );
+}
+
+#[test]
+fn the_worst_comes_first_and_unknowns_last() {
+    let change = |facts: &mut Facts| {
+        facts.add_gap(Check::Quorum, "", Cause::Denied("Describe on the cluster"));
+        facts.add_gap(Check::Disks, "broker 1", Cause::TimedOut);
+        facts.add_gap(Check::Disks, "broker 2", Cause::TimedOut);
+        broker(facts, 3).is_fenced = true;
+        broker(facts, 2).address_failure = Some("connection refused".to_owned());
+        partition(facts).isr = vec![1];
+    };
+    check(
+        change,
+        expect![[r#"
+        critical addresses: broker 2 is not reachable at its advertised address b2:9092: connection refused
+        critical partitions: under min.insync.replicas, refusing acks=all writes: t-0
+        warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
+        warning partitions: only one in-sync replica, so one failed disk can lose records: t-0
+        unknown quorum: not checked: permission denied
+        unknown disks: not checked for broker 1, broker 2: no answer in time
+    "#]],
+    );
+}
+
+#[test]
+fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
+    check(
+        |facts| partition(facts).leader = None,
+        expect![[r#"
+        critical partitions: offline, without a leader: t-0
+          $ elect unclean t:0
+    "#]],
+    );
+    let change = |facts: &mut Facts| {
+        partition(facts).leader = None;
+        broker(facts, 3).is_fenced = true;
+    };
+    check(
+        change,
+        expect![[r#"
+        critical partitions: offline, without a leader: t-0
+        warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
+    "#]],
+    );
+}
+
+#[test]
+fn the_broker_that_is_apart_from_the_other_two_is_named() {
+    let named = |leader, isr: &[i32], offline: &[i32]| {
+        let found = findings(|facts| {
+            partition(facts).leader = Some(leader);
+            partition(facts).isr = isr.to_vec();
+            offline.iter().for_each(|id| directory(facts, *id).is_offline = true);
+        });
+        let fix = &found.iter().find(|finding| finding.check == Check::Partitions).unwrap().fix;
+        "123".chars().filter(|id| fix.contains(*id)).collect::<String>()
+    };
+    assert_eq!(named(1, &[1], &[]), "1");
+    assert_eq!(named(2, &[2, 3], &[]), "1");
+    assert_eq!(named(1, &[1], &[2, 3]), "23");
+}
+
+#[test]
+fn a_move_in_progress_explains_a_missing_replica_and_a_throttle() {
+    let throttled = |facts: &mut Facts| {
+        partition(facts).isr = vec![1, 2];
+        facts.topics.get_mut("t").unwrap().throttles = vec!["leader.replication.throttled.replicas".to_owned()];
+        broker(facts, 1).throttles = vec!["leader.replication.throttled.rate".to_owned()];
+    };
+    check(
+        throttled,
+        expect![[r#"
+        warning partitions: under-replicated: t-0
+          $ log-dirs --broker 3
+        warning throttles: topic t has a throttle but no move in progress; it can slow replicas that catch up
+          $ configs unset topic t leader.replication.throttled.replicas
+        warning throttles: broker 1 has a throttle but no move in progress; it can slow replicas that catch up
+          $ configs unset broker 1 leader.replication.throttled.rate
+    "#]],
+    );
+    let moving = |facts: &mut Facts| {
+        throttled(facts);
+        (partition(facts).adding, partition(facts).is_reassigning) = (vec![3], true);
+    };
+    check(moving, expect![""]);
+}
+
+#[test]
+fn disks_are_offline_full_or_nearly_full() {
+    let change = |facts: &mut Facts| {
+        directory(facts, 1).space = Some((5 * GIB, 100 * GIB));
+        directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+        directory(facts, 2).space = Some((1 << 20, 100 * GIB));
+        directory(facts, 2).largest_replicas.insert("t".to_owned(), GIB);
+        directory(facts, 3).is_offline = true;
+    };
+    check(
+        change,
+        expect![[r#"
+        critical disks: log directory /data of broker 2 is full and refuses writes: 1.00 MiB of 100.00 GiB are free
+          $ log-dirs --broker 2
+        critical disks: log directory /data of broker 3 is offline
+        warning disks: log directory /data of broker 1 is nearly full: 5.00 GiB of 100.00 GiB are free
+          $ configs set topic t retention.bytes=42949672960
+    "#]],
+    );
+}
+
+#[test]
+fn certificates_are_reported_as_they_near_their_end() {
+    let change = |facts: &mut Facts| {
+        for (id, days) in [(1, 90), (2, 10), (3, 1)] {
+            let (subject, expires_at) = (format!("CN=b{id}"), TimestampMs(days * DAY_MS));
+            broker(facts, id).certificates = vec![CertificateInfo { store: StoreKind::KeyStore, subject, expires_at }];
+        }
+    };
+    check(
+        change,
+        expect![[r#"
+        critical certificates: certificate CN=b3 of broker 3 expires in 24 h
+        warning certificates: certificate CN=b2 of broker 2 expires in 10 days
+    "#]],
+    );
+}
+
+#[test]
+fn only_a_transaction_without_a_coordinator_is_aborted_in_its_partition() {
+    let open = |index, owner: Option<(&str, &str)>| Transaction {
+        partition: ("t".to_owned(), index),
+        producer_id: 7,
+        start_offset: 40,
+        age_ms: 1_000_000,
+        owner: owner.map(|(id, state)| (id.to_owned(), state.to_owned())),
+    };
+    let ongoing = Some(("a", "Ongoing"));
+    let transactions = vec![open(0, ongoing), open(1, ongoing), open(2, Some(("b", "PrepareCommit"))), open(3, None)];
+    check(
+        |facts| facts.transactions = transactions,
+        expect![[r#"
+        critical transactions: a transaction of producer 7 hangs, unknown to its coordinator: read_committed consumers of t-3 cannot pass offset 40
+          $ kafka-transactions abort --topic=t --partition=3 --start-offset=40
+        warning transactions: the transaction of a has been open for 1000 s: read_committed consumers of t-0 cannot pass offset 40
+          $ transactions abort a
+        warning transactions: the transaction of b has been open for 1000 s: read_committed consumers of t-2 cannot pass offset 40
+          $ transactions describe b
+    "#]],
+    );
+}
+
+#[test]
+fn an_upgrade_is_incomplete_and_then_not_finalized() {
+    let supporting = |levels: [i16; 3]| {
+        move |facts: &mut Facts| {
+            for (id, max) in (1..).zip(levels) {
+                broker(facts, id).features =
+                    Some([("f".to_owned(), FeatureLevels { min: 0, max, finalized: 1 })].into());
+            }
+        }
+    };
+    check(supporting([1, 1, 1]), expect![""]);
+    check(
+        supporting([2, 1, 2]),
+        expect![[r#"
+        warning upgrade: an upgrade is incomplete: an older release runs on broker 2
+          $ features upgrade
+    "#]],
+    );
+    check(
+        supporting([2, 2, 2]),
+        expect![[r#"
+        warning upgrade: an upgrade is not finalized: f is at 1 of 2
+          $ features upgrade
+    "#]],
+    );
+}
+
+#[test]
+fn nothing_destructive_is_advised_without_a_quorum() {
+    for quorum in [Quorum::Lost, Quorum::Unknown] {
+        let found = findings(|facts| {
+            facts.quorum = quorum;
+            partition(facts).leader = None;
+            facts.brokers.insert(4, Broker { is_fenced: true, ..Broker::default() });
+            directory(facts, 1).space = Some((GIB, 100 * GIB));
+            directory(facts, 1).largest_replicas.insert("t".to_owned(), 80 * GIB);
+            directory(facts, 2).is_offline = true;
+            let partition = ("t".to_owned(), 0);
+            facts.transactions =
+                vec![Transaction { partition, producer_id: 7, start_offset: 0, age_ms: 1, owner: None }];
+        });
+        let (of_quorum, others): (Vec<_>, Vec<_>) = found.iter().partition(|finding| finding.check == Check::Quorum);
+        assert!(of_quorum.iter().all(|finding| finding.fix.contains("docs/operate/quorum.md#lost-quorum")));
+        assert_eq!(others.len(), 5);
+        for finding in others {
+            assert!(finding.command.is_none() && finding.fix.contains("Restore the quorum first"), "{finding:?}");
+            assert!(!["LOSES", "DELETES", "replace", "abort"].iter().any(|word| finding.fix.contains(word)));
+        }
+    }
+}
+
+#[test]
+fn a_silent_broker_has_probably_stopped() {
+    for is_silent in [true, false] {
+        let found = findings(|facts| {
+            (broker(facts, 2).address_failure, broker(facts, 2).is_silent) = (Some("failure".to_owned()), is_silent);
+        });
+        assert_eq!(found[0].fix.starts_with("It has probably stopped"), is_silent);
+    }
+}
+
+#[test]
+fn a_drain_is_advised_only_if_it_can_complete() {
+    let advice = |replicas: &[i32], leader| {
+        findings(|facts| {
+            broker(facts, 3).is_fenced = true;
+            *partition(facts) = PartitionState { leader, replicas: replicas.to_vec(), ..PartitionState::default() };
+        })
+    };
+    let of_broker = |found: Vec<Finding>| found.into_iter().find(|finding| finding.check == Check::Brokers).unwrap();
+    assert_eq!(of_broker(advice(&[1, 3], Some(1))).command.unwrap(), ["brokers", "drain", "3"]);
+    for finding in [advice(&[1, 2, 3], Some(1)), advice(&[3], None)].map(of_broker) {
+        assert!(finding.command.is_none() && finding.fix.contains("a new broker with node.id=3"), "{finding:?}");
+    }
+    assert!(advice(&[3], None)[0].fix.contains("LOSES all records"));
+    assert!(advice(&[1, 3], None)[0].fix.contains("LOSES the records that the remaining replicas lack"));
+}
+
+/// A broker that leads the tiered partition with its own number.
+fn tiering(id: i32, partition: PartitionStatus) -> Status {
+    let partitions = vec![PartitionStatus { topic: "t".to_owned(), partition: id, ..partition }];
+    Status { broker_id: id, is_enabled: true, partitions, ..Status::default() }
+}
+
+#[test]
+fn an_outage_of_the_store_is_one_finding_and_critical_if_records_are_only_there() {
+    let down = |id, local_log_start_offset| {
+        let partition =
+            PartitionStatus { local_log_start_offset, upload_problem: Some("late".to_owned()), ..Default::default() };
+        Status { store_problem: Some("refused".to_owned()), ..tiering(id, partition) }
+    };
+    check(|facts| facts.tiering = vec![Status::default()], expect![""]);
+    check(
+        |facts| facts.tiering = vec![down(1, 0), down(2, 5), Status { broker_id: 3, ..Status::default() }],
+        expect![[r#"
+        critical tiered-storage: the object store is unusable on broker 1, broker 2: refused
+        warning tiered-storage: there is no object store on broker 3: other brokers have one
+    "#]],
+    );
+}
+
+#[test]
+fn failing_reads_uploads_and_deletions() {
+    let some = |problem: &str| Some(problem.to_owned());
+    let statuses = vec![
+        tiering(
+            1,
+            PartitionStatus {
+                upload_problem: some("full"),
+                read_problem: some("a.log is corrupt"),
+                ..Default::default()
+            },
+        ),
+        tiering(2, PartitionStatus { upload_problem: some("full too"), ..Default::default() }),
+        Status {
+            deletion_problem: some("denied"),
+            claim_problem: some("cannot renew"),
+            ..tiering(3, PartitionStatus::default())
+        },
+    ];
+    check(
+        |facts| facts.tiering = statuses,
+        expect![[r#"
+        critical tiered-storage: reads fail in t-1: a.log is corrupt
+        warning tiered-storage: uploads fail in t-1, t-2: full
+        warning tiered-storage: obsolete objects are not deleted: denied
+        warning tiered-storage: cannot renew
+    "#]],
+    );
+}
+
+#[test]
+fn the_advice_for_a_full_disk_keeps_the_history_of_a_tiered_topic() {
+    let found = findings(|facts| {
+        facts.topics.get_mut("t").unwrap().is_tiered = true;
+        directory(facts, 1).space = Some((0, 100 * GIB));
+        directory(facts, 1).largest_replicas.insert("t".to_owned(), 2 * GIB);
+    });
+    assert_eq!(found[0].command.as_ref().unwrap().join(" "), "configs set topic t local.retention.bytes=1073741824");
+}

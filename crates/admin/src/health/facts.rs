@@ -1,0 +1,224 @@
+//! What the doctor has learned of a cluster. What it could not learn is in [`Facts::gaps`].
+
+use std::collections::BTreeMap;
+
+use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
+use vltava_security::tls::CertificateInfo;
+
+use crate::mirrors::status::MirrorStatus;
+use crate::reports::Report;
+use crate::tiering::Status;
+
+#[derive(Debug, Default)]
+pub struct Facts {
+    pub now_ms: i64,
+    /// Why no bootstrap address answered. Nothing else is known then.
+    pub connection_failure: Option<String>,
+    pub quorum: Quorum,
+    pub brokers: BTreeMap<i32, Broker>,
+    pub partitions: BTreeMap<Partition, PartitionState>,
+    /// Whether [`PartitionState::adding`] and [`PartitionState::is_reassigning`] are known.
+    pub knows_reassignments: bool,
+    pub topics: BTreeMap<String, TopicConfig>,
+    /// The names of the throttle rates that are set for all brokers.
+    pub default_throttles: Vec<String>,
+    /// Only those that have been open for too long.
+    pub transactions: Vec<Transaction>,
+    pub client_certificates: Vec<CertificateInfo>,
+    pub mirrors: Vec<MirrorStatus>,
+    /// The log start offset of `_schemas`, or 0.
+    pub lost_schema_records: i64,
+    /// The tiered storage of each broker that answered.
+    pub tiering: Vec<Status>,
+    pub servers: Vec<Server>,
+    /// The voters that are not brokers.
+    pub controllers: Vec<NodeReport>,
+    pub gaps: Vec<Gap>,
+}
+
+/// What answers at a bootstrap address or an advertised one.
+#[derive(Clone, Debug)]
+pub struct Server {
+    pub address: String,
+    pub cluster_id: String,
+    pub report: Option<NodeReport>,
+}
+
+#[derive(Clone, Debug)]
+pub struct NodeReport {
+    pub report: Report,
+    /// Relative to this machine's clock.
+    pub clock_ahead_ms: i64,
+}
+
+/// Findings of equal severity are listed in this order, causes before their effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    Connection,
+    Quorum,
+    Brokers,
+    Addresses,
+    TieredStorage,
+    Disks,
+    Nodes,
+    Partitions,
+    Transactions,
+    Queues,
+    Mirrors,
+    Certificates,
+    Reassignments,
+    Throttles,
+    Upgrade,
+}
+
+/// A check, or a part of one, that could not run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub check: Check,
+    /// Such as `broker 2`; empty for the whole check.
+    pub subject: String,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The permission that is needed.
+    Denied(&'static str),
+    TimedOut,
+    /// A problem that has its own finding.
+    Outage(&'static str),
+    Failed(String),
+}
+
+#[derive(Debug, Default)]
+pub enum Quorum {
+    #[default]
+    Unknown,
+    Lost,
+    Available(Vec<Voter>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Voter {
+    pub id: i32,
+    pub directory_id: String,
+    pub is_leader: bool,
+    pub is_down: bool,
+    /// The committed entries that it lacks.
+    pub lag: i64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    /// As advertised on the listener that the doctor uses.
+    pub address: String,
+    pub is_fenced: bool,
+    /// Why the address does not lead to this broker. A fenced broker is not tried.
+    pub address_failure: Option<String>,
+    /// Whether that is because nothing answers there.
+    pub is_silent: bool,
+    pub certificates: Vec<CertificateInfo>,
+    pub directories: Option<Vec<Directory>>,
+    /// `vltava.disk.reserve.bytes`, or 0.
+    pub reserve_bytes: i64,
+    /// The names of the throttle rates that are set dynamically on this broker.
+    pub throttles: Vec<String>,
+    pub features: Option<BTreeMap<String, FeatureLevels>>,
+    /// The share groups that it coordinates.
+    pub queues: BTreeMap<String, ShareOffsets>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    pub path: String,
+    pub is_offline: bool,
+    /// Usable and total bytes.
+    pub space: Option<(i64, i64)>,
+    /// The size of each topic's largest replica.
+    pub largest_replicas: BTreeMap<String, i64>,
+    /// Whether a replica is being moved here from another directory.
+    pub has_future_replica: bool,
+    /// The set-aside items that may be the last copy of their records.
+    pub last_copies: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct PartitionState {
+    pub leader: Option<i32>,
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub is_reassigning: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct TopicConfig {
+    pub min_insync_replicas: usize,
+    /// `segment.bytes`, if `retention.bytes` applies to the topic.
+    pub deletable_segment_bytes: Option<i64>,
+    pub is_tiered: bool,
+    /// The names of the lists of throttled replicas that are not empty.
+    pub throttles: Vec<String>,
+}
+
+/// A transaction that is open in one partition.
+#[derive(Clone, Debug)]
+pub struct Transaction {
+    pub partition: Partition,
+    pub producer_id: i64,
+    pub start_offset: i64,
+    pub age_ms: i64,
+    /// The transactional id and its state, if a coordinator knows that the transaction includes the partition.
+    pub owner: Option<(String, String)>,
+}
+
+impl Facts {
+    pub fn add_gap(&mut self, check: Check, subject: impl Into<String>, cause: Cause) {
+        self.gaps.push(Gap { check, subject: subject.into(), cause });
+    }
+
+    /// Fenced, or not registered although the brokers are known.
+    pub fn is_down(&self, id: i32) -> bool {
+        self.brokers.get(&id).map_or(!self.brokers.is_empty(), |broker| broker.is_fenced)
+    }
+}
+
+impl Check {
+    /// The checks that need a connection.
+    pub const OF_CLUSTER: [Self; 14] = [
+        Self::Quorum,
+        Self::Brokers,
+        Self::Addresses,
+        Self::TieredStorage,
+        Self::Disks,
+        Self::Nodes,
+        Self::Partitions,
+        Self::Transactions,
+        Self::Queues,
+        Self::Mirrors,
+        Self::Certificates,
+        Self::Reassignments,
+        Self::Throttles,
+        Self::Upgrade,
+    ];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Connection => "connection",
+            Self::Quorum => "quorum",
+            Self::Brokers => "brokers",
+            Self::Addresses => "addresses",
+            Self::TieredStorage => "tiered-storage",
+            Self::Disks => "disks",
+            Self::Nodes => "nodes",
+            Self::Partitions => "partitions",
+            Self::Transactions => "transactions",
+            Self::Queues => "queues",
+            Self::Mirrors => "mirrors",
+            Self::Certificates => "certificates",
+            Self::Reassignments => "reassignments",
+            Self::Throttles => "throttles",
+            Self::Upgrade => "upgrade",
+        }
+    }
+}

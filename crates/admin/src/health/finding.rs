@@ -1,0 +1,104 @@
+//! One entry of the doctor's list.
+
+use super::facts::Check;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub severity: Severity,
+    pub check: Check,
+    pub problem: String,
+    /// What to do, in sentences. The last one introduces `command`, and says if it loses data.
+    pub fix: String,
+    /// The arguments of `vltava`, without those of the connection.
+    pub command: Option<Vec<String>>,
+}
+
+/// Worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Clients are failing, or are about to.
+    Critical,
+    Warning,
+    /// A check could not run.
+    Unknown,
+}
+
+impl Finding {
+    pub fn new(severity: Severity, check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { severity, check, problem: problem.into(), fix: fix.into(), command: None }
+    }
+
+    pub fn critical(check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Severity::Critical, check, problem, fix)
+    }
+
+    pub fn warning(check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self::new(Severity::Warning, check, problem, fix)
+    }
+
+    pub fn with_command(mut self, words: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.command = Some(words.into_iter().map(|word| word.to_string()).collect());
+        self
+    }
+
+    /// Adds positional arguments to the command. Their names may look like options.
+    pub fn with_operands(mut self, operands: impl IntoIterator<Item = impl ToString>) -> Self {
+        let operands: Vec<String> = operands.into_iter().map(|operand| operand.to_string()).collect();
+        let command = self.command.get_or_insert_default();
+        command.extend(operands.iter().any(|operand| operand.starts_with('-')).then(|| "--".to_owned()));
+        command.extend(operands);
+        self
+    }
+
+    /// A command line for a shell. Some of Kafka's tools take the connection's options before their subcommand.
+    pub fn command_line(&self, connection: &[String]) -> Option<String> {
+        let mut words = self.command.clone()?;
+        // add-controller takes a node's properties file in place of the client's.
+        let connection = if words.contains(&"--command-config".to_owned()) { &connection[..2] } else { connection };
+        let is_before_subcommand = ["kafka-metadata-quorum", "kafka-transactions"].contains(&words[0].as_str());
+        let place = if is_before_subcommand { 1 } else { words.iter().take_while(|word| *word != "--").count() };
+        words.splice(place..place, connection.iter().cloned());
+        Some(format!("vltava {}", shell_words(&words)))
+    }
+}
+
+impl Severity {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// The words as a POSIX shell reads them.
+fn shell_words(words: &[String]) -> String {
+    let is_plain =
+        |word: &str| !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:=/".contains(c));
+    let quote =
+        |word: &String| if is_plain(word) { word.clone() } else { format!("'{}'", word.replace('\'', r"'\''")) };
+    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Check, Finding};
+
+    fn check(words: &[&str]) -> String {
+        let finding = Finding::warning(Check::Quorum, "", "").with_command(words);
+        finding.command_line(&["--bootstrap-server", "a:1", "--command-config", "my file"].map(str::to_owned)).unwrap()
+    }
+
+    #[test]
+    fn commands_reach_the_examined_cluster_and_quote_names() {
+        assert_eq!(
+            check(&["transactions", "abort", "--", "-it's"]),
+            r"vltava transactions abort --bootstrap-server a:1 --command-config 'my file' -- '-it'\''s'"
+        );
+        assert_eq!(
+            check(&["kafka-metadata-quorum", "--command-config", "server.properties", "add-controller"]),
+            "vltava kafka-metadata-quorum --bootstrap-server a:1 --command-config server.properties add-controller"
+        );
+    }
+}

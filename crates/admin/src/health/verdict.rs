@@ -1,0 +1,41 @@
+//! A cluster's findings, summed up for a badge or an exit code.
+
+use super::diagnosis::diagnose;
+use super::facts::{Cause, Facts, Quorum};
+use super::finding::{Finding, Severity};
+
+#[derive(Debug, Default)]
+pub struct Verdict {
+    /// Worst first.
+    pub findings: Vec<Finding>,
+    /// Whether the user lacks a permission that a check needs.
+    pub has_denials: bool,
+    is_quorum_lost: bool,
+}
+
+impl Verdict {
+    pub fn of(facts: &Facts) -> Self {
+        Self {
+            findings: diagnose(facts),
+            has_denials: facts.gaps.iter().any(|gap| matches!(gap.cause, Cause::Denied(_))),
+            is_quorum_lost: matches!(facts.quorum, Quorum::Lost),
+        }
+    }
+
+    /// `None` only if every check ran and found nothing.
+    pub fn severity(&self) -> Option<Severity> {
+        self.findings.first().map(|worst| worst.severity)
+    }
+
+    pub fn summary(&self) -> String {
+        let Some(worst) = self.severity() else { return "Healthy".to_owned() };
+        let count = self.findings.iter().filter(|finding| finding.severity == worst).count();
+        let plural = if count == 1 { "" } else { "s" };
+        match worst {
+            Severity::Critical if self.is_quorum_lost => "Quorum lost".to_owned(),
+            Severity::Critical => format!("{count} critical problem{plural}"),
+            Severity::Warning => format!("{count} warning{plural}"),
+            Severity::Unknown => "Not fully checked".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! What an operator can ask of a cluster, or do to it. The command line and the console only present it.
+//!
+//! Brokers use the messages in [`mirrors`] and [`tiering`]. The types of this crate are not a stable interface.
+
+#[cfg(feature = "tools")]
+pub mod failures;
+#[cfg(feature = "tools")]
+pub mod groups;
+#[cfg(feature = "tools")]
+pub mod health;
+#[cfg(feature = "tools")]
+pub mod lag;
+#[cfg(feature = "tools")]
+pub mod lookup;
+pub mod mirrors;
+#[cfg(feature = "tools")]
+pub mod moves;
+mod notices;
+#[cfg(feature = "tools")]
+pub mod offers;
+#[cfg(feature = "tools")]
+pub mod place;
+#[cfg(feature = "tools")]
+pub mod probe;
+#[cfg(feature = "tools")]
+pub mod progress;
+#[cfg(feature = "tools")]
+pub mod queues;
+#[cfg(feature = "tools")]
+pub mod records;
+pub mod reports;
+#[cfg(feature = "tools")]
+pub mod reset;
+#[cfg(feature = "tools")]
+pub mod restore;
+pub mod rpc;
+#[cfg(feature = "tools")]
+pub mod schemas;
+pub mod tiering;
+
+pub use notices::{Monitor, Notices};

@@ -1,0 +1,93 @@
+//! Decides which changes are worth offering: those that the brokers would not refuse whatever the input.
+//!
+//! This is no access control. A fact that the user may not read counts in favour of the change.
+
+use std::collections::BTreeMap;
+
+use vltava_acl::Operation;
+use vltava_metadata::ConfigResource;
+use vltava_metadata::controller::is_broker_config_settable;
+use vltava_metadata::controller::mirrors::is_config_alterable;
+use vltava_types::BrokerId;
+
+use crate::mirrors::status::MirrorStatus;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
+/// The `authorized_operations` of a response.
+#[derive(Clone, Copy, Debug)]
+pub struct Rights(pub i32);
+
+/// What one user knows of a topic.
+#[derive(Debug)]
+pub struct Topic {
+    pub rights: Rights,
+    pub is_internal: bool,
+    /// It stores the schemas of this cluster's registry.
+    pub is_registry: bool,
+    /// The mirror that keeps it read-only.
+    pub mirror: Option<MirrorStatus>,
+    pub configs: BTreeMap<String, String>,
+    /// The brokers' `delete.topic.enable`.
+    pub is_deletion_enabled: bool,
+}
+
+/// Whether a broker config can be set for this broker, or with `None` for all brokers.
+#[must_use]
+pub fn can_set_broker_config(broker: Option<i32>, name: &str) -> bool {
+    let resource = broker.map_or(ConfigResource::ClusterDefault, |id| ConfigResource::Broker(BrokerId(id)));
+    is_broker_config_settable(&resource, name)
+}
+
+impl Rights {
+    const OMITTED: i32 = i32::MIN;
+
+    #[must_use]
+    pub fn allow(self, operation: Operation) -> bool {
+        self.0 == Self::OMITTED || self.0 & Operation::bit_field([operation]) != 0
+    }
+}
+
+impl Topic {
+    #[must_use]
+    pub fn can_produce(&self) -> bool {
+        self.rights.allow(Operation::Write) && self.is_written_by_clients()
+    }
+
+    #[must_use]
+    pub fn needs_keys(&self) -> bool {
+        self.configs.get(CLEANUP_POLICY).is_some_and(|policy| policy.contains("compact"))
+    }
+
+    #[must_use]
+    pub fn can_purge(&self) -> bool {
+        let deletes = self.configs.get(CLEANUP_POLICY).is_none_or(|policy| policy.contains("delete"));
+        self.rights.allow(Operation::Delete) && self.is_written_by_clients() && deletes
+    }
+
+    #[must_use]
+    pub fn can_add_partitions(&self) -> bool {
+        self.rights.allow(Operation::Alter) && self.is_written_by_clients()
+    }
+
+    #[must_use]
+    pub fn can_delete(&self) -> bool {
+        let deletable = self.configs.get("vltava.schema.registry.deletable");
+        let is_protected = self.is_registry && !deletable.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        self.rights.allow(Operation::Delete) && self.is_deletion_enabled && !self.is_internal && !is_protected
+    }
+
+    #[must_use]
+    pub fn can_configure(&self, config: &str) -> bool {
+        let is_required = self.is_registry
+            && config == CLEANUP_POLICY
+            && self.configs.get(config).is_some_and(|policy| policy == "compact");
+        self.rights.allow(Operation::AlterConfigs)
+            && !is_required
+            && self.mirror.as_ref().is_none_or(|mirror| is_config_alterable(config, mirror.is_paused))
+    }
+
+    const fn is_written_by_clients(&self) -> bool {
+        !self.is_internal && !self.is_registry && self.mirror.is_none()
+    }
+}

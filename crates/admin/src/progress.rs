@@ -1,0 +1,86 @@
+//! Reads and writes how far a group has come: its committed offsets, or a queue's start offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vltava_client::admin::{ByPartition, Committed, Partition, ShareOffsets};
+use vltava_client::{Admin, AdminError};
+
+pub type Offsets = BTreeMap<Partition, i64>;
+
+pub enum Progress {
+    Committed(BTreeMap<Partition, Committed>),
+    Share(ShareOffsets),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetKind {
+    Committed,
+    Share,
+}
+
+impl Progress {
+    /// A queue can have a partition whose start offset is unknown.
+    pub fn offsets(&self) -> BTreeMap<Partition, Option<i64>> {
+        match self {
+            Self::Committed(all) => all.iter().map(|(partition, it)| (partition.clone(), Some(it.offset))).collect(),
+            Self::Share(all) => {
+                all.partitions.iter().map(|(partition, it)| (partition.clone(), it.start_offset)).collect()
+            }
+        }
+    }
+
+    pub fn partitions(&self) -> Vec<&Partition> {
+        match self {
+            Self::Committed(all) => all.keys().collect(),
+            Self::Share(all) => all.partitions.keys().collect(),
+        }
+    }
+
+    pub fn topics(&self) -> BTreeSet<&String> {
+        self.partitions().into_iter().map(|(topic, _)| topic).collect()
+    }
+
+    pub fn retain_topics(&mut self, topics: &BTreeSet<&str>) {
+        match self {
+            Self::Committed(all) => all.retain(|(topic, _), _| topics.contains(topic.as_str())),
+            Self::Share(all) => all.partitions.retain(|(topic, _), _| topics.contains(topic.as_str())),
+        }
+    }
+
+    pub(crate) fn leader_epoch(&self, partition: &Partition) -> Option<i32> {
+        match self {
+            Self::Committed(all) => Some(all.get(partition)?.leader_epoch).filter(|epoch| *epoch >= 0),
+            Self::Share(all) => all.partitions.get(partition)?.leader_epoch,
+        }
+    }
+
+    /// A warning if unwritten dead letters in these partitions make the coordinator refuse a change.
+    pub(crate) fn pending_warning(&self, queue: &str, is_affected: impl Fn(&Partition) -> bool) -> Option<String> {
+        let Self::Share(all) = self else { return None };
+        let affected = all.partitions.iter().filter(|(partition, _)| is_affected(partition));
+        let count: i64 = affected.flat_map(|(_, it)| &it.details).map(|it| it.pending_dead_letters).sum();
+        (count > 0).then(|| {
+            format!(
+                "warning: {queue} cannot be reset or deleted while dead letters are not written yet: {count}. `vltava \
+                 queues describe` says why, and `vltava queues configure --no-dead-letters` discards them"
+            )
+        })
+    }
+}
+
+impl OffsetKind {
+    pub async fn read(self, admin: &mut Admin, group: &str) -> Result<Progress, AdminError> {
+        match self {
+            Self::Committed => admin.committed_offsets(group).await.map(Progress::Committed),
+            Self::Share => admin.share_offsets(group).await.map(Progress::Share),
+        }
+    }
+
+    /// Creates a missing group. Only a queue has a result for each partition.
+    pub async fn write(self, admin: &mut Admin, group: &str, offsets: &Offsets) -> Result<ByPartition<()>, AdminError> {
+        match self {
+            Self::Committed => admin.commit_offsets(group, offsets).await.map(|()| ByPartition::new()),
+            Self::Share => admin.alter_share_offsets(group, offsets).await,
+        }
+    }
+}

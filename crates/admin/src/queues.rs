@@ -1,0 +1,76 @@
+//! Creates, configures and deletes queues (share groups). [`crate::reset`] resets them.
+
+pub mod redrive;
+mod settings;
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use vltava_client::admin::ShareOffsets;
+use vltava_client::{Admin, AdminError, ApiError};
+use vltava_types::ErrorCode;
+
+use crate::failures::cannot;
+use crate::place::Place;
+use crate::probe::Probe;
+use crate::progress::OffsetKind;
+use crate::reset::{self, Target};
+use crate::{Notices, lookup};
+pub use settings::{Settings, settings};
+
+/// Fails unless the share group exists.
+pub async fn offsets(admin: &mut Admin, name: &str) -> anyhow::Result<ShareOffsets> {
+    let what = || cannot(format!("describe {name}"));
+    admin.describe_share_group(name).await.map_err(what())?;
+    admin.share_offsets(name).await.map_err(what())
+}
+
+/// The last step creates the group, so an attempt that has failed can be repeated.
+pub async fn create(
+    admin: &mut Admin,
+    name: &str,
+    topics: &[String],
+    from: Place,
+    settings: Settings,
+    notices: &mut dyn Notices,
+) -> anyhow::Result<()> {
+    ensure!(!topics.is_empty(), "a queue needs at least one topic");
+    let groups = Probe::new(admin, "list groups").await?.watch(admin.list_groups(&[], &[])).await?;
+    match groups.iter().find(|group| group.group_id.as_str() == name).map(|group| group.group_type.as_str()) {
+        Some("share") => {
+            bail!("queue {name} exists; change it with `vltava queues configure` or `vltava queues reset`")
+        }
+        Some(kind) => bail!("{name} is the id of a {kind} group; choose another name"),
+        None => {}
+    }
+    let partitions = lookup::partitions(admin, topics).await?;
+    let plan = reset::plan_partitions(admin, name, partitions, Target::Place(from), &BTreeMap::new(), notices).await?;
+    settings.for_new_queue(name, from).apply(admin, name, topics, notices).await?;
+    reset::apply(admin, name, OffsetKind::Share, &reset::new_offsets(&plan)).await
+}
+
+pub async fn configure(
+    admin: &mut Admin,
+    name: &str,
+    settings: Settings,
+    notices: &mut dyn Notices,
+) -> anyhow::Result<()> {
+    let topics = offsets(admin, name).await?.topics();
+    settings.apply(admin, name, &topics, notices).await
+}
+
+/// Its topics, dead letters and settings stay.
+pub async fn delete(admin: &mut Admin, name: &str, notices: &mut dyn Notices) -> Result<(), AdminError> {
+    // DeleteGroups would delete a consumer group just as well.
+    admin.describe_share_group(name).await?;
+    let deleted = admin.delete_group(name).await;
+    // The response has no message that could name this cause.
+    if matches!(deleted, Err(AdminError::Api(ApiError { code: ErrorCode::NonEmptyGroup, .. })))
+        && let Ok(progress) = OffsetKind::Share.read(admin, name).await
+        && let Some(warning) = progress.pending_warning(name, |_| true)
+    {
+        // The deletion's own error is the one to return.
+        let _ = notices.notice(warning);
+    }
+    deleted
+}

@@ -1,0 +1,101 @@
+//! Restores the record of a dead letter, from its copy or from its source partition.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use vltava_client::admin::Partition;
+use vltava_client::{Admin, ClientError, Fetched, Offset, ProducerRecord, RecordHeader};
+use vltava_protocol::batch::Record;
+use vltava_types::{ErrorCode, TopicId};
+
+use super::letter::Letter;
+use crate::queues::settings::find_topic;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Sources {
+    topics: BTreeMap<String, Option<(TopicId, usize)>>,
+    /// The last fetch and its first offset. Dead letters often come in runs.
+    cached: Option<(Partition, Offset, Fetched)>,
+}
+
+impl Sources {
+    /// The inner error says why the record can never be sent. It gets a new timestamp, or retention might delete it at once.
+    pub async fn restore(
+        &mut self,
+        admin: &mut Admin,
+        letter: &Letter<'_>,
+    ) -> anyhow::Result<Result<ProducerRecord, String>> {
+        let Some((partition @ (topic, index), offset)) = &letter.source else {
+            return Ok(Err("its headers do not name a record".to_owned()));
+        };
+        admin.restart_time_limit();
+        if !self.topics.contains_key(topic) {
+            self.topics.insert(topic.clone(), find_topic(admin, topic).await?);
+        }
+        let found = self.topics[topic].filter(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < *count));
+        let Some((topic_id, _)) = found else {
+            return Ok(Err(format!("{}-{index} does not exist", topic.escape_debug())));
+        };
+        if !letter.is_copy && letter.topic_id.is_some_and(|id| id != topic_id.0.to_string()) {
+            return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
+        }
+        let source = if letter.is_copy { None } else { self.read(admin, partition, *offset).await? };
+        let (key, value, headers) = match (source, letter.record) {
+            (Some(record), _) => (&record.key, &record.value, &record.headers[..]),
+            (None, copy) if letter.is_copy || copy.key.is_some() || copy.value.is_some() => {
+                (&copy.key, &copy.value, letter.own_headers)
+            }
+            (None, _) => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),
+        };
+        // A slice would keep its whole fetch in memory.
+        let copy = |bytes: &Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
+        let headers = headers.iter().map(|it| RecordHeader { key: it.key.to_vec().into(), value: copy(&it.value) });
+        let (key, value, headers) = (copy(key), copy(value), headers.collect());
+        Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
+    }
+
+    async fn read(
+        &mut self,
+        admin: &mut Admin,
+        partition: &Partition,
+        offset: Offset,
+    ) -> anyhow::Result<Option<&Record>> {
+        let covers = |(cached, first, fetched): &(Partition, Offset, Fetched)| {
+            cached == partition && (*first..fetched.next_offset).contains(&offset)
+        };
+        if !self.cached.as_ref().is_some_and(covers) {
+            self.cached = fetch(admin, partition, offset).await?.map(|fetched| (partition.clone(), offset, fetched));
+            // The fetch named the topic, not its id.
+            let (topic, _) = partition;
+            ensure!(
+                find_topic(admin, topic).await? == self.topics[topic],
+                "{topic} has changed; run the command again"
+            );
+        }
+        let records = self.cached.as_ref().map_or(&[][..], |(_, _, fetched)| &fetched.records);
+        Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
+    }
+}
+
+/// `None` if the offset is outside the log.
+async fn fetch(admin: &mut Admin, (topic, index): &Partition, offset: Offset) -> anyhow::Result<Option<Fetched>> {
+    loop {
+        let fetched = timeout(admin.time_left(), admin.client().fetch(topic, *index, offset, Duration::ZERO)).await;
+        let error = match fetched.unwrap_or(Err(ClientError::TimedOut)) {
+            Ok(fetched) if offset < fetched.next_offset => return Ok(Some(fetched)),
+            // A new leader's high watermark may lag, and a tiered record may not be downloaded yet.
+            Ok(_) => ClientError::Refused(ErrorCode::OffsetNotAvailable),
+            Err(ClientError::Refused(ErrorCode::OffsetOutOfRange)) => return Ok(None),
+            Err(error) => error,
+        };
+        if !error.is_retriable() || admin.time_left() <= RETRY_PAUSE {
+            bail!("cannot read offset {offset} of {topic}-{index}: {error}");
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

@@ -1,0 +1,51 @@
+//! What a node reports about its own health. The node words its problems, so that an older doctor shows new ones too.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::rpc::Service;
+
+/// Needs DescribeConfigs on the cluster.
+pub const REPORTS: Service = Service::new(0x5652, "this node does not report its health");
+
+/// Returns a [`Report`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Request {
+    /// The voter to relay the request to. Without one, the broker reports on itself.
+    pub voter: Option<i32>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    pub node_id: i32,
+    /// The random id of the node's process.
+    pub incarnation_id: String,
+    /// Those of all brokers in the node's metadata.
+    pub registered_incarnations: BTreeSet<String>,
+    /// The node's wall clock, uncorrected.
+    pub now_ms: i64,
+    /// Why `/readyz` fails.
+    pub unready: Option<String>,
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Problem {
+    /// Whether clients are failing.
+    pub is_critical: bool,
+    /// Completes a sentence whose subject is the node.
+    pub text: String,
+    /// What to do, in sentences.
+    pub fix: String,
+}
+
+impl Problem {
+    pub fn warning(text: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { is_critical: false, text: text.into(), fix: fix.into() }
+    }
+
+    pub fn critical(text: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { is_critical: true, ..Self::warning(text, fix) }
+    }
+}

@@ -1,0 +1,197 @@
+//! Resets the offsets of groups, queues and stream applications. A plan changes nothing; [`apply`] writes its offsets.
+
+pub mod streams;
+
+use std::collections::BTreeMap;
+
+use vltava_client::admin::{ByPartition, EARLIEST, LATEST, Partition};
+use vltava_client::{Admin, AdminError, ClientError};
+
+use crate::failures::{Failures, cannot};
+use crate::groups::Group;
+use crate::place::Place;
+use crate::progress::{OffsetKind, Offsets};
+use crate::{Notices, lookup};
+
+pub type Plan = BTreeMap<Partition, Change>;
+
+/// The partitions to reset.
+#[derive(Clone, Copy)]
+pub enum Scope<'a> {
+    Topics(&'a [String]),
+    /// Every partition of the topics that the group has offsets in.
+    CurrentTopics,
+    /// The partitions that the group has offsets in.
+    CurrentPartitions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    Place(Place),
+    /// Leaves out a partition without an offset.
+    Shift(i64),
+    /// The group's offset, even outside the log, or else the high watermark.
+    Current,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub old: Option<i64>,
+    /// Before it was clamped to the log. `None` if no record is as late as the target's time.
+    pub requested: Option<i64>,
+    pub new: i64,
+    pub start: i64,
+    pub end: i64,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0} has no offsets; name topics with --topic")]
+pub struct NoOffsets(String);
+
+/// A group that does not exist gets committed offsets.
+pub async fn kind_of(admin: &mut Admin, group: &str) -> anyhow::Result<OffsetKind> {
+    let queue = Group::describe_queue(admin, group).await.map_err(cannot_reset(group))?;
+    Ok(if queue.is_some() { OffsetKind::Share } else { OffsetKind::Committed })
+}
+
+pub async fn plan(
+    admin: &mut Admin,
+    group: &str,
+    kind: OffsetKind,
+    scope: Scope<'_>,
+    target: Target,
+    notices: &mut dyn Notices,
+) -> anyhow::Result<Plan> {
+    let progress = kind.read(admin, group).await.map_err(cannot_reset(group))?;
+    let (old, topics) = (progress.offsets(), Vec::from_iter(progress.topics().into_iter().cloned()));
+    let partitions = match scope {
+        Scope::Topics([]) => vec![],
+        Scope::Topics(topics) => lookup::partitions(admin, topics).await?,
+        _ if old.is_empty() => return Err(NoOffsets(group.to_owned()).into()),
+        Scope::CurrentTopics => lookup::partitions(admin, &topics).await?,
+        Scope::CurrentPartitions => old.keys().cloned().collect(),
+    };
+    let plan = plan_partitions(admin, group, partitions, target, &old, notices).await?;
+    if let Some(warning) = progress.pending_warning(group, |partition| plan.contains_key(partition)) {
+        notices.notice(warning)?;
+    }
+    Ok(plan)
+}
+
+pub fn new_offsets(plan: &Plan) -> Offsets {
+    plan.iter().map(|(partition, change)| (partition.clone(), change.new)).collect()
+}
+
+/// The coordinator refuses this while the group has members.
+pub async fn apply(admin: &mut Admin, group: &str, kind: OffsetKind, offsets: &Offsets) -> anyhow::Result<()> {
+    let verb = if kind == OffsetKind::Share { "set" } else { "reset" };
+    let outcomes = kind.write(admin, group, offsets).await.map_err(cannot(format!("{verb} the offsets of {group}")))?;
+    let mut failures = Failures::to("set the start offset of");
+    for ((topic, index), outcome) in outcomes {
+        failures.check_api(format_args!("{topic}-{index}"), outcome);
+    }
+    failures.finish()
+}
+
+/// Looks up each partition's own target. If any partition fails, the result has only the failures.
+pub async fn resolve(
+    admin: &mut Admin,
+    targets: &BTreeMap<Partition, Target>,
+    old: &BTreeMap<Partition, Option<i64>>,
+) -> Result<ByPartition<Change>, AdminError> {
+    let all = |time| targets.keys().map(|partition| (partition.clone(), time)).collect::<Offsets>();
+    let times = Offsets::from_iter(targets.iter().filter_map(|(partition, to)| Some((partition.clone(), to.time()?))));
+    let mut found: BTreeMap<Partition, Vec<i64>> = BTreeMap::new();
+    // The ends come before the times, so that a record that is written in between is not skipped.
+    for wanted in [all(EARLIEST), all(LATEST), times] {
+        let mut failed = ByPartition::new();
+        for (partition, offset) in admin.list_offsets(&wanted).await? {
+            match offset {
+                Ok(offset) => found.entry(partition).or_default().push(offset),
+                Err(error) => _ = failed.insert(partition, Err(error)),
+            }
+        }
+        if !failed.is_empty() {
+            return Ok(failed);
+        }
+    }
+    let mut changes = ByPartition::new();
+    for (partition, target) in targets {
+        let Some([start, end, by_time @ ..]) = found.get(partition).map(Vec::as_slice) else {
+            return Err(ClientError::Incomplete.into());
+        };
+        let change = target.change(old.get(partition).copied().flatten(), *start, *end, by_time.first().copied());
+        changes.extend(change.map(|change| (partition.clone(), Ok(change))));
+    }
+    Ok(changes)
+}
+
+pub(crate) async fn plan_partitions(
+    admin: &mut Admin,
+    group: &str,
+    partitions: Vec<Partition>,
+    target: Target,
+    old: &BTreeMap<Partition, Option<i64>>,
+    notices: &mut dyn Notices,
+) -> anyhow::Result<Plan> {
+    let targets = partitions.into_iter().map(|partition| (partition, target)).collect();
+    let plan = lookup::all(resolve(admin, &targets, old).await.map_err(cannot_reset(group))?)?;
+    if let Target::Place(place) = target
+        && let Some(warning) = place.warning(plan.values().map(|change| change.end)).filter(|_| !plan.is_empty())
+    {
+        notices.notice(warning)?;
+    }
+    Ok(plan)
+}
+
+fn cannot_reset(group: &str) -> impl FnOnce(AdminError) -> anyhow::Error {
+    cannot(format!("reset the offsets of {group}"))
+}
+
+impl Target {
+    fn time(self) -> Option<i64> {
+        match self {
+            Self::Place(Place::Time(time)) if time != EARLIEST && time != LATEST => Some(time),
+            _ => None,
+        }
+    }
+
+    /// `by_time` is -1 if no record is that late.
+    pub fn change(self, old: Option<i64>, start: i64, end: i64, by_time: Option<i64>) -> Option<Change> {
+        let requested = match self {
+            Self::Place(Place::EARLIEST) => Some(start),
+            Self::Place(Place::LATEST) => Some(end),
+            Self::Place(Place::Time(_)) => by_time.filter(|offset| *offset >= 0),
+            Self::Place(Place::Offset(offset)) => Some(offset),
+            Self::Shift(by) => Some(old?.saturating_add(by)),
+            Self::Current => old.or(Some(end)),
+        };
+        let offset = requested.unwrap_or(end);
+        let new = if self == Self::Current { offset } else { offset.clamp(start, end.max(start)) };
+        Some(Change { old, requested, new, start, end })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_in_a_log_from_10_to_20() {
+        let at = Target::Place;
+        for (target, old, by_time, new) in [
+            (at(Place::EARLIEST), None, None, Some(10)),
+            (at(Place::LATEST), None, None, Some(20)),
+            (at(Place::Offset(-1)), None, None, Some(10)),
+            (at(Place::Time(5)), None, Some(12), Some(12)),
+            (at(Place::Time(5)), None, Some(-1), Some(20)),
+            (Target::Shift(-2), Some(15), None, Some(13)),
+            (Target::Shift(i64::MAX), Some(15), None, Some(20)),
+            (Target::Shift(1), None, None, None),
+            (Target::Current, Some(3), None, Some(3)),
+            (Target::Current, None, None, Some(20)),
+        ] {
+            assert_eq!(target.change(old, 10, 20, by_time).map(|change| change.new), new, "{target:?}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Sends a service's requests to one broker or to all.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+use vltava_client::{Admin, ClientError, Connection};
+use vltava_protocol::make;
+use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
+
+use crate::rpc::{Failure, Service};
+
+/// The first version with tagged fields.
+const VERSION: i16 = 1;
+
+/// For a request that a broker answers from memory.
+pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Channel {
+    pub admin: Admin,
+    service: Service,
+}
+
+impl Channel {
+    #[must_use]
+    pub const fn new(admin: Admin, service: Service) -> Self {
+        Self { admin, service }
+    }
+
+    /// Asks any broker, and retries within the time limit of the [`Admin`].
+    pub async fn call<T: DeserializeOwned>(&mut self, message: &(impl Serialize + Sync)) -> Result<T, Failure> {
+        self.admin.restart_time_limit();
+        let request = self.service.request(message);
+        loop {
+            let response = self.admin.client().call_any(VERSION, &request).await;
+            match self.result_of(response.map(|response| response.unknown_tagged_fields)) {
+                Ok(result) => return Ok(result),
+                Err(failure) => self.back_off(failure).await?,
+            }
+        }
+    }
+
+    /// Asks every broker once. Returns the results, and one of the retriable failures if there are any.
+    pub async fn call_all<T: DeserializeOwned>(
+        &mut self,
+        message: &(impl Serialize + Sync),
+        limit: Duration,
+    ) -> Result<(Vec<T>, Option<Failure>), Failure> {
+        let (mut results, mut retriable) = (vec![], None);
+        for response in self.send_to_all(&self.service.request(message), limit).await {
+            match self.result_of(response) {
+                Ok(result) => results.push(result),
+                Err(failure) if failure.is_retriable => retriable = Some(failure),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok((results, retriable))
+    }
+
+    /// Returns the failure unless another attempt should follow.
+    pub async fn back_off(&mut self, failure: Failure) -> Result<(), Failure> {
+        if !failure.is_retriable || self.admin.time_left().is_zero() {
+            return Err(failure);
+        }
+        self.admin.client().ask_another();
+        sleep(POLL_INTERVAL).await;
+        Ok(())
+    }
+
+    async fn send_to_all(
+        &mut self,
+        request: &IncrementalAlterConfigsRequest,
+        limit: Duration,
+    ) -> Vec<Result<TaggedFields, ClientError>> {
+        let metadata = timeout(LOCAL_TIMEOUT, self.admin.client().metadata(Some(&[]), false)).await;
+        let brokers = match metadata.unwrap_or(Err(ClientError::TimedOut)) {
+            Ok(metadata) => metadata.brokers,
+            Err(error) => {
+                self.admin.client().ask_another();
+                return vec![Err(error)];
+            }
+        };
+        let calls = brokers.into_iter().map(|broker| {
+            let mut admin = self.admin.fork();
+            async move {
+                let response = timeout(limit, admin.client().call_broker(broker.node_id, VERSION, request)).await;
+                Ok(response.unwrap_or(Err(ClientError::TimedOut))?.unknown_tagged_fields)
+            }
+        });
+        join_all(calls.collect::<Vec<_>>()).await
+    }
+
+    fn result_of<T: DeserializeOwned>(&self, response: Result<TaggedFields, ClientError>) -> Result<T, Failure> {
+        self.service.decode(&response?)?
+    }
+}
+
+impl Service {
+    /// Asks the broker behind one connection, once.
+    pub async fn call<T: DeserializeOwned>(
+        self,
+        connection: &mut Connection,
+        message: &(impl Serialize + Sync),
+    ) -> Result<T, Failure> {
+        self.decode(&connection.call(VERSION, &self.request(message)).await?.unknown_tagged_fields)?
+    }
+
+    fn request(self, message: &impl Serialize) -> IncrementalAlterConfigsRequest {
+        make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: self.encode(message) })
+    }
+}

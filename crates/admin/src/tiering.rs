@@ -1,0 +1,43 @@
+//! The administration of tiered storage: the messages that brokers answer, and a client for them.
+
+pub mod restore;
+mod status;
+
+use std::collections::BTreeSet;
+
+pub use crate::rpc::Failure;
+use crate::rpc::{Channel, LOCAL_TIMEOUT, Service};
+use serde::{Deserialize, Serialize};
+use vltava_client::{Admin, ClientError};
+
+pub use status::{PartitionStatus, Status};
+
+pub const TIERED_STORAGE: Service = Service::new(0x564d, "this cluster does not support Vltava's tiered storage");
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Returns this broker's [`Status`].
+    Status { topics: Option<BTreeSet<String>> },
+    /// Returns a [`restore::Source`] for each other cluster that has topics under the prefix.
+    Sources,
+    /// Begins or resumes a topic's restore, and returns a [`restore::Plan`].
+    RestoreTopic { from: String, topic: String, generation: u64, options: restore::Options },
+    /// Returns the topics' [`restore::Plan`], from an image that has reached the offset.
+    Progress { topics: BTreeSet<String>, metadata_offset: i64 },
+    /// Restores the groups that this broker coordinates, in the finished partitions. Returns a [`restore::GroupsReport`].
+    RestoreGroups { from: String, generations: BTreeSet<u64>, metadata_offset: i64, is_dry_run: bool },
+}
+
+/// The status of each broker that responds, for the given topics or all. Retries until at least one does.
+///
+/// Needs DescribeConfigs on the cluster. Kafka and older releases cause [`Service::unsupported`].
+pub async fn status(admin: Admin, topics: Option<BTreeSet<String>>) -> Result<Vec<Status>, Failure> {
+    let (mut channel, request) = (Channel::new(admin, TIERED_STORAGE), Request::Status { topics });
+    loop {
+        let limit = LOCAL_TIMEOUT.min(channel.admin.time_left() / 3);
+        match channel.call_all(&request, limit).await? {
+            (statuses, _) if !statuses.is_empty() => return Ok(statuses),
+            (_, failure) => channel.back_off(failure.unwrap_or_else(|| ClientError::NoBroker.into())).await?,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The messages of a restore, and their client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::rpc::Channel;
+use serde::{Deserialize, Serialize};
+use vltava_client::Admin;
+
+use crate::tiering::{Failure, Request, TIERED_STORAGE};
+
+/// Keeps a request with the longest names within the broker's limit.
+const MAX_TOPICS_PER_REQUEST: usize = 2000;
+
+/// Another cluster's directory.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Source {
+    pub directory: String,
+    pub cluster_id: Option<String>,
+    pub created_at: Option<i64>,
+    /// Each with its newest generation.
+    pub topics: BTreeMap<String, u64>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Options {
+    pub replication_factor: Option<i16>,
+    pub configs: BTreeMap<String, String>,
+    pub skips_damaged: bool,
+    pub is_dry_run: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Plan {
+    pub partitions: Vec<PartitionReport>,
+    pub warnings: Vec<String>,
+    /// Of the image that the response is based on.
+    pub metadata_offset: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionReport {
+    pub topic: String,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// -1 if it is not known.
+    pub max_timestamp: i64,
+    /// The start and end of each range that the source lacks.
+    pub missing: Vec<(i64, i64)>,
+    pub state: State,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    Planned,
+    Copying { offsets_left: i64, has_leader: bool },
+    Stopped(String),
+    Finished,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct GroupsReport {
+    /// The number of positions that each group was given. The failure is retriable if another broker coordinates it.
+    pub groups: BTreeMap<String, Result<usize, Failure>>,
+    pub problems: BTreeSet<String>,
+}
+
+/// Each operation is retried within the time limit of the [`Admin`], and sees the effects of the earlier ones.
+pub struct RestoreAdmin {
+    channel: Channel,
+    metadata_offset: i64,
+}
+
+impl RestoreAdmin {
+    #[must_use]
+    pub const fn new(admin: Admin) -> Self {
+        Self { channel: Channel::new(admin, TIERED_STORAGE), metadata_offset: 0 }
+    }
+
+    pub async fn sources(&mut self) -> Result<Vec<Source>, Failure> {
+        self.channel.call(&Request::Sources).await
+    }
+
+    /// `topic` must be one of the source's.
+    pub async fn begin(&mut self, source: &Source, topic: &str, options: Options) -> Result<Plan, Failure> {
+        let (from, generation) = (source.directory.clone(), source.topics[topic]);
+        self.plan(Request::RestoreTopic { from, topic: topic.to_owned(), generation, options }).await
+    }
+
+    pub async fn progress(&mut self, topics: &[String]) -> Result<Vec<PartitionReport>, Failure> {
+        let mut partitions = vec![];
+        for topics in topics.chunks(MAX_TOPICS_PER_REQUEST) {
+            let request =
+                Request::Progress { topics: topics.iter().cloned().collect(), metadata_offset: self.metadata_offset };
+            partitions.extend(self.plan(request).await?.partitions);
+        }
+        Ok(partitions)
+    }
+
+    /// Why some broker cannot copy these partitions, if it reports a reason.
+    pub async fn obstacle(&mut self, partitions: &[&PartitionReport]) -> Result<Option<String>, Failure> {
+        self.channel.admin.restart_time_limit();
+        let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.as_str(), it.partition)).collect();
+        let statuses = crate::tiering::status(self.channel.admin.fork(), None).await?;
+        Ok(statuses.iter().find_map(|status| {
+            let mut led = status.partitions.iter().filter(|it| wanted.contains(&(it.topic.as_str(), it.partition)));
+            let problem = led.find_map(|it| status.store_problem.as_ref().or(it.upload_problem.as_ref()))?;
+            Some(format!("broker {}: {problem}", status.broker_id))
+        }))
+    }
+
+    pub async fn groups(
+        &mut self,
+        source: &Source,
+        topics: &[String],
+        is_dry_run: bool,
+    ) -> Result<GroupsReport, Failure> {
+        self.channel.admin.restart_time_limit();
+        let (from, generations) = (source.directory.clone(), topics.iter().map(|topic| source.topics[topic]).collect());
+        let request = Request::RestoreGroups { from, generations, metadata_offset: self.metadata_offset, is_dry_run };
+        let is_open = |result: &Result<usize, Failure>| result.as_ref().is_err_and(|failure| failure.is_retriable);
+        let mut all = GroupsReport::default();
+        loop {
+            let (reports, failure) = self.channel.call_all::<GroupsReport>(&request, Duration::MAX).await?;
+            let is_answered = !reports.is_empty();
+            for mut report in reports {
+                report.groups.retain(|group, _| all.groups.get(group).is_none_or(is_open));
+                all.groups.extend(report.groups);
+                all.problems.extend(report.problems);
+            }
+            if is_answered && !all.groups.values().any(is_open) {
+                return Ok(all);
+            }
+            self.channel
+                .back_off(failure.unwrap_or_else(|| Failure::retriable("some groups have no coordinator")))
+                .await?;
+        }
+    }
+
+    async fn plan(&mut self, request: Request) -> Result<Plan, Failure> {
+        let plan: Plan = self.channel.call(&request).await?;
+        self.metadata_offset = self.metadata_offset.max(plan.metadata_offset);
+        Ok(plan)
+    }
+}

@@ -1,0 +1,112 @@
+//! Creating, configuring, deleting and redriving queues. They are reset as other groups are.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use serde::Deserialize;
+use serde_json::json;
+use vltava_admin::place::Place;
+use vltava_admin::queues::redrive::{self, Counts, Redriven, Request};
+use vltava_admin::queues::{self, Settings};
+
+use crate::api::{Long, Named, Reply, done};
+use crate::jobs::Kind;
+use crate::sessions::User;
+use crate::{Error, Shared};
+
+#[derive(Deserialize)]
+pub struct NewQueue {
+    name: String,
+    topics: Vec<String>,
+    #[serde(flatten)]
+    start: Start,
+    #[serde(with = "SettingsForm")]
+    settings: Settings,
+}
+
+#[derive(Deserialize)]
+pub struct NewSettings {
+    name: String,
+    #[serde(with = "SettingsForm")]
+    settings: Settings,
+}
+
+#[derive(Deserialize)]
+pub struct Redrive {
+    name: String,
+    dry_run: bool,
+    dead_letter_topic: Option<String>,
+    #[serde(default)]
+    skip: Vec<(i32, Long)>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(tag = "to", content = "value", rename_all = "lowercase")]
+enum Start {
+    Earliest,
+    Latest,
+    Offset(Long),
+    Time(Long),
+}
+
+#[derive(Deserialize)]
+#[serde(remote = "Settings")]
+struct SettingsForm {
+    delivery_limit: Option<i32>,
+    lock_ms: Option<i32>,
+    backoff_ms: Option<i32>,
+    max_backoff_ms: Option<i32>,
+    dead_letter_topic: Option<String>,
+    #[serde(default)]
+    no_dead_letters: bool,
+    #[serde(default)]
+    configs: Vec<(String, String)>,
+}
+
+pub async fn create(User { cluster, .. }: User, Json(new): Json<NewQueue>) -> Reply {
+    let from = match new.start {
+        Start::Earliest => Place::EARLIEST,
+        Start::Latest => Place::LATEST,
+        Start::Offset(Long(offset)) => Place::Offset(offset),
+        Start::Time(Long(time)) => Place::Time(time.max(0)),
+    };
+    let mut notices = Vec::<String>::new();
+    queues::create(&mut cluster.admin().await?, &new.name, &new.topics, from, new.settings, &mut notices).await?;
+    Ok(Json(json!({ "notices": notices })))
+}
+
+pub async fn configure(User { cluster, .. }: User, Json(new): Json<NewSettings>) -> Reply {
+    let mut notices = Vec::<String>::new();
+    queues::configure(&mut cluster.admin().await?, &new.name, new.settings, &mut notices).await?;
+    Ok(Json(json!({ "notices": notices })))
+}
+
+pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named>) -> Reply {
+    let mut causes = Vec::<String>::new();
+    let deleted = queues::delete(&mut cluster.admin().await?, &name, &mut causes).await.map_err(Error::from);
+    deleted.map_err(|error| Error::new(error.status, causes.pop().unwrap_or(error.message)))?;
+    done()
+}
+
+/// A run that fails has a result too, because it may have sent some dead letters.
+pub async fn redrive(user: User, State(shared): State<Arc<Shared>>, Json(wanted): Json<Redrive>) -> Reply {
+    let Redrive { name, dry_run, dead_letter_topic, skip } = wanted;
+    let skip = skip.into_iter().map(|(partition, Long(offset))| (partition, offset)).collect();
+    let request = Request { queue: name.clone(), dry_run, dead_letter_topic, skip };
+    let (mut admin, clients) = (user.cluster.admin().await?, user.cluster.clients());
+    // A user without rights on the queue gets no job.
+    queues::settings(&mut admin, &name).await?;
+    let kind = if dry_run { Kind::RedrivePreview } else { Kind::Redrive };
+    let started = shared.jobs.start(&user, kind, &name, |_| async move {
+        let mut notices = Vec::<String>::new();
+        let Redriven { counts, outcome } =
+            redrive::run(admin, &clients, &request, std::future::pending(), &mut notices).await;
+        let rows = counts.into_iter().map(|(source, Counts { sent, duplicates, skipped, failed })| {
+            json!({ "source": source, "sent": sent, "duplicates": duplicates, "skipped": skipped, "failed": failed })
+        });
+        let failure = outcome.err().map(|error| format!("{error:#}"));
+        Ok(json!({ "partitions": rows.collect::<Vec<_>>(), "notices": notices, "failure": failure }))
+    });
+    started.map(Json)
+}

@@ -1,0 +1,132 @@
+//! Tells the doctor what only this node knows: its present problems, and the errors that it has logged.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use vltava_admin::reports::{Problem, Report};
+use vltava_admin::rpc::{Failure, to_json};
+use vltava_broker::replica_manager::ReplicaManager;
+use vltava_host::clock;
+use vltava_metadata::ClusterImage;
+use vltava_peer::reports::ReportsHandler;
+use vltava_storage::PartitionName;
+use vltava_types::{IncarnationId, TopicPartition};
+
+use super::logged_errors::{self, Conditions, ReplicaState};
+use super::view::NodeView;
+
+pub(super) struct Reporter {
+    incarnation_id: IncarnationId,
+    /// Weak, because the view holds the broker, which holds the reporter.
+    view: OnceLock<Weak<NodeView>>,
+}
+
+impl Reporter {
+    pub fn new(incarnation_id: IncarnationId) -> Arc<Self> {
+        Arc::new(Self { incarnation_id, view: OnceLock::new() })
+    }
+
+    /// Reports on the node until the result is dropped.
+    pub fn observe(&self, view: NodeView) -> Arc<NodeView> {
+        let view = Arc::new(view);
+        self.view.get_or_init(|| Arc::downgrade(&view));
+        view
+    }
+
+    fn describe(&self, view: &NodeView) -> Report {
+        let image = view.quorum.images().borrow().clone();
+        let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
+        let mut problems = replicas.map(broker_problems).unwrap_or_default();
+        if view.is_quorum_lost() {
+            let fix =
+                "Start the stopped voters, or check the network between this node and their controller listeners.";
+            problems.push(Problem::warning("has no contact with a majority of the voters", fix));
+        }
+        problems.extend(errors(view, &image));
+        Report {
+            node_id: view.node_id.value(),
+            incarnation_id: self.incarnation_id.to_string(),
+            registered_incarnations: image.brokers.values().map(|it| it.incarnation_id.to_string()).collect(),
+            now_ms: clock::now().value(),
+            unready: view.health().problem,
+            problems,
+        }
+    }
+}
+
+impl ReportsHandler for Reporter {
+    fn report(&self) -> Bytes {
+        let report = self.view.get().and_then(Weak::upgrade).map(|view| self.describe(&view));
+        to_json(&report.ok_or_else(|| Failure::retriable("the node is starting or stopping")))
+    }
+}
+
+impl NodeView {
+    /// What the doctor would list for this node, beyond [`NodeView::health`]. Logged errors are only mentioned, because
+    /// the HTTP listener has no login.
+    #[must_use]
+    pub fn findings(&self) -> Vec<String> {
+        let image = self.quorum.images().borrow().clone();
+        let mut problems = self.broker.as_ref().map(|it| broker_problems(&it.broker.replicas)).unwrap_or_default();
+        if !errors(self, &image).is_empty() {
+            problems.push(Problem::warning("has logged errors", "`vltava doctor` lists them."));
+        }
+        problems.iter().map(|problem| format!("node {} {}. {}", self.node_id, problem.text, problem.fix)).collect()
+    }
+}
+
+fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
+    let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
+    let conditions = Conditions {
+        has_uncleanable_log: replicas.is_some_and(|it| it.cleaner_status().uncleanable_partitions > 0),
+        has_full_disk: replicas.is_some_and(|it| !it.full_replicas().is_empty()),
+    };
+    let state = |name: &str| replica_state(view, image, name).unwrap_or(ReplicaState::NotHosted);
+    logged_errors::problems(Instant::now(), conditions, state)
+}
+
+fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
+    let mut problems = vec![];
+    let mut corrupt = replicas.partitions().into_iter().filter(|partition| partition.is_last_copy());
+    if let Some(first) = corrupt.next() {
+        let others = match corrupt.count() {
+            0 => String::new(),
+            count => format!(" and of {count} more"),
+        };
+        problems.push(Problem::critical(
+            format!("has corrupt records in the only copy of {}{others}", first.name()),
+            "Start any other replica, restore the log from a backup, or run `vltava kafka-delete-records`, which \
+             DELETES all records up to the offset that you give. A sole replica then needs a restart. See \
+             docs/operate/disks.md#corrupt-data.",
+        ));
+    }
+    if replicas.slow_log_dirs() > 0 {
+        problems.push(Problem::warning(
+            "has a log directory that flushes much more slowly than other brokers'",
+            "Check or replace the disk. The node's log names the directory.",
+        ));
+    }
+    if replicas.clock().is_unchecked() {
+        problems.push(Problem::warning(
+            "cannot read another node's clock, so it deletes nothing by age",
+            "Start another node, or remove retired brokers with `vltava kafka-cluster unregister`.",
+        ));
+    }
+    problems
+}
+
+/// `None` unless the partition is assigned to this broker.
+fn replica_state(view: &NodeView, image: &ClusterImage, name: &str) -> Option<ReplicaState> {
+    let PartitionName { topic, partition } = name.parse().ok()?;
+    let topic_id = image.topic_id(&topic)?;
+    let isr = &image.partition(topic_id, partition).filter(|it| it.replicas.contains(&view.node_id))?.isr;
+    let replica = view.broker.as_ref()?.broker.replicas.partition(TopicPartition { topic_id, partition });
+    Some(if replica.is_none_or(|replica| !replica.is_online() || replica.is_last_copy()) {
+        ReplicaState::Broken
+    } else if isr.len() > 1 && isr.contains(&view.node_id) {
+        ReplicaState::Replicated
+    } else {
+        ReplicaState::Alone
+    })
+}

@@ -1,0 +1,98 @@
+"""The console and the command line agree on the lag and the resets of every kind of group."""
+
+import json
+import struct
+import subprocess
+
+import pytest
+from confluent_kafka import Producer
+from playwright.sync_api import expect
+
+from console.pages import actions, commit, create_topic, produce, request, visit, watermarks
+from harness import wire
+from harness.processes import binary, wait_for
+
+JOIN_GROUP, SYNC_GROUP = 11, 14
+
+
+def vltava(broker, line):
+    command = [binary(), *line.split(), "--bootstrap-server", broker.address, "--timeout", "60", "--output", "json"]
+    return json.loads(subprocess.run(command, check=True, timeout=120, stdout=subprocess.PIPE).stdout or "[]")
+
+
+def api(broker, path, body=None):
+    status, text = request(broker, f"/api/{path}", body)
+    assert status == 200, text
+    return json.loads(text)
+
+
+def wait_for_lag(broker, name, lag):
+    """The group and its topic have the same name."""
+    def lags():
+        rows = [*api(broker, f"groups?q={name}")["groups"], *api(broker, f"topics/lag?names={name}")["groups"],
+                api(broker, f"group?name={name}"), *vltava(broker, f"groups describe {name}")]
+        return [str(row["lag"]) for row in rows]
+
+    wait_for(f"a lag of {lag} in every view", lambda: lags() == [str(lag)] * 4, 60)
+
+
+@pytest.mark.parametrize("kind", ["classic", "share"])
+def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
+    name = f"kind-{kind}"
+    create_topic(cluster, name)
+    produce(cluster, name, ({"value": "x", "timestamp": 1_700_000_000_000 + index} for index in range(10)))
+    if kind == "share":
+        vltava(broker, f"queues create {name} --topic {name} --from 4 --no-dead-letters")
+    else:
+        commit(cluster, name, name, [4])
+    wait_for_lag(broker, name, 6)
+    assert [group["kind"] for group in api(broker, f"topics/lag?names={name}")["groups"]] == [kind]
+    for to, value, place, new in [("earliest", None, "earliest", 0), ("offset", "99", "99", 10),
+                                  ("time", "1700000000007", "@1700000000007", 7),
+                                  ("time", "1700000000010", "@1700000000010", 10)]:
+        [previewed] = api(broker, "group/preview", {"name": name, "to": to, "value": value})["partitions"]
+        [planned] = vltava(broker, f"groups reset {name} --to {place}")
+        assert (previewed["old"], previewed["new"]) == ("4", str(new))
+        assert (planned["old_offset"], planned["new_offset"]) == (4, new)
+    api(broker, "group/reset", {"name": name, "offsets": [[name, 0, "7"]]})
+    wait_for_lag(broker, name, 3)
+    vltava(broker, f"groups reset {name} --to 2 --execute")
+    wait_for_lag(broker, name, 8)
+    missing = request(broker, "/api/group/preview", {"name": name, "topic": "kind-absent", "to": "latest"})
+    assert missing == (404, "no such topic or partition")
+
+
+def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
+    name = "kind-marker"
+    create_topic(cluster, name)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(name, "x")
+    producer.commit_transaction(60)
+    wait_for("the marker", lambda: watermarks(cluster, name, 1) == [(0, 2)], 60)
+    for offset, lag in [(0, 2), (1, 0), (9, 0)]:
+        commit(cluster, name, name, [offset])
+        wait_for_lag(broker, name, lag)
+
+
+def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, cluster, broker):
+    name, text, number = "kind-connect", wire.string, struct.Struct(">i").pack
+    # Makes sure that the group's coordinator is loaded.
+    create_topic(cluster, name)
+    vltava(broker, f"groups reset {name} --topic {name} --to earliest")
+    with wire.Connection(broker.port, timeout=60) as connection:
+        protocols = text("connect") + number(1) + text("sessioned") + number(0)
+        joined = connection.call(JOIN_GROUP, 0, text(name) + number(600_000) + text("") + protocols)
+        assert joined.int16() == 0
+        generation, _, member = joined.int32(), joined.string(), text(joined.string())
+        like_a_consumers = bytes(2) + number(1) + text(name) + number(1) + number(0) + number(-1)
+        assignments = number(1) + member + number(len(like_a_consumers)) + like_a_consumers
+        assert connection.call(SYNC_GROUP, 0, text(name) + number(generation) + member + assignments).int16() == 0
+    [listed] = api(broker, f"groups?q={name}")["groups"]
+    assert (listed["kind"], listed["has_offsets"], listed["lag"]) == ("connect", False, None)
+    assert api(broker, f"group?name={name}")["partitions"] == vltava(broker, f"groups describe {name}") == []
+    assert [member["partitions"] for member in vltava(broker, f"groups members {name}")] == [[]]
+    visit(page, broker, f"group?name={name}")
+    expect(actions(page)).to_have_text(["Delete group"])
+    expect(page.locator(".tile .label")).to_have_text(["State", "Members"])

@@ -1,0 +1,40 @@
+"""The pages offer no change that the broker always refuses."""
+
+import json
+
+from playwright.sync_api import expect
+
+from console.pages import actions, click, commit, create_topic, request, visit
+
+
+def test_the_buttons_depend_on_the_topic(page, cluster, broker):
+    create_topic(cluster, "offered")
+    create_topic(cluster, "offered-compacted", configs={"cleanup.policy": "compact"})
+    commit(cluster, "offered", "offered", [0])
+    visit(page, broker, "topic?name=offered")
+    expect(actions(page)).to_have_text(["Delete topic", "Purge records", "Produce record"])
+    visit(page, broker, "topic?name=offered-compacted")
+    expect(actions(page)).to_have_text(["Delete topic", "Produce record"])
+    click(page, "Produce record")
+    expect(page.locator("input[name=key]:invalid")).to_be_visible()
+    internal = json.loads(request(broker, "/api/topic/offers?name=__consumer_offsets")[1])
+    assert not any(internal[change] for change in ("produce", "purge", "add_partitions", "delete"))
+
+
+def test_the_buttons_depend_on_the_brokers_settings(page, make_cluster):
+    cluster = make_cluster(delete_topic_enable="false").start()
+    [broker] = cluster.brokers
+    create_topic(cluster, "kept")
+    visit(page, broker, "topic?name=kept")
+    expect(actions(page)).to_have_text(["Purge records", "Produce record"])
+    visit(page, broker, "security")
+    expect(page.get_by_role("alert")).to_contain_text("No Authorizer")
+    expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+    visit(page, broker, "broker?id=1")
+    expect(page.get_by_role("button", name="Edit log.retention.bytes")).to_be_visible()
+    for config in ("node.id", "listeners"):
+        expect(page.get_by_role("button", name=f"Edit {config}", exact=True)).to_have_count(0)
+        status, text = request(broker, "/api/broker/configs", {"id": 1, "config": config, "value": "1"})
+        assert status == 400 and "Cannot update" in text, text
+    click(page, "Edit unclean.leader.election.enable")
+    expect(page.get_by_role("dialog").get_by_role("option")).to_have_text(["All brokers"])

@@ -1,0 +1,48 @@
+"""Waits until `vltava doctor` names a fault, and until the finding has cleared.
+
+Patterns are regular expressions, searched for in lines of the form `severity check: problem`.
+"""
+
+import json
+import re
+import subprocess
+from collections.abc import Callable
+
+from .processes import Cluster, binary, wait_for
+
+#: Every finding but those about the layout of a test's cluster, or about this machine's disk.
+ANY_FAULT = r"^(?!.*(is nearly full|is the only voter|the quorum has \d+ voters|only one replica))"
+
+
+def findings(bootstrap: str) -> list[str]:
+    command = [str(binary()), "doctor", "--bootstrap-server", bootstrap, "--output", "json", "--timeout", "6"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert done.stdout, done
+    return [f"{row['severity']} {row['check']}: {row['problem']}" for row in json.loads(done.stdout)]
+
+
+def wait_named(cluster: Cluster, *patterns: str) -> None:
+    """Until one run has a finding for each pattern. The fault must last that long."""
+    _wait(cluster, f"name {patterns}", lambda found: all(_matches(pattern, found) for pattern in patterns))
+
+
+def wait_cleared(cluster: Cluster, pattern: str = ANY_FAULT) -> None:
+    """Until every check runs, and no finding matches."""
+    _wait(cluster, f"clear {pattern}", lambda found: not _matches(f"^unknown|{pattern}", found))
+
+
+def _matches(pattern: str, found: list[str]) -> bool:
+    return any(re.search(pattern, line) for line in found)
+
+
+def _wait(cluster: Cluster, what: str, is_expected: Callable[[list[str]], bool]) -> None:
+    found: list[str] = []
+
+    def attempt() -> bool:
+        found[:] = findings(cluster.bootstrap)
+        return is_expected(found)
+
+    try:
+        wait_for(f"the doctor to {what}", attempt, timeout=90, interval=0.2)
+    except AssertionError as error:
+        raise AssertionError("\n".join([f"{error}; it last found:", *found])) from None
