@@ -19,16 +19,28 @@ pub fn add_routes(routes: Routes) -> Routes {
     routes.with(ClockServer::new(Service))
 }
 
-/// The node's wall clock. For a release without the service, it is rounded down to the second.
-pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<TimestampMs, CallError> {
+/// A node's wall clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClockReading {
+    pub time: TimestampMs,
+    /// The node's release lacks the service, so this is HTTP's `Date` header. It is rounded down to the second, and
+    /// stands still after the clock is set back, because the server caches it.
+    pub is_cached: bool,
+}
+
+pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<ClockReading, CallError> {
     let mut client = ClockClient::new(connect(endpoint, Plane::Control));
+    let reading = |time, is_cached| ClockReading { time: TimestampMs(time), is_cached };
     let call = |request| async move {
         match client.read(request).await {
-            Err(status) if status.code() == Code::Unimplemented => date_of(&status).map(Response::new).ok_or(status),
-            answer => answer.map(|response| response.map(|response| response.timestamp_ms)),
+            Err(status) if status.code() == Code::Unimplemented => {
+                date_of(&status).map(|date| Response::new(reading(date, true))).ok_or(status)
+            }
+            answer => answer.map(|response| response.map(|response| reading(response.timestamp_ms, false))),
         }
     };
-    unary(deadline, ReadRequest {}, call).await.map(TimestampMs)
+    unary(deadline, ReadRequest {}, call).await
 }
 
 /// HTTP's `Date` header, which every release sends.

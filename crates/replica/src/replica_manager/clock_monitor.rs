@@ -27,6 +27,8 @@ pub(super) struct ClockMonitor {
     broker: Arc<LocalBroker>,
     clock: Arc<ClusterClock>,
     readings: BTreeMap<BrokerId, Reading>,
+    /// The last answer of each node whose release sends a cached time.
+    cached: BTreeMap<BrokerId, Reading>,
     /// See [`OtherClocks::valid_until_ms`].
     valid_until_ms: i64,
     /// The last offsets that were published. They outlast their readings.
@@ -37,9 +39,18 @@ pub(super) struct ClockMonitor {
     first_comparison: Option<oneshot::Sender<()>>,
 }
 
+#[derive(Clone, Copy)]
 struct Reading {
     at_ms: i64,
     offset_ms: i64,
+}
+
+impl Reading {
+    /// Whether the clock has advanced since `earlier`, by about the time that has passed.
+    fn continues(self, earlier: Self) -> bool {
+        let drift_ms = self.offset_ms.saturating_sub(earlier.offset_ms);
+        earlier.at_ms - self.at_ms < drift_ms && drift_ms.saturating_abs() <= TOLERANCE_MS
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,6 +67,7 @@ impl ClockMonitor {
             broker: Arc::clone(broker),
             clock: Arc::clone(clock),
             readings: BTreeMap::new(),
+            cached: BTreeMap::new(),
             valid_until_ms: i64::MIN,
             offsets_ms: vec![],
             state: State::Right,
@@ -96,6 +108,7 @@ impl ClockMonitor {
     async fn read_clocks(&mut self, nodes: &BTreeMap<BrokerId, Endpoint>) {
         let began_ms = self.clock.monotonic_ms();
         self.readings.retain(|id, reading| nodes.contains_key(id) && began_ms - reading.at_ms < MAX_READING_AGE_MS);
+        self.cached.retain(|id, _| nodes.contains_key(id));
         self.publish();
         let mut answers = FuturesUnordered::new();
         for (id, endpoint) in nodes {
@@ -105,9 +118,14 @@ impl ClockMonitor {
             let at_ms = self.clock.monotonic_ms();
             // A process that was paused can get an old answer before it notices the timeout.
             let is_recent = Duration::from_millis(at_ms.abs_diff(began_ms)) <= TIMEOUT;
-            if let (true, Ok(time)) = (is_recent, answer) {
-                let offset_ms = time.value().saturating_sub(at_ms);
-                self.readings.insert(id, Reading { at_ms, offset_ms });
+            if let (true, Ok(answer)) = (is_recent, answer) {
+                let reading = Reading { at_ms, offset_ms: answer.time.value().saturating_sub(at_ms) };
+                if answer.is_cached && !self.cached.insert(id, reading).is_some_and(|last| reading.continues(last)) {
+                    self.readings.remove(&id);
+                    self.publish();
+                    continue;
+                }
+                self.readings.insert(id, reading);
                 self.valid_until_ms = at_ms + MAX_READING_AGE_MS;
                 self.publish();
                 if self.clock.read().skew_ms.saturating_abs() <= TOLERANCE_MS {
@@ -161,6 +179,26 @@ impl ClockMonitor {
             State::Unconfirmed => {
                 tracing::warn!("no other node has reported its clock; nothing expires until one does")
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cached_time_counts_only_while_it_advances() {
+        let reading = |at_ms, time_ms: i64| Reading { at_ms, offset_ms: time_ms - at_ms };
+        for (at_ms, time_ms, continues) in [
+            (1_100, 501_000, true),
+            (10_000, 509_000, true),
+            (1_100, 500_000, false),
+            // Each of the server's threads has its own cache.
+            (10_000, 501_000, false),
+            (1_100, 900_000, false),
+        ] {
+            assert_eq!(reading(at_ms, time_ms).continues(reading(0, 500_000)), continues, "{at_ms} {time_ms}");
         }
     }
 }
