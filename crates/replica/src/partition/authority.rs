@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use vltava_metadata::ClusterImage;
 use vltava_replication::{LeaderState, PROMISE_MS};
-use vltava_types::{BrokerId, LeaderEpoch, mutation};
+use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, TopicPartition, mutation};
 
 use super::{Partition, PartitionContext, Role, State};
 
@@ -21,13 +21,39 @@ pub(super) struct Successors {
 
 /// The promises that this broker has given, oldest first.
 #[derive(Default)]
-pub(super) struct GivenPromises(Mutex<VecDeque<GivenPromise>>);
+pub(crate) struct GivenPromises(Mutex<VecDeque<GivenPromise>>);
 
 struct GivenPromise {
     /// It covers the partitions that this broker leads in this image. `None` stands for the promises of the previous
     /// process, which may cover anything.
     subject: Option<(BrokerId, Arc<ClusterImage>)>,
     end_ms: i64,
+}
+
+impl GivenPromises {
+    /// Ends the promises that `leader` no longer uses, because it has seen the image at `known`. It serves only what it
+    /// leads there, and the last promise up to that image covers all of it.
+    pub(crate) fn release(&self, leader: BrokerId, known: MetadataOffset) {
+        let mut given = self.0.lock();
+        let offsets = given.iter().filter_map(|promise| promise.offset_for(leader));
+        let Some(last_seen) = offsets.filter(|offset| *offset <= known).max() else { return };
+        given.retain(|promise| promise.offset_for(leader).is_none_or(|offset| last_seen <= offset));
+    }
+}
+
+impl GivenPromise {
+    /// The offset of its image, if it was given to `leader` by this process.
+    fn offset_for(&self, leader: BrokerId) -> Option<MetadataOffset> {
+        self.subject.as_ref().filter(|(broker, _)| *broker == leader).map(|(_, image)| image.offset)
+    }
+
+    /// Whether `former_leader` may serve the partition under this promise.
+    fn covers(&self, id: TopicPartition, former_leader: BrokerId) -> bool {
+        self.subject.as_ref().is_none_or(|(broker, image)| {
+            let leader = image.partition(id.topic_id, id.partition).and_then(|partition| partition.leader);
+            *broker == former_leader && leader == Some(former_leader)
+        })
+    }
 }
 
 impl PartitionContext {
@@ -84,17 +110,20 @@ impl Partition {
         if mutation::is_off("promise-wait") {
             return;
         }
-        for GivenPromise { subject, end_ms } in self.context.given_promises.0.lock().iter() {
-            match subject {
-                None => leader.successors(true).into_iter().for_each(|replica| leader.keep_promise(replica, *end_ms)),
-                Some((broker, image)) => {
-                    let partition = image.partition(self.id.topic_id, self.id.partition);
-                    if partition.is_some_and(|partition| partition.leader == Some(*broker)) {
-                        leader.keep_promise(*broker, *end_ms);
-                    }
-                }
+        for promise in self.context.given_promises.0.lock().iter() {
+            let end_ms = promise.end_ms;
+            match promise.subject {
+                None => leader.successors(true).into_iter().for_each(|replica| leader.keep_promise(replica, end_ms)),
+                Some((broker, _)) if promise.covers(self.id, broker) => leader.keep_promise(broker, end_ms),
+                Some(_) => {}
             }
         }
+    }
+
+    /// Frees a leader from the promises that [`GivenPromises::release`] has ended.
+    pub(super) fn forget_released_promises(&self, leader: &mut LeaderState) {
+        let given = self.context.given_promises.0.lock();
+        leader.retain_promises(|former_leader| given.iter().any(|promise| promise.covers(self.id, former_leader)));
     }
 
     fn is_active(&self) -> bool {
@@ -107,5 +136,30 @@ impl Partition {
             context.held_promises.read().confirm(self.id, led.leader_epoch, &led.brokers, context.now_ms())
         };
         context.serves_without_session() && self.successors.lock().as_ref().is_some_and(is_promised)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promise_ends_once_its_holder_has_seen_a_later_one() {
+        let promise = |subject: Option<(i32, i64)>| {
+            let subject = subject.map(|(leader, offset)| {
+                let mut image = ClusterImage::default();
+                image.offset = MetadataOffset(offset);
+                (BrokerId(leader), Arc::new(image))
+            });
+            GivenPromise { subject, end_ms: 0 }
+        };
+        for (known, kept) in [(9, vec![10, 20, 30]), (19, vec![10, 20, 30]), (20, vec![20, 30]), (40, vec![30])] {
+            let subjects = [None, Some((1, 10)), Some((2, 10)), Some((1, 20)), Some((1, 30))];
+            let given = GivenPromises(Mutex::new(subjects.map(promise).into()));
+            given.release(BrokerId(1), MetadataOffset(known));
+            let given = given.0.into_inner();
+            let offsets: Vec<_> = given.iter().filter_map(|promise| Some(promise.offset_for(BrokerId(1))?.0)).collect();
+            assert_eq!((offsets, given.len()), (kept.clone(), kept.len() + 2), "{known}");
+        }
     }
 }

@@ -44,7 +44,7 @@ pub struct PartitionContext {
     /// [`PartitionContext::isolated`].
     pub cut_off: Mutex<Option<Arc<IsolatedBroker>>>,
     pub(crate) held_promises: RwLock<HeldPromises>,
-    pub(super) given_promises: GivenPromises,
+    pub(crate) given_promises: GivenPromises,
     /// The origin of [`PartitionContext::now_ms`].
     pub started: Instant,
     /// Notified when a replica or a disk goes offline or comes back, so that a heartbeat reports it soon.

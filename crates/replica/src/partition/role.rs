@@ -170,6 +170,9 @@ impl Partition {
         self.transition(Event::Ticked);
         if let Role::Leader(leader) = &mut state.role {
             let was_bound = leader.is_bound_by_promise();
+            if was_bound {
+                self.forget_released_promises(leader);
+            }
             let actions = leader.on_tick(now_ms);
             self.execute_leader_actions(&mut state, actions);
             if was_bound {

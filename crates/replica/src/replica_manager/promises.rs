@@ -32,6 +32,9 @@ const MAX_SLEEP: Duration = Duration::from_millis(500);
 /// Gives the promise that `request` asks for.
 pub(super) fn give(broker: &LocalBroker, context: &PartitionContext, request: &PromiseRequest) -> PromiseResponse {
     let image = context.promise(request.leader, || broker.committed_image());
+    if let Some(known) = request.known_offsets.iter().max() {
+        context.given_promises.release(request.leader, *known);
+    }
     let mut response = PromiseResponse::default();
     response.metadata_offset = image.offset;
     response.is_fenced = !image.is_live(request.leader);

@@ -18,6 +18,11 @@ impl LeaderState {
         self.promises.iter().any(|(id, _)| !has_subscribed(id))
     }
 
+    /// Ends the promises to the former leaders for which `is_kept` is false.
+    pub fn retain_promises(&mut self, is_kept: impl Fn(BrokerId) -> bool) {
+        self.promises.retain(|(former_leader, _)| is_kept(*former_leader));
+    }
+
     pub(super) fn expire_promises(&mut self, now_ms: i64) {
         self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
     }
