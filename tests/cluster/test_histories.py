@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient
 from conftest import create_topic
 from test_set_aside import FREQUENT_SWEEPS, append, export, items, last_copies
 
-from harness import damage
+from harness import damage, wire
 from harness.history import EAGER, read_all
 from harness.processes import wait_for
 
@@ -23,11 +23,11 @@ def start(make_cluster, brokers=2, **settings):
     return cluster, *cluster.brokers
 
 
-def empty(broker):
+def empty(broker, below=-1):
     admin = AdminClient({"bootstrap.servers": broker.address, **EAGER})
 
     def is_deleted():
-        (future,) = admin.delete_records([TopicPartition("t", 0, -1)]).values()
+        (future,) = admin.delete_records([TopicPartition("t", 0, below)]).values()
         return future.exception(60) is None
 
     wait_for("the deletion", is_deleted, 60)
@@ -89,6 +89,39 @@ def test_an_emptied_log_deletes_no_record_of_another_history(make_cluster, leads
         assert kept(other) >= {"a", "b", "c"}
     else:
         assert served(cluster).items() >= {1: b"a", 2: b"b", 3: b"c"}.items()
+
+
+def abandon_a_tail(make_cluster):
+    """Offsets 1 to 3 are only on the loser of an unclean election. The winner's log then ends at offset 7."""
+    cluster, loser, winner, lagging = start(make_cluster, 3, unclean_leader_election_enable="true")
+    lagging.stop()
+    winner.stop()
+    append(loser, "t", [b"a", b"b", b"c"])
+    loser.stop()
+    start_as_leader(cluster, winner)
+    append(winner, "t", [b"later"] * 6)
+    return cluster, loser, winner, lagging
+
+
+@pytest.mark.parametrize("below", [3, pytest.param(4, marks=pytest.mark.long), 6])
+def test_an_abandoned_tail_is_set_aside_although_the_winner_has_deleted_its_offsets(make_cluster, below):
+    cluster, loser, winner, lagging = abandon_a_tail(make_cluster)
+    empty(winner, below)
+    cluster.start().wait_in_sync("t")
+    winner.stop()
+    assert served(cluster) == dict.fromkeys(range(below, 7), b"later")
+    assert sorted(record["value"] for item in items(loser) for record in export(item["path"])) == ["a", "b", "c"]
+    assert not items(lagging)
+
+
+def test_an_abandoned_tail_is_set_aside_although_its_replica_was_removed(make_cluster):
+    cluster, loser, winner, lagging = abandon_a_tail(make_cluster)
+    assert cluster.ask(lambda connection: wire.reassign(connection, "t", 0, [winner.node_id])) == wire.ERRORS[0]
+    wait_for("the reassignment", lambda: cluster.topic("t")[0]["replicas"] == [winner.node_id])
+    cluster.start()
+    wait_for("the removal", lambda: not any((broker.data / "t-0").exists() for broker in (loser, lagging)))
+    assert kept(loser) >= {"a", "b", "c"}
+    assert not items(lagging)
 
 
 @pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.long)])

@@ -213,7 +213,12 @@ wire_struct! {
         last_known_eligible_replicas = Some(vec![]),
     }
 }
-wire_struct! { ElectionState { unverified_epoch, missing_below, overruled, damaged, sole_copy, handover_epoch, deleted } }
+wire_struct! {
+    ElectionState {
+        unverified_epoch, missing_below, overruled, damaged, sole_copy, handover_epoch, deleted, unreported_fork,
+        fork_points,
+    }
+}
 wire_enum! {
     ConfigResource {
         0 => Topic { 0: topic_id },
@@ -238,7 +243,7 @@ wire_struct! {
     since 3 { sequence = 0 }
     since 4 { evidence = LogEvidence::default() }
 }
-wire_struct! { LogEvidence { histories, refusals, lost, sole_copies, matches, deletions } }
+wire_struct! { LogEvidence { histories, refusals, lost, sole_copies, matches, deletions, fork_points } }
 wire_struct! { LogHistory { epochs, start_epoch, committed, deleted_below, missing_below, is_original, has_refused } }
 wire_struct! { LogEnd { partition, leader_epoch, last_epoch, log_end_offset, is_whole } }
 wire_struct! {

@@ -22,9 +22,17 @@ pub struct ElectionState {
     pub sole_copy: Option<BrokerId>,
     /// The last epoch that began with a handover. Its leader may lack earlier records that were acknowledged with acks=1.
     pub handover_epoch: LeaderEpoch,
-    /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
-    pub deleted: Option<(LeaderEpoch, Offset)>,
+    /// The last DeleteRecords, after the epoch of the leader that made it.
+    pub deleted: Option<(LeaderEpoch, LogPosition)>,
+    /// The first unverified election for which no leader has reported a fork point yet.
+    pub unreported_fork: Option<LeaderEpoch>,
+    /// The replicas that have missed unverified elections, until their logs match a leader's. Each has the lowest
+    /// position at which a winner's log ended. The partition has abandoned the replica's records beyond it.
+    pub fork_points: Vec<(BrokerId, LogPosition)>,
 }
+
+/// The epoch of a record, and the offset after it.
+pub type LogPosition = (LeaderEpoch, Offset);
 
 impl ElectionState {
     /// Whether the cluster has finalized the level at which the controller records this state.
@@ -38,10 +46,41 @@ impl ElectionState {
         image.elections.get(&partition).cloned().unwrap_or_default()
     }
 
-    /// Whether `deletion` should replace [`ElectionState::deleted`]. An epoch above the partition's is corruption.
+    /// Whether `deletion` should replace [`ElectionState::deleted`]. An epoch above the partition's is one that the
+    /// quorum has forgotten.
     #[must_use]
-    pub fn lacks_deletion(&self, partition: &PartitionImage, deletion: (LeaderEpoch, Offset)) -> bool {
+    pub fn lacks_deletion(&self, partition: &PartitionImage, deletion: (LeaderEpoch, LogPosition)) -> bool {
         partition.replicas.len() > 1 && deletion.0 <= partition.leader_epoch && self.deleted < Some(deletion)
+    }
+
+    /// The position beyond which `replica` may have records that the partition has abandoned. Until a leader has
+    /// reported it, no record of an out-of-sync replica is known to have survived.
+    #[must_use]
+    pub fn fork_point(&self, partition: &PartitionImage, replica: BrokerId) -> Option<LogPosition> {
+        if self.unreported_fork.is_some() && !partition.isr.contains(&replica) {
+            return Some((LeaderEpoch::NONE, Offset(0)));
+        }
+        self.fork_points.iter().find(|(id, _)| *id == replica).map(|(_, position)| *position)
+    }
+
+    pub(crate) fn on_unverified_election(&mut self, epoch: LeaderEpoch) {
+        self.unverified_epoch = epoch;
+        self.unreported_fork.get_or_insert(epoch);
+    }
+
+    /// Records where the leader's log ended before [`ElectionState::unreported_fork`].
+    pub(crate) fn on_fork_reported(&mut self, partition: &PartitionImage, (epoch, end): LogPosition) {
+        if self.unreported_fork.take().is_none() {
+            return;
+        }
+        for (_, earlier) in &mut self.fork_points {
+            *earlier = (earlier.0.min(epoch), earlier.1.min(end));
+        }
+        for replica in &partition.replicas {
+            if !partition.isr.contains(replica) && self.fork_point(partition, *replica).is_none() {
+                self.fork_points.push((*replica, (epoch, end)));
+            }
+        }
     }
 
     /// Whether the other replicas can stand in for a lost log. If not, the partition waits for that log to return.

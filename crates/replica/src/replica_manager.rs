@@ -380,6 +380,11 @@ impl ReplicaManager {
         self.log_ends.next_report()
     }
 
+    /// Waits, for a limited time, until the controller has recorded the partition's last DeleteRecords.
+    pub async fn wait_for_recorded_deletion(&self, partition: TopicPartition) {
+        self.log_ends.wait_for_deletion(partition).await;
+    }
+
     /// Records that the controller has answered a heartbeat that reported `partitions` as offline. The metadata up to
     /// `decided` holds everything that the controller had decided by then.
     pub fn on_offline_known(&self, partitions: &[TopicPartition], decided: MetadataOffset) {

@@ -26,6 +26,10 @@ pub struct DiscardPolicy {
     pub handover_epoch: LeaderEpoch,
     /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
     pub deleted: Option<(LeaderEpoch, Offset)>,
+    /// The last epoch and the end offset of the log that won an unverified election which this replica has missed.
+    pub fork_point: Option<(LeaderEpoch, Offset)>,
+    /// The first unverified election whose fork point the controller does not know yet.
+    pub unreported_fork: Option<LeaderEpoch>,
 }
 
 /// What must happen before a [`FollowerAction`] removes records.
@@ -67,6 +71,10 @@ impl DiscardPolicy {
             {
                 return Discard::AfterSettingAside(log_start_offset..offset.min(log_end_offset));
             }
+            // The two logs share no offset, so their epochs cannot show that they have diverged.
+            FollowerAction::RestartAt(offset) | FollowerAction::AdvanceLogStart(offset) if log_end_offset <= offset => {
+                return set_aside(self.abandoned_from(log_start_offset..log_end_offset, epochs), log_end_offset);
+            }
             _ => return Discard::Allowed,
         };
         if high_watermark <= from && !self.predates_unverified_election(from, epochs) {
@@ -80,16 +88,36 @@ impl DiscardPolicy {
 
     /// Checks the reset of a log that was not compared with the leader's, which may lack records above its high watermark.
     #[must_use]
-    pub fn check_uncompared(
+    pub fn check_uncompared(&self, leader_high_watermark: Offset, log: Range<Offset>, epochs: &EpochCache) -> Discard {
+        let lacked = Some(leader_high_watermark)
+            .filter(|from| *from < log.end && self.predates_unverified_election(*from, epochs));
+        set_aside(lacked.into_iter().chain(self.abandoned_from(log.clone(), epochs)).min(), log.end)
+    }
+
+    /// The first offset in `log` that the winner of an unverified election lacked.
+    #[must_use]
+    pub fn abandoned_from(&self, log: Range<Offset>, epochs: &EpochCache) -> Option<Offset> {
+        // A log with a later record has matched a leader's since.
+        let (last_epoch, end) =
+            self.fork_point.filter(|_| self.predates_unverified_election(log.end.plus(-1), epochs))?;
+        let later = epochs.entries().iter().find(|entry| last_epoch < entry.epoch);
+        let from = later.map_or(end, |entry| entry.start_offset.min(end));
+        Some(from.max(log.start)).filter(|from| *from < log.end)
+    }
+
+    /// For a new leader: where its `log` ended before [`DiscardPolicy::unreported_fork`]. If deletions hide that, no
+    /// earlier record is known to have survived.
+    #[must_use]
+    pub fn fork_point_to_report(
         &self,
-        leader_high_watermark: Offset,
-        log_end_offset: Offset,
+        log: Range<Offset>,
         epochs: &EpochCache,
-    ) -> Discard {
-        if leader_high_watermark < log_end_offset && self.predates_unverified_election(leader_high_watermark, epochs) {
-            return Discard::AfterSettingAside(leader_high_watermark..log_end_offset);
-        }
-        Discard::Allowed
+        start_epoch: Option<LeaderEpoch>,
+    ) -> Option<(LeaderEpoch, Offset)> {
+        let fork = self.unreported_fork?;
+        let end = epochs.entries().iter().find(|entry| fork <= entry.epoch).map_or(log.end, |entry| entry.start_offset);
+        let last_epoch = if log.start < end { epochs.epoch_of(end.plus(-1)) } else { start_epoch };
+        Some(last_epoch.filter(|epoch| *epoch < fork).map_or((LeaderEpoch::NONE, Offset(0)), |epoch| (epoch, end)))
     }
 
     /// The offset at which the log should start, if it still has the last deleted record. Its epoch proves that the
@@ -107,6 +135,10 @@ impl DiscardPolicy {
     }
 }
 
+fn set_aside(from: Option<Offset>, log_end_offset: Offset) -> Discard {
+    from.map_or(Discard::Allowed, |from| Discard::AfterSettingAside(from..log_end_offset))
+}
+
 #[cfg(test)]
 mod tests {
     use super::Discard::{AfterSettingAside, Allowed, Refused};
@@ -121,6 +153,8 @@ mod tests {
         is_overruled: false,
         handover_epoch: LeaderEpoch(0),
         deleted: None,
+        fork_point: None,
+        unreported_fork: None,
     };
 
     /// The log has offsets 10 to 29 of epoch 3, and its high watermark is 20.
@@ -175,6 +209,49 @@ mod tests {
         let tail = AfterSettingAside(Offset(15)..Offset(30));
         assert_eq!(check(VERIFIED, TruncateTo(Offset(15)), 16), tail);
         assert_eq!(check(DiscardPolicy { is_overruled: true, ..VERIFIED }, TruncateTo(Offset(15)), 15), tail);
+    }
+
+    #[test]
+    fn an_abandoned_tail_is_not_taken_for_deleted() {
+        let forked = |unverified_epoch, last_epoch, end| DiscardPolicy {
+            unverified_epoch: LeaderEpoch(unverified_epoch),
+            fork_point: Some((LeaderEpoch(last_epoch), Offset(end))),
+            ..VERIFIED
+        };
+        let tail = |from| AfterSettingAside(Offset(from)..Offset(30));
+        for (policy, expected) in [
+            (forked(4, 3, 15), tail(15)),
+            (forked(4, 3, 5), tail(10)),
+            // The winner had a longer tail of an older epoch.
+            (forked(4, 2, 35), tail(10)),
+            // This log only lags.
+            (forked(4, 3, 30), Allowed),
+            // It has followed the winner.
+            (forked(3, 2, 5), Allowed),
+        ] {
+            for action in [RestartAt(Offset(40)), RestartAt(Offset(30)), AdvanceLogStart(Offset(30))] {
+                assert_eq!(check(policy, action, 50), expected, "{policy:?} {action:?}");
+            }
+            assert_eq!(policy.check_uncompared(Offset(50), Offset(10)..Offset(30), &log().1), expected);
+            assert_eq!(check(policy, AdvanceLogStart(Offset(29)), 50), Allowed, "the logs match at offset 29");
+        }
+    }
+
+    #[test]
+    fn a_leader_reports_where_its_log_ended_before_the_election() {
+        let entry = |(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
+        for (start, entries, start_epoch, expected) in [
+            (10, vec![(3, 10)], None, (3, 30)),
+            (10, vec![(3, 10), (5, 20), (6, 25)], None, (3, 20)),
+            (30, vec![(3, 30)], Some(3), (3, 30)),
+            (30, vec![(5, 30)], Some(5), (-1, 0)),
+            (25, vec![(5, 25)], None, (-1, 0)),
+        ] {
+            let policy = DiscardPolicy { unreported_fork: Some(LeaderEpoch(5)), ..VERIFIED };
+            let epochs = EpochCache::from_entries(entries.into_iter().map(entry));
+            let found = policy.fork_point_to_report(Offset(start)..Offset(30), &epochs, start_epoch.map(LeaderEpoch));
+            assert_eq!(found, Some((LeaderEpoch(expected.0), Offset(expected.1))), "{epochs:?}");
+        }
     }
 
     #[test]

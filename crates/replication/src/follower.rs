@@ -251,7 +251,8 @@ impl FollowerState {
         self.check_invariants();
     }
 
-    fn check_epoch(&self, found: LeaderEpoch) -> Result<(), LeaderMessageError> {
+    /// Fails for a message of another leader epoch.
+    pub fn check_epoch(&self, found: LeaderEpoch) -> Result<(), LeaderMessageError> {
         if found == self.leader_epoch || mutation::is_off("follower-epoch-check") {
             return Ok(());
         }

@@ -87,7 +87,11 @@ async fn delete(
         Box::pin(context.broker.remote.wait_for_followers(id)).await;
         Ok(low_watermark)
     };
-    tokio::time::timeout_at(deadline, replicated).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+    let low_watermark =
+        tokio::time::timeout_at(deadline, replicated).await.unwrap_or(Err(ErrorCode::RequestTimedOut))?;
+    // The metadata log restores a deletion if a leader loses its checkpoint.
+    let _ = tokio::time::timeout_at(deadline, Box::pin(context.broker.replicas.wait_for_recorded_deletion(id))).await;
+    Ok(low_watermark)
 }
 
 /// Waits until no replica that could become leader can serve a record below `target` again.

@@ -155,7 +155,7 @@ fn handle_failed_logs(draft: &mut Draft<'_>, request: &Heartbeat) {
     }
 }
 
-/// Acts on the broker's sole copies, deletions, lost logs and refused truncations.
+/// Acts on the broker's sole copies, deletions, fork points, lost logs and refused truncations.
 fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     if !ElectionState::is_recorded(&draft.image) {
         return;
@@ -177,6 +177,12 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
             draft.apply(update);
         }
     }
+    for &(id, (leader_epoch, position)) in &evidence.fork_points {
+        if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch) {
+            update.state.on_fork_reported(&update.target, position);
+            draft.apply(update);
+        }
+    }
     for &id in &evidence.lost {
         if let Some(mut update) = begin(draft, id).filter(|update| update.state.is_replaceable(&update.target)) {
             update.on_log_lost(broker_id);
@@ -186,6 +192,7 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     for &(id, leader_epoch) in &evidence.matches {
         if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch) {
             update.state.overruled.retain(|replica| *replica != broker_id);
+            update.state.fork_points.retain(|(replica, _)| *replica != broker_id);
             draft.apply(update);
         }
     }

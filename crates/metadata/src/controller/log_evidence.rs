@@ -3,6 +3,7 @@
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::LogEnd;
+use crate::elections::LogPosition;
 
 /// The part of a heartbeat that protects intact replicas from a damaged one. Each list has at most
 /// [`LogEnd::MAX_IN_HEARTBEAT`] entries.
@@ -17,10 +18,12 @@ pub struct LogEvidence {
     pub lost: Vec<TopicPartition>,
     /// The replicas that have committed records which no other replica has.
     pub sole_copies: Vec<TopicPartition>,
-    /// The overruled replicas whose log now matches that of the leader of this epoch.
+    /// The replicas that are overruled or have a fork point, and whose log now matches that of the leader of this epoch.
     pub matches: Vec<(TopicPartition, LeaderEpoch)>,
     /// The deletions that this broker has made as a leader. See [`crate::ElectionState::deleted`].
-    pub deletions: Vec<(TopicPartition, (LeaderEpoch, Offset))>,
+    pub deletions: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
+    /// Where the log of the leader of this epoch ended before [`crate::ElectionState::unreported_fork`].
+    pub fork_points: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
 }
 
 /// What an election needs to know about a log besides its [`LogEnd`].

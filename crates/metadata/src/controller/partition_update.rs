@@ -201,7 +201,7 @@ impl PartitionUpdate {
         let leader = comparison.best_available().filter(|_| may_be_unclean)?;
         // The new leader may lack committed records, so the other replicas' eligibility ends.
         comparison.record(leader, leader_epoch, state);
-        state.unverified_epoch = leader_epoch;
+        state.on_unverified_election(leader_epoch);
         state.overruled.clone_from(&target.replicas);
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
@@ -228,7 +228,7 @@ impl PartitionUpdate {
         // The upper half is left to ordinary elections.
         let has_room = target.leader_epoch.value() < i32::MAX / 2;
         let Some(margin) = margin.filter(|_| has_changed && has_room && target.leader.is_some()) else { return false };
-        self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
+        self.state.on_unverified_election(LeaderEpoch(target.leader_epoch.value() + margin));
         true
     }
 
@@ -243,8 +243,14 @@ impl PartitionUpdate {
         if out_of_sync().next().is_none() && state.unverified_epoch < target.leader_epoch {
             state.missing_below = Offset(0);
         }
+        // A removed replica keeps its fork point, because its broker may return with the log.
+        state.fork_points.retain(|(replica, _)| target.leader != Some(*replica));
         if target.replicas.len() == 1 {
+            let ElectionState { unverified_epoch, fork_points, .. } = state;
             state = ElectionState::default();
+            if !fork_points.is_empty() {
+                (state.unverified_epoch, state.fork_points) = (unverified_epoch, fork_points);
+            }
         }
         let has_changed = ElectionState::is_recorded(image) && state != ElectionState::of(image, self.partition);
         has_changed.then_some(MetadataRecord::ElectionState { partition: self.partition, state })

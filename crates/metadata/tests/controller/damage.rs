@@ -92,6 +92,38 @@ fn a_refused_truncation_elects_the_better_log() {
 }
 
 #[test]
+fn an_absent_replica_keeps_the_lowest_fork_point_until_its_log_matches() {
+    let fork_points = |world: &World| {
+        let (_, partition) = world.image.partitions().next().expect("a partition");
+        [1, 2, 3].map(|id| state(world).fork_point(partition, BrokerId(id)).map(|(epoch, end)| (epoch.0, end.0)))
+    };
+    let mut world = after_outage(2);
+    start(&mut world, 1, SNAPSHOT);
+    assert_eq!(wait_a_minute(&mut world), Some(1));
+    assert_eq!(fork_points(&world), [None, Some((-1, 0)), Some((-1, 0))]);
+    world.run("heartbeat 1 fork=0@30");
+    assert_eq!(fork_points(&world), [None, Some((0, 30)), Some((0, 30))]);
+    start(&mut world, 2, "match=t-0");
+    assert_eq!(fork_points(&world), [None, None, Some((0, 30))]);
+
+    leader_after(&mut world, "down 2; down 1; register 1 run=3; heartbeat 1 end=t-0:4:50:complete epochs=0@0,4@30");
+    assert_eq!(wait_a_minute(&mut world), Some(1));
+    world.run("heartbeat 1 fork=4@50");
+    assert_eq!(fork_points(&world), [None, Some((4, 50)), Some((0, 30))]);
+}
+
+#[test]
+fn a_deletion_replaces_that_of_an_earlier_leader() {
+    let world = after_outage(2);
+    let (_, partition) = world.image.partitions().next().expect("a partition");
+    let deletion = |leader, epoch, end| (LeaderEpoch(leader), (LeaderEpoch(epoch), Offset(end)));
+    let mut state = ElectionState::default();
+    state.deleted = Some(deletion(2, 2, 20));
+    let others = [deletion(3, 0, 5), deletion(2, 2, 21), deletion(2, 2, 20), deletion(1, 1, 30), deletion(4, 4, 30)];
+    assert_eq!(others.map(|other| state.lacks_deletion(partition, other)), [true, true, false, false, false]);
+}
+
+#[test]
 fn an_out_of_sync_replica_never_replaces_a_members_committed_records() {
     let uncommitted_tail = "end=t-0:1:200 epochs=0@0,1@20 committed=0@20";
     let corrupt_epoch = "end=t-0:2:20 epochs=0@0,2@19 committed=2@20";

@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, and for the log end `epochs=0@0,2@50`, `committed=2@60`,
+    /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, `fork=0@30` for t-0, and for the log end `epochs=0@0,2@50`, `committed=2@60`,
     /// `start=N`, `missing=N`.
     fn evidence(&self, flags: &[&str]) -> LogEvidence {
         let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
@@ -356,6 +356,8 @@ impl World {
         evidence.sole_copies = partitions("alone").collect();
         evidence.refusals = partitions("refuse").map(|id| (id, self.partition(id).leader_epoch)).collect();
         evidence.matches = partitions("match").map(|id| (id, self.partition(id).leader_epoch)).collect();
+        let fork_point = option("fork").map(position).map(|at| (self.find("t-0"), at));
+        evidence.fork_points.extend(fork_point.map(|(id, at)| (id, (self.partition(id).leader_epoch, at))));
         evidence.histories.extend(option("epochs").map(|epochs| {
             let mut history = LogHistory::default();
             history.epochs = epochs.split_terminator(',').map(position).collect();

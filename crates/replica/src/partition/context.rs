@@ -11,8 +11,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use vltava_metadata::LogPosition;
 use vltava_replication::{HeldPromises, IsolatedBroker};
-use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
+use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
 
 use super::authority::GivenPromises;
 use super::{Partition, RemoteReader};
@@ -53,10 +54,12 @@ pub struct PartitionContext {
     pub(crate) refusals: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
     /// The replicas that have committed records alone, until the controller has recorded it.
     pub(crate) sole_copies: Mutex<BTreeSet<TopicPartition>>,
-    /// The overruled followers whose log matches that of the leader of this epoch.
+    /// The followers that are overruled or have a fork point, and whose log matches that of the leader of this epoch.
     pub(crate) matches: Mutex<BTreeMap<TopicPartition, LeaderEpoch>>,
     /// Each partition's last DeleteRecords, until the controller has recorded it.
-    pub(crate) deletions: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, Offset)>>,
+    pub(crate) deletions: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
+    /// The fork points that the leaders of these epochs report, until the controller has recorded them.
+    pub(crate) fork_points: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
@@ -85,6 +88,7 @@ impl PartitionContext {
             refusals: Mutex::default(),
             sole_copies: Mutex::default(),
             deletions: Mutex::default(),
+            fork_points: Mutex::default(),
             matches: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),

@@ -43,7 +43,8 @@ impl Partition {
         Some((LogEnd { partition: self.id, leader_epoch, last_epoch, log_end_offset, is_whole }, history))
     }
 
-    /// Whether the log passes through this epoch at this offset, or starts after it.
+    /// Whether the log passes through this epoch at this offset, or starts after it. A deletion proves nothing about a
+    /// record that an unverified election may have abandoned.
     pub(crate) fn has_passed(&self, epoch: LeaderEpoch, offset: Offset) -> bool {
         if !self.is_online() || self.is_last_copy() {
             return false;
@@ -51,7 +52,8 @@ impl Partition {
         let state = self.state.lock();
         let Some(log) = &state.log else { return false };
         if offset < log.log_start_offset() {
-            return log.start_epoch().is_none_or(|start_epoch| epoch <= start_epoch);
+            return state.discard_policy.unverified_epoch <= epoch
+                && log.start_epoch().is_none_or(|start_epoch| epoch <= start_epoch);
         }
         offset < log.log_end_offset() && log.epochs().epoch_of(offset) == Some(epoch)
     }
@@ -63,7 +65,10 @@ impl Partition {
 
     /// Call this before the same image's role is set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
-        self.state.lock().discard_policy = policy;
+        let mut state = self.state.lock();
+        if std::mem::replace(&mut state.discard_policy, policy) != policy {
+            self.report_match(&state);
+        }
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
@@ -85,7 +90,10 @@ impl Partition {
         leader_high_watermark: Offset,
     ) -> Result<(), LeaderUpdateError> {
         let log = state.log.as_ref().ok_or(ReplicaOffline)?;
-        let discard = state.discard_policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
+        let mut policy = state.discard_policy;
+        // The image may not show the match yet.
+        policy.fork_point.take_if(|_| state.matched_in == Some(current_epoch(state)));
+        let discard = policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
         let discard = state.keep_acknowledged_tail(action, discard);
         self.prepare_discard(state, discard)
     }
@@ -130,10 +138,18 @@ impl Partition {
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 
-    /// Tells the controller that an overruled log matches the leader's, so that it counts in elections again.
-    pub(super) fn report_match(&self, state: &mut State) {
+    /// Records that the log matches the current leader's.
+    pub(super) fn on_match(&self, state: &mut State) {
         let epoch = current_epoch(state);
-        if state.discard_policy.is_overruled && state.matched_in.replace(epoch) != Some(epoch) {
+        if state.matched_in.replace(epoch) != Some(epoch) {
+            self.report_match(state);
+        }
+    }
+
+    /// Tells the controller of a match that it waits for. The log then counts in elections, and has no fork point.
+    fn report_match(&self, state: &State) {
+        let (epoch, policy) = (current_epoch(state), &state.discard_policy);
+        if state.matched_in == Some(epoch) && (policy.is_overruled || policy.fork_point.is_some()) {
             self.context.matches.lock().insert(self.id, epoch);
             self.context.offline_changed.notify_one();
         }
@@ -153,7 +169,18 @@ impl Partition {
     /// Tells the controller of a DeleteRecords. It already knows where a tiered partition starts.
     pub(super) fn report_deletion(&self, state: &State, last_epoch: LeaderEpoch, end: Offset) {
         if state.tier.is_none() {
-            self.context.deletions.lock().insert(self.id, (last_epoch, end));
+            self.context.deletions.lock().insert(self.id, (current_epoch(state), (last_epoch, end)));
+            self.context.offline_changed.notify_one();
+        }
+    }
+
+    /// Tells the controller where a new leader's log ended before an unverified election. Deletions will hide that from
+    /// a replica that returns later.
+    pub(super) fn report_fork_point(&self, state: &State, leader_epoch: LeaderEpoch) {
+        let Some(log) = &state.log else { return };
+        let offsets = log.log_start_offset()..log.log_end_offset();
+        if let Some(position) = state.discard_policy.fork_point_to_report(offsets, log.epochs(), log.start_epoch()) {
+            self.context.fork_points.lock().insert(self.id, (leader_epoch, position));
             self.context.offline_changed.notify_one();
         }
     }

@@ -141,7 +141,8 @@ impl Partition {
             return false;
         }
         let Some(log) = &state.log else { return false };
-        let discard = state.discard_policy.check_uncompared(high_watermark, log.log_end_offset(), log.epochs());
+        let offsets = log.log_start_offset()..log.log_end_offset();
+        let discard = state.discard_policy.check_uncompared(high_watermark, offsets, log.epochs());
         let discard = state.keep_acknowledged_tail(FollowerAction::RestartAt(Offset(0)), discard);
         let kept = self.prepare_discard(&mut state, discard);
         let is_reset = kept.is_ok() && self.execute(&mut state, FollowerAction::RestartAt(Offset(0))).is_ok();
@@ -190,18 +191,16 @@ impl Partition {
         let first = check_batches(records)?;
         let mut state = self.state.lock();
         if let Some(first) = first {
+            if state.role.offsets().log_end_offset <= log_start_offset {
+                // The leader has none of the local records, which may be of another history. They must go first.
+                self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
+            }
             self.append_as_follower(&mut state, leader_epoch, records, &first, high_watermark)?;
         }
-        if state.role.offsets().log_start_offset < log_start_offset {
-            self.protect_records(&mut state, FollowerAction::AdvanceLogStart(log_start_offset), high_watermark)?;
-        }
-        let actions = following(&mut state)?.on_leader_offsets(leader_epoch, high_watermark, log_start_offset)?;
-        for action in actions {
-            self.execute(&mut state, action)?;
-        }
+        self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
         // The leader has accepted the subscription, so it knows what this log holds.
         self.accept_log_start(&mut state);
-        self.report_match(&mut state);
+        self.on_match(&mut state);
         if self.transition(Event::LeaderResponded) {
             self.context.offline_changed.notify_one();
         }
@@ -246,6 +245,21 @@ impl Partition {
             "the log end is out of the leader's range"
         );
         self.obey(&mut state, action, high_watermark)
+    }
+
+    fn apply_leader_offsets(
+        &self,
+        state: &mut State,
+        leader_epoch: LeaderEpoch,
+        high_watermark: Offset,
+        log_start_offset: Offset,
+    ) -> Result<(), LeaderUpdateError> {
+        following(state)?.check_epoch(leader_epoch)?;
+        if state.role.offsets().log_start_offset < log_start_offset {
+            self.protect_records(state, FollowerAction::AdvanceLogStart(log_start_offset), high_watermark)?;
+        }
+        let actions = following(state)?.on_leader_offsets(leader_epoch, high_watermark, log_start_offset)?;
+        actions.into_iter().try_for_each(|action| self.execute(state, action))
     }
 
     fn append_as_follower(

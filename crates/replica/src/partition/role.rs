@@ -62,6 +62,7 @@ impl Partition {
                 if self.continue_remote_log(&mut state, leader_epoch).is_err() {
                     return;
                 }
+                self.report_fork_point(&state, leader_epoch);
                 let offsets = self.repeat_deletion(&mut state);
                 state.sequence_gaps.on_interrupted(offsets.log_end_offset);
                 let Some(log) = &mut state.log else { return };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use vltava_metadata::controller::{LogEnd, LogEvidence};
@@ -13,6 +14,8 @@ use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 use crate::partition::PartitionContext;
+
+const DELETION_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) struct LogEndReporter {
     broker: Arc<LocalBroker>,
@@ -66,18 +69,38 @@ impl LogEndReporter {
         (log_ends, evidence)
     }
 
+    /// Waits until the metadata log has the partition's last DeleteRecords. The wait is limited, because the replicas'
+    /// checkpoints already have it, and the quorum may be away.
+    pub async fn wait_for_deletion(&self, id: TopicPartition) {
+        let Some(deletion) = self.context.deletions.lock().get(&id).copied() else { return };
+        let mut images = self.broker.controller.images();
+        let recorded = images.wait_for(|image| {
+            let partition = self.broker.assignment(id, image).filter(|_| ElectionState::is_recorded(image));
+            partition.is_none_or(|partition| !ElectionState::of(image, id).lacks_deletion(partition, deletion))
+        });
+        drop(tokio::time::timeout(DELETION_WAIT, recorded).await);
+    }
+
     /// Each entry is repeated until an image shows that the controller has acted on it.
     fn pending_evidence(&self) -> LogEvidence {
         let absent = self.partitions.absent();
         let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
         let (mut matches, mut deletions) = (self.context.matches.lock(), self.context.deletions.lock());
+        let mut fork_points = self.context.fork_points.lock();
         // Read under the locks, so that it is no older than the image that caused an entry.
         let (image, own_id) = (self.broker.committed_image(), self.broker.id());
         let assigned = |id: &TopicPartition| self.broker.assignment(*id, &image);
         refusals.retain(|id, epoch| assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch));
         matches.retain(|id, epoch| {
+            let state = ElectionState::of(&image, *id);
+            assigned(id).is_some_and(|partition| {
+                partition.leader_epoch == *epoch
+                    && (state.overruled.contains(&own_id) || state.fork_point(partition, own_id).is_some())
+            })
+        });
+        fork_points.retain(|id, (epoch, _)| {
             assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)
-                && ElectionState::of(&image, *id).overruled.contains(&own_id)
+                && ElectionState::of(&image, *id).unreported_fork.is_some()
         });
         sole_copies.retain(|id| {
             assigned(id).is_some_and(|partition| partition.is_sole_candidate(own_id))
@@ -96,6 +119,7 @@ impl LogEndReporter {
         evidence.matches = matches.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
         evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
         evidence.deletions = deletions.iter().map(|(id, deletion)| (*id, *deletion)).take(max).collect();
+        evidence.fork_points = fork_points.iter().map(|(id, report)| (*id, *report)).take(max).collect();
         evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
         evidence
     }

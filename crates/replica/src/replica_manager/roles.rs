@@ -84,22 +84,25 @@ impl RoleAssigner {
             changed.into_iter().partition(|id| self.broker.assignment(*id, image).is_some());
         let is_removal = continues(before.offset, image.offset);
         let disposal = if is_removal { Disposal::Delete } else { Disposal::SetAside(SetAsideReason::Unassigned) };
-        self.stop_replicas(&unassigned, disposal);
+        self.stop_replicas(&unassigned, disposal, image);
         self.mark_stale_replicas(&assigned, before, image);
         let configs = self.changed_configs(before, image);
         self.set_roles(&assigned, image, &configs);
         self.apply_broker_changes(before, image, &assigned);
+        self.apply_elections(before, image);
         self.apply_tiers(before, image);
         self.apply_configs(&configs);
     }
 
     /// Stops serving the replicas and queues their logs for deletion.
-    fn stop_replicas(&self, ids: &BTreeSet<TopicPartition>, disposal: Disposal) {
+    fn stop_replicas(&self, ids: &BTreeSet<TopicPartition>, disposal: Disposal, image: &ClusterImage) {
         let partitions = self.partitions.remove_all(ids);
         ids.iter().for_each(|id| self.log_ends.forget(*id));
         for partition in partitions {
             self.fetchers.unfollow(partition.id());
             if let Some(log) = partition.take_log() {
+                let disposal =
+                    disposal.sparing_abandoned(&log, &discard_policy(image, partition.id(), self.broker.id()));
                 let (partition, disk) = (partition.name().clone(), partition.disk());
                 self.remover.enqueue(UnwantedLog { partition, log, disk, disposal });
             }
@@ -210,6 +213,14 @@ impl RoleAssigner {
         topics.into_iter().map(|id| (id, self.broker.partition_config(image, id))).collect()
     }
 
+    /// An election state can change without its partition.
+    fn apply_elections(&self, before: &ClusterImage, image: &ClusterImage) {
+        let changed = image.elections.changes_since(&before.elections);
+        for partition in changed.filter_map(|change| self.partitions.get(*change.key)) {
+            partition.set_discard_policy(discard_policy(image, partition.id(), self.broker.id()));
+        }
+    }
+
     fn apply_tiers(&self, before: &ClusterImage, image: &ClusterImage) {
         let topics = image.remote.topics.changes_since(&before.remote.topics);
         let logs = image.remote.logs.changes_since(&before.remote.logs);
@@ -228,13 +239,15 @@ impl RoleAssigner {
     }
 }
 
-fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: BrokerId) -> DiscardPolicy {
+pub(super) fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: BrokerId) -> DiscardPolicy {
     let state = ElectionState::of(image, id);
     let mut policy = DiscardPolicy::default();
     policy.unverified_epoch = state.unverified_epoch;
     policy.missing_below = state.missing_below;
     policy.handover_epoch = state.handover_epoch;
-    policy.deleted = state.deleted;
+    policy.deleted = state.deleted.map(|(_, position)| position);
+    policy.fork_point = image.partition(id.topic_id, id.partition).and_then(|it| state.fork_point(it, replica));
+    policy.unreported_fork = state.unreported_fork;
     policy.may_refuse = ElectionState::is_recorded(image);
     policy.is_overruled = state.overruled.contains(&replica);
     policy

@@ -4,7 +4,8 @@
 //! absence of a replica proves something only if the image continues the metadata under which the broker hosted it.
 
 use vltava_metadata::{ClusterImage, recovery};
-use vltava_storage::{HostedTopics, PartitionName, SetAsideReason};
+use vltava_replication::DiscardPolicy;
+use vltava_storage::{HostedTopics, Log, PartitionName, SetAsideReason};
 use vltava_types::{LeaderEpoch, MetadataOffset, TopicId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,14 @@ pub(super) enum Disposal {
     /// The metadata log has removed the replica.
     Delete,
     SetAside(SetAsideReason),
+}
+
+impl Disposal {
+    /// A reassignment moves only the leader's records. It does not delete those that an election has abandoned.
+    pub(super) fn sparing_abandoned(self, log: &Log, policy: &DiscardPolicy) -> Self {
+        let abandoned = policy.abandoned_from(log.log_start_offset()..log.log_end_offset(), log.epochs());
+        if self == Self::Delete && abandoned.is_some() { Self::SetAside(SetAsideReason::Diverged) } else { self }
+    }
 }
 
 /// Whether the metadata at `later` includes everything up to `earlier`.

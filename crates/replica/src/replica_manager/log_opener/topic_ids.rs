@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use vltava_metadata::ClusterImage;
 use vltava_storage::{LoadFailure, LoadedLog, LogDir, SetAsideReason, StorageError};
+use vltava_types::TopicPartition;
 
 use super::{LogOpener, Replica};
 use crate::replica_manager::absent::Absent;
 use crate::replica_manager::hosted_partitions::NotOpened;
 use crate::replica_manager::log_remover::UnwantedLog;
+use crate::replica_manager::roles::discard_policy;
 use crate::replica_manager::unclaimed::{Disposal, disposal};
 
 impl LogOpener {
@@ -129,7 +131,9 @@ impl LogOpener {
     fn disposal_of(&self, found: &LoadedLog, image: &ClusterImage) -> Option<Disposal> {
         let LoadedLog { partition, log, log_dir, .. } = found;
         let last_epoch = log.epochs().latest().map(|latest| latest.epoch);
-        disposal(partition, log.topic_id(), last_epoch, self.recorder.at_start(log_dir)?, image)
+        let id = TopicPartition { topic_id: log.topic_id(), partition: partition.partition };
+        let disposal = disposal(partition, id.topic_id, last_epoch, self.recorder.at_start(log_dir)?, image)?;
+        Some(disposal.sparing_abandoned(log, &discard_policy(image, id, self.broker.id())))
     }
 
     fn discard(&self, LoadedLog { partition, log, log_dir, .. }: LoadedLog, disposal: Disposal) {
