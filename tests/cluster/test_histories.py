@@ -91,12 +91,19 @@ def test_an_emptied_log_deletes_no_record_of_another_history(make_cluster, leads
         assert served(cluster).items() >= {1: b"a", 2: b"b", 3: b"c"}.items()
 
 
-def abandon_a_tail(make_cluster):
+def reassign(cluster, *brokers):
+    replicas = [broker.node_id for broker in brokers]
+    assert cluster.ask(lambda connection: wire.reassign(connection, "t", 0, replicas)) == "NONE"
+
+
+def abandon_a_tail(make_cluster, is_reassigning=False):
     """Offsets 1 to 3 are only on the loser of an unclean election. The winner's log then ends at offset 7."""
     cluster, loser, winner, lagging = start(make_cluster, 3, unclean_leader_election_enable="true")
     lagging.stop()
     winner.stop()
     append(loser, "t", [b"a", b"b", b"c"])
+    if is_reassigning:
+        reassign(cluster, winner)
     loser.stop()
     start_as_leader(cluster, winner)
     append(winner, "t", [b"later"] * 6)
@@ -114,13 +121,40 @@ def test_an_abandoned_tail_is_set_aside_although_the_winner_has_deleted_its_offs
     assert not items(lagging)
 
 
-def test_an_abandoned_tail_is_set_aside_although_its_replica_was_removed(make_cluster):
-    cluster, loser, winner, lagging = abandon_a_tail(make_cluster)
-    assert cluster.ask(lambda connection: wire.reassign(connection, "t", 0, [winner.node_id])) == wire.ERRORS[0]
+@pytest.mark.parametrize("is_reassigning", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_an_abandoned_tail_is_set_aside_although_its_replica_was_removed(make_cluster, is_reassigning):
+    cluster, loser, winner, lagging = abandon_a_tail(make_cluster, is_reassigning)
+    reassign(cluster, winner)
     wait_for("the reassignment", lambda: cluster.topic("t")[0]["replicas"] == [winner.node_id])
     cluster.start()
     wait_for("the removal", lambda: not any((broker.data / "t-0").exists() for broker in (loser, lagging)))
     assert kept(loser) >= {"a", "b", "c"}
+    assert not items(lagging)
+
+
+@pytest.mark.long
+def test_an_abandoned_tail_is_set_aside_although_its_replica_has_led_again(make_cluster):
+    cluster, loser, winner, _ = abandon_a_tail(make_cluster)
+    for leader, successor in [(winner, loser), (loser, winner)]:
+        leader.stop()
+        start_as_leader(cluster, successor)
+    append(winner, "t", [b"later"])
+    empty(winner)
+    cluster.start().wait_in_sync("t")
+    assert kept(loser) >= {"a", "b", "c"}
+
+
+@pytest.mark.long
+def test_a_lagging_replica_waits_for_the_fork_point(make_cluster):
+    cluster, lost, winner, lagging = start(make_cluster, 3, unclean_leader_election_enable="true")
+    lagging.stop()
+    append(lost, "t", [b"deleted"] * 2)
+    empty(lost)
+    winner.stop()
+    lost.stop()
+    winner.start()
+    lagging.start()
+    wait_for("both replicas", lambda: len(cluster.topic("t").get(0, {}).get("isr", [])) == 2, 90)
     assert not items(lagging)
 
 

@@ -163,3 +163,20 @@ def test_a_new_leader_sets_aside_the_records_that_contradict_uploaded_ones(start
     topic.assert_readable()
     kept = b"".join(path.read_bytes() for path in first.data.glob("*-stray/*.log"))
     assert all(value in kept for value in diverged)
+
+
+@pytest.mark.long
+def test_an_unclean_election_abandons_no_uploaded_record(start, files):
+    cluster = start(files, 2, separate_controller=True, default_replication_factor="2")
+    topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1)
+    first, second = cluster.brokers
+    topic.write(3)
+    second.stop()
+    topic.write(3)
+    topic.wait_uploaded()
+    first.kill()
+    second.start()
+    wait_for("the unclean election", lambda: cluster.topic(topic.name).get(0, {}).get("leader") == second.node_id, 90)
+    cluster.start().wait_in_sync(topic.name)
+    topic.assert_readable()
+    assert not list(first.data.glob("*-stray"))

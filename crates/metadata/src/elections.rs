@@ -27,12 +27,15 @@ pub struct ElectionState {
     /// The first unverified election for which no leader has reported a fork point yet.
     pub unreported_fork: Option<LeaderEpoch>,
     /// The replicas that have missed unverified elections, until their logs match a leader's. Each has the lowest
-    /// position at which a winner's log ended. The partition has abandoned the replica's records beyond it.
-    pub fork_points: Vec<(BrokerId, LogPosition)>,
+    /// position that a winner has reported. The partition may have abandoned the replica's records beyond it.
+    pub fork_points: Vec<(BrokerId, Option<LogPosition>)>,
 }
 
 /// The epoch of a record, and the offset after it.
 pub type LogPosition = (LeaderEpoch, Offset);
+
+/// The fork point of a log of which no record is known to have survived.
+const LOG_START: LogPosition = (LeaderEpoch::NONE, Offset(0));
 
 impl ElectionState {
     /// Whether the cluster has finalized the level at which the controller records this state.
@@ -53,33 +56,40 @@ impl ElectionState {
         partition.replicas.len() > 1 && deletion.0 <= partition.leader_epoch && self.deleted < Some(deletion)
     }
 
-    /// The position beyond which `replica` may have records that the partition has abandoned. Until a leader has
-    /// reported it, no record of an out-of-sync replica is known to have survived.
+    /// The position beyond which `replica` may have records that the partition has abandoned.
     #[must_use]
-    pub fn fork_point(&self, partition: &PartitionImage, replica: BrokerId) -> Option<LogPosition> {
-        if self.unreported_fork.is_some() && !partition.isr.contains(&replica) {
-            return Some((LeaderEpoch::NONE, Offset(0)));
-        }
-        self.fork_points.iter().find(|(id, _)| *id == replica).map(|(_, position)| *position)
+    pub fn fork_point(&self, replica: BrokerId) -> Option<LogPosition> {
+        let (_, position) = self.fork_points.iter().find(|(id, _)| *id == replica)?;
+        Some(position.filter(|_| self.unreported_fork.is_none()).unwrap_or(LOG_START))
     }
 
-    pub(crate) fn on_unverified_election(&mut self, epoch: LeaderEpoch) {
-        self.unverified_epoch = epoch;
-        self.unreported_fork.get_or_insert(epoch);
-    }
-
-    /// Records where the leader's log ended before [`ElectionState::unreported_fork`].
-    pub(crate) fn on_fork_reported(&mut self, partition: &PartitionImage, (epoch, end): LogPosition) {
-        if self.unreported_fork.take().is_none() {
-            return;
-        }
-        for (_, earlier) in &mut self.fork_points {
-            *earlier = (earlier.0.min(epoch), earlier.1.min(end));
-        }
-        for replica in &partition.replicas {
-            if !partition.isr.contains(replica) && self.fork_point(partition, *replica).is_none() {
-                self.fork_points.push((*replica, (epoch, end)));
+    /// Call this after [`ElectionState::unverified_epoch`] has risen, with the replicas whose logs may differ from that of
+    /// the winner, if there is one.
+    pub(crate) fn begin_fork(&mut self, absent: impl Iterator<Item = BrokerId>, winner: Option<BrokerId>) {
+        self.unreported_fork.get_or_insert(self.unverified_epoch);
+        // A winner from an abandoned history cannot tell where it left the current one.
+        let may_be_abandoned = self.fork_points.iter().any(|(id, known)| Some(*id) == winner && known.is_some());
+        for replica in absent {
+            if self.fork_point(replica).is_none() {
+                self.fork_points.push((replica, None));
             }
+        }
+        if may_be_abandoned {
+            self.lower_fork_points(LOG_START);
+        }
+    }
+
+    /// Records the last position that the leader's log shares with the history before
+    /// [`ElectionState::unreported_fork`].
+    pub(crate) fn on_fork_reported(&mut self, position: LogPosition) {
+        if self.unreported_fork.take().is_some() {
+            self.lower_fork_points(position);
+        }
+    }
+
+    fn lower_fork_points(&mut self, (epoch, end): LogPosition) {
+        for (_, known) in &mut self.fork_points {
+            *known = Some(known.map_or((epoch, end), |known| (known.0.min(epoch), known.1.min(end))));
         }
     }
 

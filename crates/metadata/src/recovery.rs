@@ -141,8 +141,8 @@ pub(crate) fn skip_forgotten(image: &ClusterImage, last: BrokerEpoch) -> Vec<Met
     let mut records = vec![MetadataRecord::BrokerEpochs { last: BrokerEpoch((last + 1) * ID_MARGIN) }];
     for (id, partition) in image.partitions() {
         let Ok(epoch) = raise_epoch(partition.leader_epoch.0.into(), last + 1 - current) else { continue };
-        let mut state = ElectionState::of(image, id);
-        state.on_unverified_election(LeaderEpoch(epoch));
+        let mut state = ElectionState { unverified_epoch: LeaderEpoch(epoch), ..ElectionState::of(image, id) };
+        state.begin_fork(partition.replicas.iter().copied(), None);
         let TopicPartition { topic_id, partition } = id;
         let change = PartitionChange { topic_id, partition, bump_leader_epoch: true, ..PartitionChange::default() };
         records
@@ -155,8 +155,9 @@ pub(crate) fn skip_forgotten(image: &ClusterImage, last: BrokerEpoch) -> Vec<Met
 /// An overruled replica may have caught up since.
 fn unverified_elections(image: &ClusterImage) -> Vec<MetadataRecord> {
     let records = image.partitions().map(|(partition, current)| {
-        let mut state = ElectionState { overruled: vec![], ..ElectionState::of(image, partition) };
-        state.on_unverified_election(current.leader_epoch);
+        let known = ElectionState::of(image, partition);
+        let mut state = ElectionState { unverified_epoch: current.leader_epoch, overruled: vec![], ..known };
+        state.begin_fork(current.replicas.iter().copied(), None);
         MetadataRecord::ElectionState { partition, state }
     });
     records.collect()

@@ -148,7 +148,7 @@ struct State {
     discard_policy: DiscardPolicy,
     /// The last leader epoch in which this replica refused to truncate.
     refused_in: Option<LeaderEpoch>,
-    /// The last epoch in which this replica reported that its overruled log matches the leader's.
+    /// The last epoch in which this replica reported that its log matches the leader's.
     matched_in: Option<LeaderEpoch>,
     /// The last partition epoch in which this replica committed records alone.
     sole_copy_in: Option<PartitionEpoch>,

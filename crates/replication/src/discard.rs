@@ -26,7 +26,7 @@ pub struct DiscardPolicy {
     pub handover_epoch: LeaderEpoch,
     /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
     pub deleted: Option<(LeaderEpoch, Offset)>,
-    /// The last epoch and the end offset of the log that won an unverified election which this replica has missed.
+    /// This replica has missed an unverified election. Its records up to this epoch and end offset have survived.
     pub fork_point: Option<(LeaderEpoch, Offset)>,
     /// The first unverified election whose fork point the controller does not know yet.
     pub unreported_fork: Option<LeaderEpoch>,
@@ -41,6 +41,8 @@ pub enum Discard {
     AfterSettingAside(Range<Offset>),
     /// The records may be committed, and this log can still be elected. The follower tells the controller.
     Refused,
+    /// The records may be abandoned ones. The leader's report of the fork point will tell.
+    Postponed,
 }
 
 impl DiscardPolicy {
@@ -73,7 +75,7 @@ impl DiscardPolicy {
             }
             // The two logs share no offset, so their epochs cannot show that they have diverged.
             FollowerAction::RestartAt(offset) | FollowerAction::AdvanceLogStart(offset) if log_end_offset <= offset => {
-                return set_aside(self.abandoned_from(log_start_offset..log_end_offset, epochs), log_end_offset);
+                return self.check_uncompared(log_end_offset, log_start_offset..log_end_offset, epochs);
             }
             _ => return Discard::Allowed,
         };
@@ -91,7 +93,12 @@ impl DiscardPolicy {
     pub fn check_uncompared(&self, leader_high_watermark: Offset, log: Range<Offset>, epochs: &EpochCache) -> Discard {
         let lacked = Some(leader_high_watermark)
             .filter(|from| *from < log.end && self.predates_unverified_election(*from, epochs));
-        set_aside(lacked.into_iter().chain(self.abandoned_from(log.clone(), epochs)).min(), log.end)
+        let abandoned = self.abandoned_from(log.clone(), epochs);
+        if abandoned.is_some() && self.unreported_fork.is_some() {
+            return Discard::Postponed;
+        }
+        let from = lacked.into_iter().chain(abandoned).min();
+        from.map_or(Discard::Allowed, |from| Discard::AfterSettingAside(from..log.end))
     }
 
     /// The first offset in `log` that the winner of an unverified election lacked.
@@ -105,19 +112,25 @@ impl DiscardPolicy {
         Some(from.max(log.start)).filter(|from| *from < log.end)
     }
 
-    /// For a new leader: where its `log` ended before [`DiscardPolicy::unreported_fork`]. If deletions hide that, no
-    /// earlier record is known to have survived.
+    /// For a new leader: the last position that its log shares with the history before
+    /// [`DiscardPolicy::unreported_fork`]. If deletions hide that, no record is known to have survived.
+    ///
+    /// An epoch without a committed record does not count. Other records may have been committed at its offsets.
     #[must_use]
     pub fn fork_point_to_report(
         &self,
-        log: Range<Offset>,
+        offsets: LogOffsets,
         epochs: &EpochCache,
         start_epoch: Option<LeaderEpoch>,
     ) -> Option<(LeaderEpoch, Offset)> {
         let fork = self.unreported_fork?;
-        let end = epochs.entries().iter().find(|entry| fork <= entry.epoch).map_or(log.end, |entry| entry.start_offset);
-        let last_epoch = if log.start < end { epochs.epoch_of(end.plus(-1)) } else { start_epoch };
-        Some(last_epoch.filter(|epoch| *epoch < fork).map_or((LeaderEpoch::NONE, Offset(0)), |epoch| (epoch, end)))
+        let epoch_below = |end: Offset| epochs.epoch_of(end.plus(-1)).or(start_epoch);
+        let committed = epoch_below(offsets.high_watermark).unwrap_or(LeaderEpoch(0));
+        let is_shared = |epoch: LeaderEpoch| epoch <= committed && epoch < fork;
+        let later = epochs.entries().iter().find(|entry| !is_shared(entry.epoch));
+        let end = later.map_or(offsets.log_end_offset, |entry| entry.start_offset);
+        let last_epoch = epoch_below(end).filter(|epoch| is_shared(*epoch));
+        Some(last_epoch.map_or((LeaderEpoch::NONE, Offset(0)), |epoch| (epoch, end)))
     }
 
     /// The offset at which the log should start, if it still has the last deleted record. Its epoch proves that the
@@ -135,13 +148,9 @@ impl DiscardPolicy {
     }
 }
 
-fn set_aside(from: Option<Offset>, log_end_offset: Offset) -> Discard {
-    from.map_or(Discard::Allowed, |from| Discard::AfterSettingAside(from..log_end_offset))
-}
-
 #[cfg(test)]
 mod tests {
-    use super::Discard::{AfterSettingAside, Allowed, Refused};
+    use super::Discard::{AfterSettingAside, Allowed, Postponed, Refused};
     use super::FollowerAction::{AdvanceLogStart, RestartAt, TruncateTo};
     use super::*;
     use crate::EpochEntry;
@@ -224,6 +233,7 @@ mod tests {
             (forked(4, 3, 5), tail(10)),
             // The winner had a longer tail of an older epoch.
             (forked(4, 2, 35), tail(10)),
+            (DiscardPolicy { unreported_fork: Some(LeaderEpoch(4)), ..forked(4, -1, 0) }, Postponed),
             // This log only lags.
             (forked(4, 3, 30), Allowed),
             // It has followed the winner.
@@ -238,18 +248,21 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_reports_where_its_log_ended_before_the_election() {
+    fn a_leader_reports_what_its_log_shares_with_the_earlier_history() {
         let entry = |(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
-        for (start, entries, start_epoch, expected) in [
-            (10, vec![(3, 10)], None, (3, 30)),
-            (10, vec![(3, 10), (5, 20), (6, 25)], None, (3, 20)),
-            (30, vec![(3, 30)], Some(3), (3, 30)),
-            (30, vec![(5, 30)], Some(5), (-1, 0)),
-            (25, vec![(5, 25)], None, (-1, 0)),
+        for (start, committed, entries, start_epoch, expected) in [
+            (10, 15, vec![(3, 10)], None, (3, 30)),
+            (10, 30, vec![(3, 10), (5, 20), (6, 25)], None, (3, 20)),
+            (10, 20, vec![(3, 10), (4, 20)], None, (3, 20)),
+            (0, 0, vec![(0, 0)], None, (0, 30)),
+            (30, 30, vec![(3, 30)], Some(3), (3, 30)),
+            (30, 30, vec![(5, 30)], Some(5), (-1, 0)),
+            (25, 30, vec![(5, 25)], None, (-1, 0)),
         ] {
             let policy = DiscardPolicy { unreported_fork: Some(LeaderEpoch(5)), ..VERIFIED };
             let epochs = EpochCache::from_entries(entries.into_iter().map(entry));
-            let found = policy.fork_point_to_report(Offset(start)..Offset(30), &epochs, start_epoch.map(LeaderEpoch));
+            let offsets = LogOffsets { log_start_offset: Offset(start), high_watermark: Offset(committed), ..log().0 };
+            let found = policy.fork_point_to_report(offsets, &epochs, start_epoch.map(LeaderEpoch));
             assert_eq!(found, Some((LeaderEpoch(expected.0), Offset(expected.1))), "{epochs:?}");
         }
     }

@@ -179,7 +179,7 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
     }
     for &(id, (leader_epoch, position)) in &evidence.fork_points {
         if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch) {
-            update.state.on_fork_reported(&update.target, position);
+            update.state.on_fork_reported(position);
             draft.apply(update);
         }
     }

@@ -155,7 +155,7 @@ impl<'a> Comparison<'a> {
         let is_verified = winner.is_member && others.peek().is_some() && others.all(|(_, other)| log.contains(other));
         let missing_below = log.history.missing_below;
         if !is_verified || missing_below > Offset(0) {
-            state.on_unverified_election(leader_epoch);
+            state.unverified_epoch = leader_epoch;
             state.missing_below = state.missing_below.max(missing_below);
         }
         let losers = self

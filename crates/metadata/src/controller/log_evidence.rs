@@ -22,7 +22,7 @@ pub struct LogEvidence {
     pub matches: Vec<(TopicPartition, LeaderEpoch)>,
     /// The deletions that this broker has made as a leader. See [`crate::ElectionState::deleted`].
     pub deletions: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
-    /// Where the log of the leader of this epoch ended before [`crate::ElectionState::unreported_fork`].
+    /// What the leader of this epoch reports for [`crate::ElectionState::unreported_fork`].
     pub fork_points: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
 }
 

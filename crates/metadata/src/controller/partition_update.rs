@@ -111,11 +111,17 @@ impl PartitionUpdate {
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
         self.update_elr(draft.min_insync_replicas(partition.topic_id, &self.target));
         self.target.leader = self.eligible_leader(draft);
-        let is_new_isr = self.target.isr.is_empty();
+        let (is_new_isr, unverified_epoch) = (self.target.isr.is_empty(), self.state.unverified_epoch);
         if is_new_isr && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft)) {
             self.start_isr(leader, draft);
         }
         let has_skipped = self.skip_forgotten_epochs(draft, is_new_isr);
+        if unverified_epoch != self.state.unverified_epoch {
+            let (before, target) = (&self.before, &self.target);
+            let has_matched = |id: &BrokerId| target.isr.contains(id) || (before.isr.contains(id) && may_lead(*id));
+            let absent = before.replicas.iter().copied().filter(|id| !has_matched(id));
+            self.state.begin_fork(absent, target.leader.filter(|_| is_new_isr));
+        }
         self.remember_last_leader();
         let election_record = self.election_record(&draft.image);
         election_record.into_iter().chain(self.into_change(has_skipped).map(MetadataRecord::PartitionChange)).collect()
@@ -201,7 +207,7 @@ impl PartitionUpdate {
         let leader = comparison.best_available().filter(|_| may_be_unclean)?;
         // The new leader may lack committed records, so the other replicas' eligibility ends.
         comparison.record(leader, leader_epoch, state);
-        state.on_unverified_election(leader_epoch);
+        state.unverified_epoch = leader_epoch;
         state.overruled.clone_from(&target.replicas);
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
@@ -228,7 +234,7 @@ impl PartitionUpdate {
         // The upper half is left to ordinary elections.
         let has_room = target.leader_epoch.value() < i32::MAX / 2;
         let Some(margin) = margin.filter(|_| has_changed && has_room && target.leader.is_some()) else { return false };
-        self.state.on_unverified_election(LeaderEpoch(target.leader_epoch.value() + margin));
+        self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
         true
     }
 
@@ -245,11 +251,11 @@ impl PartitionUpdate {
         }
         // A removed replica keeps its fork point, because its broker may return with the log.
         state.fork_points.retain(|(replica, _)| target.leader != Some(*replica));
+        state.unreported_fork.take_if(|_| state.fork_points.is_empty());
         if target.replicas.len() == 1 {
-            let ElectionState { unverified_epoch, fork_points, .. } = state;
-            state = ElectionState::default();
+            let ElectionState { unverified_epoch, unreported_fork, fork_points, .. } = std::mem::take(&mut state);
             if !fork_points.is_empty() {
-                (state.unverified_epoch, state.fork_points) = (unverified_epoch, fork_points);
+                state = ElectionState { unverified_epoch, unreported_fork, fork_points, ..state };
             }
         }
         let has_changed = ElectionState::is_recorded(image) && state != ElectionState::of(image, self.partition);

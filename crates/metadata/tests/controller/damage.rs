@@ -93,10 +93,8 @@ fn a_refused_truncation_elects_the_better_log() {
 
 #[test]
 fn an_absent_replica_keeps_the_lowest_fork_point_until_its_log_matches() {
-    let fork_points = |world: &World| {
-        let (_, partition) = world.image.partitions().next().expect("a partition");
-        [1, 2, 3].map(|id| state(world).fork_point(partition, BrokerId(id)).map(|(epoch, end)| (epoch.0, end.0)))
-    };
+    let fork_points =
+        |world: &World| [1, 2, 3].map(|id| state(world).fork_point(BrokerId(id)).map(|(epoch, end)| (epoch.0, end.0)));
     let mut world = after_outage(2);
     start(&mut world, 1, SNAPSHOT);
     assert_eq!(wait_a_minute(&mut world), Some(1));

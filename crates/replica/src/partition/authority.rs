@@ -50,8 +50,8 @@ impl GivenPromise {
     /// Whether `former_leader` may serve the partition under this promise.
     fn covers(&self, id: TopicPartition, former_leader: BrokerId) -> bool {
         self.subject.as_ref().is_none_or(|(broker, image)| {
-            let leader = image.partition(id.topic_id, id.partition).and_then(|partition| partition.leader);
-            *broker == former_leader && leader == Some(former_leader)
+            *broker == former_leader
+                && image.partition(id.topic_id, id.partition).is_some_and(|it| it.leader == Some(former_leader))
         })
     }
 }

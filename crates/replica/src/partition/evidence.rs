@@ -65,10 +65,7 @@ impl Partition {
 
     /// Call this before the same image's role is set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
-        let mut state = self.state.lock();
-        if std::mem::replace(&mut state.discard_policy, policy) != policy {
-            self.report_match(&state);
-        }
+        self.state.lock().discard_policy = policy;
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
@@ -102,6 +99,7 @@ impl Partition {
     pub(super) fn prepare_discard(&self, state: &mut State, discard: Discard) -> Result<(), LeaderUpdateError> {
         match discard {
             Discard::Allowed => Ok(()),
+            Discard::Postponed => Err(LeaderUpdateError::ForkPointUnknown),
             Discard::AfterSettingAside(offsets) => {
                 self.context.refusals.lock().remove(&self.id);
                 Ok(self.set_aside_diverged(state.log.as_ref().ok_or(ReplicaOffline)?, offsets)?)
@@ -138,18 +136,10 @@ impl Partition {
         kept.map(drop).inspect_err(|error| disk.on_error(error))
     }
 
-    /// Records that the log matches the current leader's.
-    pub(super) fn on_match(&self, state: &mut State) {
-        let epoch = current_epoch(state);
-        if state.matched_in.replace(epoch) != Some(epoch) {
-            self.report_match(state);
-        }
-    }
-
-    /// Tells the controller of a match that it waits for. The log then counts in elections, and has no fork point.
-    fn report_match(&self, state: &State) {
+    /// Tells the controller that the log matches the leader's again. It then counts in elections, and has no fork point.
+    pub(super) fn report_match(&self, state: &mut State) {
         let (epoch, policy) = (current_epoch(state), &state.discard_policy);
-        if state.matched_in == Some(epoch) && (policy.is_overruled || policy.fork_point.is_some()) {
+        if (policy.is_overruled || policy.fork_point.is_some()) && state.matched_in.replace(epoch) != Some(epoch) {
             self.context.matches.lock().insert(self.id, epoch);
             self.context.offline_changed.notify_one();
         }
@@ -174,12 +164,14 @@ impl Partition {
         }
     }
 
-    /// Tells the controller where a new leader's log ended before an unverified election. Deletions will hide that from
-    /// a replica that returns later.
+    /// Tells the controller which records have survived an unverified election. Deletions will hide that from a replica
+    /// that returns later.
     pub(super) fn report_fork_point(&self, state: &State, leader_epoch: LeaderEpoch) {
         let Some(log) = &state.log else { return };
-        let offsets = log.log_start_offset()..log.log_end_offset();
-        if let Some(position) = state.discard_policy.fork_point_to_report(offsets, log.epochs(), log.start_epoch()) {
+        let offsets = state.role.offsets();
+        let uploaded_epoch = state.remote_log().and_then(|remote| remote.epoch_of(offsets.log_start_offset.plus(-1)));
+        let start_epoch = uploaded_epoch.or(log.start_epoch());
+        if let Some(position) = state.discard_policy.fork_point_to_report(offsets, log.epochs(), start_epoch) {
             self.context.fork_points.lock().insert(self.id, (leader_epoch, position));
             self.context.offline_changed.notify_one();
         }
@@ -247,7 +239,7 @@ impl State {
         match discard {
             Discard::Allowed => Discard::AfterSettingAside(from..log.log_end_offset()),
             Discard::AfterSettingAside(kept) => Discard::AfterSettingAside(kept.start.min(from)..log.log_end_offset()),
-            Discard::Refused => Discard::Refused,
+            Discard::Refused | Discard::Postponed => discard,
         }
     }
 

@@ -42,6 +42,8 @@ pub enum LeaderUpdateError {
         "the leader lacks records that may be committed; keeping them, and asking the controller to compare the logs"
     )]
     LeaderLacksRecords,
+    #[error("keeping the log until the metadata shows which of its records have survived the last election")]
+    ForkPointUnknown,
     /// Retry when the disk has free space.
     #[error("the log directory is full")]
     Full,
@@ -200,7 +202,7 @@ impl Partition {
         self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
         // The leader has accepted the subscription, so it knows what this log holds.
         self.accept_log_start(&mut state);
-        self.on_match(&mut state);
+        self.report_match(&mut state);
         if self.transition(Event::LeaderResponded) {
             self.context.offline_changed.notify_one();
         }

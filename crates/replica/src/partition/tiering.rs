@@ -160,7 +160,7 @@ impl State {
         (offset, epoch.unwrap_or(LeaderEpoch::NONE))
     }
 
-    fn remote_log(&self) -> Option<&RemoteLog> {
+    pub(super) fn remote_log(&self) -> Option<&RemoteLog> {
         self.tier.as_ref()?.log.as_deref()
     }
 }

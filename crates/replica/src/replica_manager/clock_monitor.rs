@@ -90,6 +90,11 @@ impl ClockMonitor {
         loop {
             let nodes = self.nodes();
             self.read_clocks(&nodes).await;
+            if self.first_comparison.is_some() && !self.cached.is_empty() {
+                // A cached time counts from its second reading.
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                self.read_clocks(&nodes).await;
+            }
             self.first_comparison = None;
             self.log_change();
             tokio::time::sleep(if self.readings.len() < nodes.len().min(2) { RETRY_INTERVAL } else { INTERVAL }).await;

@@ -15,7 +15,7 @@ use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 use crate::partition::PartitionContext;
 
-const DELETION_WAIT: Duration = Duration::from_secs(2);
+const DELETION_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) struct LogEndReporter {
     broker: Arc<LocalBroker>,
@@ -73,12 +73,13 @@ impl LogEndReporter {
     /// checkpoints already have it, and the quorum may be away.
     pub async fn wait_for_deletion(&self, id: TopicPartition) {
         let Some(deletion) = self.context.deletions.lock().get(&id).copied() else { return };
+        let limit = DELETION_WAIT.min(self.context.lease_remaining());
         let mut images = self.broker.controller.images();
         let recorded = images.wait_for(|image| {
             let partition = self.broker.assignment(id, image).filter(|_| ElectionState::is_recorded(image));
             partition.is_none_or(|partition| !ElectionState::of(image, id).lacks_deletion(partition, deletion))
         });
-        drop(tokio::time::timeout(DELETION_WAIT, recorded).await);
+        drop(tokio::time::timeout(limit, recorded).await);
     }
 
     /// Each entry is repeated until an image shows that the controller has acted on it.
@@ -93,10 +94,8 @@ impl LogEndReporter {
         refusals.retain(|id, epoch| assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch));
         matches.retain(|id, epoch| {
             let state = ElectionState::of(&image, *id);
-            assigned(id).is_some_and(|partition| {
-                partition.leader_epoch == *epoch
-                    && (state.overruled.contains(&own_id) || state.fork_point(partition, own_id).is_some())
-            })
+            assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)
+                && (state.overruled.contains(&own_id) || state.fork_point(own_id).is_some())
         });
         fork_points.retain(|id, (epoch, _)| {
             assigned(id).is_some_and(|partition| partition.leader_epoch == *epoch)

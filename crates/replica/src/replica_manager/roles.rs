@@ -246,7 +246,7 @@ pub(super) fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: 
     policy.missing_below = state.missing_below;
     policy.handover_epoch = state.handover_epoch;
     policy.deleted = state.deleted.map(|(_, position)| position);
-    policy.fork_point = image.partition(id.topic_id, id.partition).and_then(|it| state.fork_point(it, replica));
+    policy.fork_point = state.fork_point(replica);
     policy.unreported_fork = state.unreported_fork;
     policy.may_refuse = ElectionState::is_recorded(image);
     policy.is_overruled = state.overruled.contains(&replica);
