@@ -108,7 +108,7 @@ def test_voters_brokers_and_partitions(tmp_path):
         found = findings(shell)
         assert [(row["severity"], row["check"]) for row in found] == [
             *[("critical", "partitions")] * 2, *[("warning", "quorum")] * 2, ("warning", "brokers"),
-            *[("warning", "partitions")] * 2, ("warning", "reassignments")], found
+            *[("warning", "partitions")] * 2, ("warning", "reassignments"), ("note", "partitions")], found
         assert "without a leader: alone-0" in found[0]["problem"] and "acks=all writes: pair-0" in found[1]["problem"]
         assert found[0]["fix"].startswith("Start broker 4") and found[3]["command"] == down["command"]
         follow(down)
@@ -118,7 +118,11 @@ def test_voters_brokers_and_partitions(tmp_path):
         cluster.start()
         follow(wait_for("the advice to elect",
                         lambda: [row for row in findings(shell) if "elect unclean" in (row["command"] or "")])[0])
-        find(shell, "only one replica, so one failed disk can lose records: alone-0, moved-0")
+        wait_for("only a note", lambda: [row["severity"] for row in findings(shell)] == ["note"])
+        done = shell.run("doctor", code=None)
+        assert "only one replica, so one failed disk can lose records: alone-0, moved-0" in done.stdout
+        if "is nearly full" not in done.stdout:
+            assert done.returncode == 0 and done.stdout.endswith("No problem found. All checks ran.\n"), done
         shell.run("reassign move alone 0 --replicas 4,1")
         shell.run("reassign move moved 0 --replicas 1,2")
         wait_healthy(shell)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from .processes import Cluster, binary, wait_for
 
 #: Every finding but those about the layout of a test's cluster, or about this machine's disk.
-ANY_FAULT = r"^(?!.*(is nearly full|is the only voter|the quorum has \d+ voters|only one replica))"
+ANY_FAULT = r"^(?!note |.*(is nearly full|is the only voter|the quorum has \d+ voters))"
 
 
 def findings(bootstrap: str) -> list[str]:

@@ -7,7 +7,7 @@ import { badge, button, heading, href, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
 const CHECKING_MS = 500;
-const TONES = { critical: "bad", warning: "warn", unknown: "unknown" };
+const TONES = { critical: "bad", warning: "warn", unknown: "unknown", note: "unknown" };
 
 /** Emits "change" after each response. */
 export class Findings extends EventTarget {
@@ -53,7 +53,7 @@ export function healthBadge({ verdict, error }) {
 }
 
 export function worstFinding({ verdict }) {
-  const worst = verdict?.findings[0];
+  const worst = verdict?.severity && verdict.findings[0];
   return worst && h("p.notice.worst", { class: TONES[worst.severity] }, `${worst.check}: ${worst.problem}. `,
     h("a", { href: href("findings") }, `See ${plural(verdict.total, "finding")}`));
 }
@@ -72,7 +72,8 @@ function content({ verdict, error }) {
   const omitted = verdict.total - verdict.findings.length;
   return [
     h("p.muted", "The checks of ", h("code", "vltava doctor"), `, run with your rights ${verdict.age_seconds} s ago.`),
-    verdict.total ? verdict.findings.map(entry) : notice("No problem found. All checks ran.", "good"),
+    !verdict.severity && notice("No problem found. All checks ran.", "good"),
+    verdict.findings.map(entry),
     omitted > 0 && h("p.muted", h("code", "vltava doctor"), ` lists ${plural(omitted, "more finding")}.`),
   ];
 }

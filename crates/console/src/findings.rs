@@ -57,7 +57,7 @@ impl Findings {
     pub fn current(&self, now: Instant) -> Option<(Arc<Verdict>, Duration)> {
         let latest = self.latest.as_ref()?;
         let is_withdrawn = now >= latest.ended + latest.interval() + MAX_OVERDUE
-            || (self.is_invalid(latest) && latest.verdict.findings.is_empty());
+            || (self.is_invalid(latest) && latest.verdict.severity().is_none());
         (!is_withdrawn).then(|| (Arc::clone(&latest.verdict), now - latest.started))
     }
 

@@ -43,7 +43,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
     ];
     let mut findings: Vec<Finding> = checks.iter().flat_map(|check| check(facts)).collect();
     // The other checks usually name the cause, with better advice.
-    if findings.iter().all(|finding| finding.severity == Severity::Unknown) {
+    if findings.iter().all(|finding| matches!(finding.severity, Severity::Unknown | Severity::Note)) {
         findings.extend(reports::unready(facts));
     }
     findings.iter_mut().for_each(|finding| defer_to_quorum(finding, &facts.quorum));

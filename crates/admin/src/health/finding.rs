@@ -21,6 +21,8 @@ pub enum Severity {
     Warning,
     /// A check could not run.
     Unknown,
+    /// A risk that the operator has chosen. The cluster is healthy.
+    Note,
 }
 
 impl Finding {
@@ -68,6 +70,7 @@ impl Severity {
             Self::Critical => "critical",
             Self::Warning => "warning",
             Self::Unknown => "unknown",
+            Self::Note => "note",
         }
     }
 }

@@ -22,13 +22,13 @@ impl Verdict {
         }
     }
 
-    /// `None` only if every check ran and found nothing.
+    /// `None` only if every check ran and found nothing but notes.
     pub fn severity(&self) -> Option<Severity> {
-        self.findings.first().map(|worst| worst.severity)
+        self.findings.first().map(|worst| worst.severity).filter(|worst| *worst != Severity::Note)
     }
 
     pub fn summary(&self) -> String {
-        let Some(worst) = self.severity() else { return "Healthy".to_owned() };
+        let worst = self.severity().unwrap_or(Severity::Note);
         let count = self.findings.iter().filter(|finding| finding.severity == worst).count();
         let plural = if count == 1 { "" } else { "s" };
         match worst {
@@ -36,6 +36,7 @@ impl Verdict {
             Severity::Critical => format!("{count} critical problem{plural}"),
             Severity::Warning => format!("{count} warning{plural}"),
             Severity::Unknown => "Not fully checked".to_owned(),
+            Severity::Note => "Healthy".to_owned(),
         }
     }
 }

@@ -14,10 +14,8 @@ use super::report::{Format, Report};
 use crate::console::Console;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Exit code: 0 if nothing was found, 1 for a critical problem, 3 for warnings, 4 if nothing was \
-                        found but a check could not run."
-)]
+#[command(after_help = "Exit code: 0 if no problem was found, 1 for a critical one, 3 for warnings, 4 if none was \
+                        found but a check could not run.")]
 pub struct Arguments {
     /// Report transactions that have been open for longer than this.
     #[arg(long, default_value_t = health::MAX_TRANSACTION_AGE_SECONDS, value_name = "SECONDS")]
@@ -42,7 +40,7 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
     let mut connection = vec!["--bootstrap-server".to_owned(), target.bootstrap];
     connection.extend(common.config_file().into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
     let text = match common.output {
-        Format::Table => text(&verdict.findings, &connection, console.colours),
+        Format::Table => text(&verdict, &connection, console.colours),
         format => report(&verdict.findings, &connection).show(format, false),
     };
     // The exit code holds even if the reader has closed the pipe.
@@ -58,6 +56,7 @@ const fn exit_code(worst: Severity) -> u8 {
         Severity::Critical => 1,
         Severity::Warning => 3,
         Severity::Unknown => 4,
+        Severity::Note => 0,
     }
 }
 
@@ -75,15 +74,12 @@ fn report(findings: &[Finding], connection: &[String]) -> Report {
     report
 }
 
-fn text(findings: &[Finding], connection: &[String], colours: bool) -> String {
-    if findings.is_empty() {
-        return "No problem found. All checks ran.\n".to_owned();
-    }
+fn text(verdict: &Verdict, connection: &[String], colours: bool) -> String {
     // Names come from the cluster's clients, and must not move the cursor of a terminal.
     let plain = |text: &str| text.replace(char::is_control, "\u{fffd}");
     // One outage prevents many checks. They share an entry.
     let mut entries: Vec<(&Finding, String)> = vec![];
-    for finding in findings {
+    for finding in &verdict.findings {
         let is_alike = |other: &Finding| {
             other.severity == Severity::Unknown && other.problem == finding.problem && other.fix == finding.fix
         };
@@ -98,7 +94,7 @@ fn text(findings: &[Finding], connection: &[String], colours: bool) -> String {
             _ if !colours => Style::new(),
             Severity::Critical => AnsiColor::Red.on_default().bold(),
             Severity::Warning => AnsiColor::Yellow.on_default().bold(),
-            Severity::Unknown => Style::new().bold(),
+            Severity::Unknown | Severity::Note => Style::new().bold(),
         };
         let severity = finding.severity.name();
         let _ = writeln!(text, "{style}{severity:<8}{style:#}  {checks}: {}", plain(&finding.problem));
@@ -106,6 +102,9 @@ fn text(findings: &[Finding], connection: &[String], colours: bool) -> String {
         if let Some(command) = finding.command_line(connection) {
             let _ = writeln!(text, "          $ {}", plain(&command));
         }
+    }
+    if verdict.severity().is_none() {
+        text += "No problem found. All checks ran.\n";
     }
     text
 }

@@ -3,7 +3,7 @@ use vltava_client::admin::FeatureLevels;
 use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 
-use super::{Finding, diagnose};
+use super::{Finding, Severity, diagnose};
 use crate::health::facts::{
     Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
@@ -94,6 +94,18 @@ fn the_number_and_health_of_voters() {
           $ kafka-metadata-quorum remove-controller --controller-id 2 --controller-directory-id=d2
     "#]],
     );
+}
+
+#[test]
+fn a_chosen_single_replica_is_a_note_and_the_cluster_is_healthy() {
+    for (replicas, adding) in [(vec![1], vec![]), (vec![1, 2], vec![2])] {
+        let found = findings(|facts| {
+            *partition(facts) =
+                PartitionState { leader: Some(1), replicas, adding, isr: vec![1], ..Default::default() };
+            facts.topics.values_mut().for_each(|topic| topic.min_insync_replicas = 1);
+        });
+        assert_eq!(Vec::from_iter(found.iter().map(|finding| finding.severity)), [Severity::Note]);
+    }
 }
 
 #[test]
