@@ -28,6 +28,7 @@ def test_a_filter_selects_the_same_records_in_both(cluster, broker):
     for text, expected in {
         'status="failed"': [0, 1], "status=failed and total=40": [0], "title=War and Peace": [0], "items.sku=a": [0],
         "value.total > 5 and not key = k0": [2], "headers.n = 1 or status~pa": [1, 2],
+        '.~"a"': [0],
     }.items():
         [page] = read_pages(broker, **{"topic": "books", "from": "oldest", "filter": text})
         records, warnings = consume(cluster, "books", "--where", text)

@@ -4,6 +4,7 @@
 //! passes through arrays and Avro unions. A condition on a missing field is false.
 //!
 //! A whole filter may also be one `PATH=TEXT` or `PATH~TEXT` whose text is taken verbatim, as in `title=War and Peace`.
+//! After `~`, that is its only meaning, so `.~"id"` searches for the quotes too.
 
 mod condition;
 mod decimal;
@@ -15,7 +16,7 @@ use vltava_client::ConsumerRecord;
 use vltava_schema::FieldFilter;
 use vltava_schema::wire::Part;
 
-use condition::{Condition, Root, Subject};
+use condition::{Condition, Root, Subject, Test};
 use parse::{Expression, Parser};
 
 /// A filter, and what it has seen of the records so far.
@@ -31,6 +32,8 @@ pub struct Filter {
     missing: Option<Vec<usize>>,
     has_verbatim_field: bool,
     has_verbatim_match: bool,
+    /// A lone `~` has rejected a record that has the text without its quotes or outer spaces.
+    has_near_match: bool,
 }
 
 impl Filter {
@@ -62,6 +65,7 @@ impl Filter {
             missing: None,
             has_verbatim_field: false,
             has_verbatim_match: false,
+            has_near_match: false,
         })
     }
 
@@ -76,16 +80,19 @@ impl Filter {
         let subject = Subject::new(record, self.part);
         let missing = self.missing.get_or_insert_with(|| (0..self.conditions.len()).collect());
         missing.retain(|index| !self.conditions[*index].has_field(&subject));
-        if let Some(verbatim) = &self.verbatim
-            && let Some(json) = subject.json()
-        {
-            self.has_verbatim_field = self.has_verbatim_field || verbatim.has_path(json);
-            if verbatim.matches(json) {
-                self.has_verbatim_match = true;
-                return true;
-            }
+        let verbatim = self.verbatim.as_ref().and_then(|verbatim| Some((verbatim, subject.json()?)));
+        let verbatim = verbatim.filter(|(verbatim, json)| verbatim.has_path(json));
+        self.has_verbatim_field |= verbatim.is_some();
+        if verbatim.is_some_and(|(verbatim, json)| verbatim.matches(json)) {
+            self.has_verbatim_match = true;
+            return true;
         }
-        self.expression.as_ref().is_ok_and(|expression| self.holds(expression, &subject))
+        let holds = self.expression.as_ref().is_ok_and(|expression| self.holds(expression, &subject));
+        if verbatim.is_some() && matches!(self.conditions[..], [Condition { test: Test::Substring(_), .. }]) {
+            self.has_near_match |= holds;
+            return false;
+        }
+        holds
     }
 
     /// Signs of a mistake, which would otherwise look like a search without matches.
@@ -97,6 +104,9 @@ impl Filter {
         if let (Err(error), Some(verbatim)) = (&self.expression, &self.verbatim) {
             warnings.insert(format!("all that follows the first = or ~ was taken as one text, because {error}"));
             warnings.extend((!self.has_verbatim_field).then(|| lacks(verbatim.path())));
+        }
+        if self.has_near_match {
+            warnings.insert("a lone ~ also searches for the quotes and spaces after it; leave them out".to_owned());
         }
         warnings
     }
@@ -196,12 +206,18 @@ mod tests {
     #[test]
     fn short_paths_take_every_test() {
         let holding = r#"status="failed"; status='failed'; status=failed and total=40; status= failed; total>=40; u>6;
-            u="7"; status!=ok; tags!=c; none!=c; none exists; items[1].sku=b; items[*].sku="a=1"; title~"and P";
+            u="7"; status!=ok; tags!=c; none!=c; none exists; items[1].sku=b; items[*].sku="a=1"; title~and P;
+            title~"and P" and total=40; not title~"Tolstoy"; .~"total"; etag~"x";
             title contains war; value.title ~ War; . contains TOTAL; $.total<41 && key=42; .["first name"] exists"#;
         let failing = r#"status="ok"; status=failed and total=4; total>40; tags!=a; u!=7; gone!=1; price="12.5";
-            items[0].sku=b; value.title ~ war; not status=failed; .key=42"#;
+            items[0].sku=b; value.title ~ war; not status=failed; .key=42; .~"fail"; title~'War' "#;
         let split = |list: &'static str| list.split(';').map(str::trim).collect::<Vec<_>>();
         check(Some(BOOK), &split(holding), &split(failing));
+    }
+
+    fn check_as_field_filter(filter: &str) {
+        let expected = filter.parse::<FieldFilter>().unwrap().matches(&vltava_schema::Json::parse(BOOK).unwrap());
+        assert_eq!(Filter::parse(filter).unwrap().matches(&record(0, 0, 0, BOOK)), expected, "{filter}");
     }
 
     #[test]
@@ -209,11 +225,13 @@ mod tests {
         let paths = "status|total|title|zip|price|u|tags|none|items.sku|items.0.sku|p.Card.ok|first name|empty|not|sql|.|$.total|gone";
         let texts =
             "failed|fail|fail | fa|40|4e1|+40|War and Peace|war|1|01|12.5|7|a|b|a=1|true|O'Hara||null|\"total\":40";
-        let json = vltava_schema::Json::parse(BOOK).unwrap();
+        let quoted = [r#""total""#, r#""fail""#, r#""x""#, "'War'", r#""\u0057ar""#];
+        for filter in paths.split('|').flat_map(|path| quoted.map(|text| format!("{path}~{text}"))) {
+            check_as_field_filter(&filter);
+        }
         for (path, text) in paths.split('|').flat_map(|path| texts.split('|').map(move |text| (path, text))) {
             for filter in ["=", "==", " = ", "~", " ~ "].map(|operator| format!("{path}{operator}{text}")) {
-                let expected = filter.parse::<FieldFilter>().unwrap().matches(&json);
-                assert_eq!(Filter::parse(&filter).unwrap().matches(&record(0, 0, 0, BOOK)), expected, "{filter}");
+                check_as_field_filter(&filter);
             }
         }
         check(Some(BOOK), &[r#"etag="x""#, "sql=x or y=2"], &[]);
@@ -238,6 +256,7 @@ mod tests {
         };
         assert_eq!(["status=ok", "title=War and Peace"].map(warnings), ["", ""]);
         assert_eq!(warnings("status=ok and value.totl > 1"), "no searched record has the field value.totl");
+        assert!(warnings(r#"title~"War""#).starts_with("a lone ~ also searches for the quotes"));
         assert!(warnings("status=failed total=40").ends_with(r#"the filter needs "and" or "or" at character 15"#));
     }
 

@@ -154,12 +154,8 @@ impl<'a> Parser<'a> {
             let (text, _) = self.operand()?;
             return Ok((Test::Contains(Search::new(&text).map_err(|error| error.to_string())?), text));
         }
-        let is_spaced = self.rest.starts_with(' ');
         if self.symbol("~") {
-            let rest = if is_spaced { self.rest.trim_start() } else { self.rest };
             let (text, _) = self.operand()?;
-            // In a filter that is only `message~error `, the space is a part of the text.
-            let text = if self.conditions.is_empty() && rest.trim() == text { rest.to_owned() } else { text };
             return Ok((Test::Substring(text.clone()), text));
         }
         let Some((_, operator)) = OPERATORS.into_iter().find(|(symbol, _)| self.symbol(symbol)) else {
