@@ -62,13 +62,13 @@ def test_the_records_of_every_kind_of_group_are_decoded(page, make_cluster):
     assert consumer.poll(60).value() == b"x"
     consumer.close()
 
-    records, warnings = consume(cluster, "__consumer_offsets")
+    records, warnings = consume(cluster, "__consumer_offsets", "--decode")
     assert not warnings and {record["key_encoding"] for record in records} == {"group"}
     last = {(record["key"]["group"], record["key"]["type"]): record["value"] for record in records if record["value"]}
     assert last["old", "OffsetCommit"]["offset"] == last["queue", "SharePartition"]["startOffset"] == 1
     assert last["old", "GroupMetadata"]["protocolType"] == "consumer"
     assert last["new", "ConsumerGroupMemberMetadata"]["subscribedTopicNames"] == ["t"]
-    assert "group" not in {record["key_encoding"] for record in consume(cluster, "__consumer_offsets", "--raw")[0]}
+    assert "group" not in {record["key_encoding"] for record in consume(cluster, "__consumer_offsets")[0]}
 
     visit(page, cluster.brokers[0], "topic?name=__consumer_offsets")
     page.get_by_label("Filter").fill("key.group = old and offset = 1")

@@ -13,6 +13,7 @@ use vltava_schema::wire::{self, Part, SchemaId};
 use vltava_schema_client::{Client, Error};
 
 use super::group_log;
+pub use super::group_log::TOPIC as GROUP_TOPIC;
 
 /// After the registry has failed, it is not asked for this long. Each attempt would wait for the timeout.
 pub const PAUSE: Duration = Duration::from_secs(15);

@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::time::Instant;
-use vltava_admin::records::decoding::{self, DecodeError, Decoded, PAUSE, schema_id, with_json};
+use vltava_admin::records::decoding::{self, DecodeError, Decoded, GROUP_TOPIC, PAUSE, schema_id, with_json};
 use vltava_admin::records::filter::Filter;
 use vltava_client::ConsumerRecord;
 use vltava_schema::wire::Part;
 
 use super::Consume;
 use crate::commands::registry::{NOT_FOUND, Registry};
+use crate::commands::report::Format;
 use crate::console::Console;
 
 const MAX_WARNINGS: usize = 5;
@@ -101,8 +102,10 @@ impl<'a> Decoder<'a> {
         record: &ConsumerRecord,
         console: &mut Console<'_>,
     ) -> anyhow::Result<Option<Contents>> {
-        let Consume { schemas: options, values, format, .. } = self.arguments;
-        let decodes = options.decode || !(options.raw || *values || format.is_some());
+        let Consume { schemas: options, values, format, common, .. } = self.arguments;
+        // Scripts read the records of groups as bytes.
+        let is_for_script = &*record.topic == GROUP_TOPIC && common.output != Format::Table;
+        let decodes = options.decode || !(options.raw || *values || format.is_some() || is_for_script);
         let mut contents = Contents::default();
         for (part, decoded) in [(Part::Value, &mut contents.value), (Part::Key, &mut contents.key)] {
             if self.is_searched(part) {
