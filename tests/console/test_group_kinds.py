@@ -29,7 +29,8 @@ def api(broker, path, body=None):
 def wait_for_lag(broker, name, lag):
     """The group and its topic have the same name."""
     def lags():
-        rows = [*api(broker, f"groups?q={name}")["groups"], *api(broker, f"topics/lag?names={name}")["groups"],
+        rows = [*api(broker, f"groups?q={name}&queues=true")["groups"],
+                *api(broker, f"topics/lag?names={name}&queues=true")["groups"],
                 api(broker, f"group?name={name}"), *vltava(broker, f"groups describe {name}")]
         return [str(row["lag"]) for row in rows]
 
@@ -37,7 +38,7 @@ def wait_for_lag(broker, name, lag):
 
 
 @pytest.mark.parametrize("kind", ["classic", "share"])
-def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
+def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, kind):
     name = f"kind-{kind}"
     create_topic(cluster, name)
     produce(cluster, name, ({"value": "x", "timestamp": 1_700_000_000_000 + index} for index in range(10)))
@@ -46,7 +47,12 @@ def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
     else:
         commit(cluster, name, name, [4])
     wait_for_lag(broker, name, 6)
-    assert [group["kind"] for group in api(broker, f"topics/lag?names={name}")["groups"]] == [kind]
+    for path in (f"groups?q={name}", f"topics/lag?names={name}"):
+        assert [group["kind"] for group in api(broker, f"{path}&queues=true")["groups"]] == [kind]
+        assert len(api(broker, path)["groups"]) == (0 if kind == "share" else 1)
+    for route in (f"groups?q={name}", f"topic?name={name}&tab=consumers"):
+        visit(page, broker, route)
+        expect(page.get_by_role("cell", name=kind, exact=True)).to_be_visible()
     for to, value, place, new in [("earliest", None, "earliest", 0), ("offset", "99", "99", 10),
                                   ("time", "1700000000007", "@1700000000007", 7),
                                   ("time", "1700000000010", "@1700000000010", 10)]:

@@ -15,7 +15,7 @@ export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset"
 export function groupsPage(view) {
   const list = live(view, 2000, async () => {
     const { q = "", page } = view.parameters;
-    const found = await get("groups", { q, page: page || 0 }, view.signal);
+    const found = await get("groups", { q, page: page || 0, queues: true }, view.signal);
     return [found.warnings.map((warning) => notice(warning)), h("div.card", table(found.groups, {
       Name: (group) => groupLink(group),
       State: (group) => stateBadge(group.state),

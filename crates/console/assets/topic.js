@@ -56,7 +56,7 @@ function partitionsTab(view) {
 
 function consumersTab(view) {
   const list = live(view, 3000, async () => {
-    const { groups, warnings } = await get("topics/lag", { names: view.parameters.name }, view.signal);
+    const { groups, warnings } = await get("topics/lag", { names: view.parameters.name, queues: true }, view.signal);
     return [warnings.map((warning) => notice(warning)), h("div.card", pagedTable(view, list.refresh, groups, {
       Group: (group) => groupLink(group),
       Kind: (group) => group.kind,

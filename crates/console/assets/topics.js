@@ -16,7 +16,7 @@ export function topicsPage(view) {
     if (!names || (lag.names === names && performance.now() < lag.nextAt)) return;
     lag = { ...(lag.names === names ? lag : { groups: [] }), names, nextAt: Infinity };
     const [asked, started] = [lag, performance.now()];
-    const found = await get("topics/lag", { names }, view.signal).catch(() => null);
+    const found = await get("topics/lag", { names, queues: true }, view.signal).catch(() => null);
     [asked.groups, asked.isComplete] = [found?.groups ?? [], found?.warnings.length === 0];
     asked.nextAt = performance.now() + Math.max(LAG_MS, 10 * (performance.now() - started));
     if (!view.signal.aborted) list.refresh();

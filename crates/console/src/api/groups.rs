@@ -49,18 +49,28 @@ pub struct Topics {
     names: String,
 }
 
+#[derive(Deserialize)]
+pub struct Including {
+    /// Share groups, which have routes of their own.
+    #[serde(default)]
+    queues: bool,
+}
+
 pub struct Listing {
     pub layout: Layout,
     /// Each with its coordinator.
-    groups: BTreeMap<String, (i32, ListedGroup)>,
-    /// The share groups among them.
-    pub queues: BTreeMap<String, (i32, ListedGroup)>,
+    pub groups: BTreeMap<String, (i32, ListedGroup)>,
     /// Why groups may be missing.
     pub warnings: Vec<String>,
 }
 
-pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
-    let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
+pub async fn list(
+    User { cluster, .. }: User,
+    Query(paging): Query<Paging>,
+    Query(including): Query<Including>,
+) -> Reply {
+    let Listing { layout, groups, warnings } =
+        listing(&cluster, &|kind| including.queues || kind != Kind::Share).await?;
     let (groups, page) = paging.select(groups);
     let progress = progress_of_all(&cluster, &layout, &groups).await;
     let lags = measure(&cluster, &progress, BTreeSet::new(), true).await?;
@@ -74,9 +84,14 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
 }
 
 /// The groups that have offsets in each of some topics.
-pub async fn of_topics(User { cluster, .. }: User, Query(topics): Query<Topics>) -> Reply {
+pub async fn of_topics(
+    User { cluster, .. }: User,
+    Query(topics): Query<Topics>,
+    Query(including): Query<Including>,
+) -> Reply {
     let wanted: BTreeSet<&str> = topics.names.split(',').collect();
-    let Listing { layout, groups, warnings, .. } = listing(&cluster).await?;
+    let Listing { layout, groups, warnings } =
+        listing(&cluster, &|kind| including.queues || kind != Kind::Share).await?;
     let groups: Vec<_> = groups.into_iter().collect();
     let mut progress = BTreeMap::new();
     for groups in groups.chunks(GROUPS_PER_ROUND) {
@@ -154,7 +169,7 @@ pub async fn coordinator(cluster: &Cluster, group: &str) -> Result<(BrokerAddres
     Ok((broker, address(&found.host, found.port)))
 }
 
-pub async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
+pub async fn listing(cluster: &Cluster, is_wanted: &(dyn Fn(Kind) -> bool + Sync)) -> Result<Listing, Error> {
     let layout = cluster.layout(Some(Vec::new())).await?;
     let (mut groups, mut warnings) = (Vec::new(), Vec::new());
     for (broker, response) in cluster.call_all(&layout, LIST_GROUPS_VERSION, ListGroupsRequest::default()).await {
@@ -163,8 +178,8 @@ pub async fn listing(cluster: &Cluster) -> Result<Listing, Error> {
             Err(error) => warnings.push(format!("the groups of broker {broker} are missing: {}", error.message)),
         }
     }
-    let queues = groups.iter().filter(|(_, (_, group))| Kind::of(group) == Kind::Share).cloned().collect();
-    Ok(Listing { layout, groups: groups.into_iter().collect(), queues, warnings })
+    groups.retain(|(_, (_, group))| is_wanted(Kind::of(group)));
+    Ok(Listing { layout, groups: groups.into_iter().collect(), warnings })
 }
 
 fn row(group: &ListedGroup, lag: Lag) -> Value {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Query, State};
 use serde_json::{Value, json};
+use vltava_admin::groups;
 use vltava_client::ClientError;
 use vltava_client::admin::{ConfigResourceType, ShareDetails, ShareOffsets};
 use vltava_host::clock;
@@ -25,8 +26,8 @@ const DESCRIBE_VERSION: i16 = 1;
 const DESCRIBE_OFFSETS_VERSION: i16 = 1;
 
 pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> Reply {
-    let Listing { layout, queues, warnings, .. } = listing(&cluster).await?;
-    let (queues, page) = paging.select(queues);
+    let Listing { layout, groups, warnings } = listing(&cluster, &|kind| kind == groups::Kind::Share).await?;
+    let (queues, page) = paging.select(groups);
     let mut names: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
     for (name, (coordinator, _)) in &queues {
         names.entry(*coordinator).or_default().push(name);
