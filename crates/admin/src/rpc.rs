@@ -14,8 +14,6 @@ use vltava_types::ErrorCode;
 
 pub use channel::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL};
 
-const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
-
 /// A family of requests with one tag.
 #[derive(Clone, Copy, Debug)]
 pub struct Service {
@@ -82,16 +80,9 @@ impl Failure {
         Self { message: message.into(), is_retriable: true }
     }
 
-    /// The message begins with the error code's name, because released brokers send no field for it.
     #[must_use]
     pub fn denied(principal: &str, operation: impl std::fmt::Debug) -> Self {
-        Self::new(format!("{DENIED}: {principal} needs {operation:?} on the cluster"))
-    }
-
-    /// Whether this is a broker's [`Failure::denied`], with or without context.
-    #[must_use]
-    pub fn is_denied(&self) -> bool {
-        self.message.contains(&format!("{DENIED}: "))
+        Self::new(format!("{}: {principal} needs {operation:?} on the cluster", ErrorCode::ClusterAuthorizationFailed))
     }
 
     #[must_use]

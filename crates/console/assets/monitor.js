@@ -127,18 +127,18 @@ function* changes(before, now) {
   }
   if (before.topics === now.topics) return;
   const [isrChanges, elections] = [new Map(), new Map()];
-  const add = (map, key, name) => (map.get(key) ?? map.set(key, []).get(key)).push(name);
+  const add = (map, tone, text, name) => (map.get(text) ?? map.set(text, { tone, names: [] }).get(text)).names.push(name);
   for (const topic of [...now.topics.values()].sort((a, b) => a.internal - b.internal)) {
     topic.partitions.forEach(({ leader, isr }, index) => {
       const [old, name] = [before.topics.get(topic.name)?.partitions[index], `${topic.name}-${index}`];
       if (!old) return;
-      if (old.leader !== leader) add(elections, leader < 0 ? "No leader for" : `Broker ${leader} elected leader of`, name);
-      for (const id of old.isr) if (!isr.includes(id)) add(isrChanges, `Broker ${id} left the ISR of`, name);
-      for (const id of isr) if (!old.isr.includes(id)) add(isrChanges, `Broker ${id} joined the ISR of`, name);
+      if (old.leader !== leader && leader < 0) add(elections, "bad", "No leader for", name);
+      else if (old.leader !== leader) add(elections, "election", `Broker ${leader} elected leader of`, name);
+      for (const id of old.isr) if (!isr.includes(id)) add(isrChanges, "warn", `Broker ${id} left the ISR of`, name);
+      for (const id of isr) if (!old.isr.includes(id)) add(isrChanges, "good", `Broker ${id} joined the ISR of`, name);
     });
   }
-  for (const [text, names] of isrChanges) yield [text.includes("left") ? "warn" : "good", `${text} ${some(names, 2)}`];
-  for (const [text, names] of elections) yield [text.startsWith("No") ? "bad" : "election", `${text} ${some(names, 2)}`];
+  for (const [text, { tone, names }] of [...isrChanges, ...elections]) yield [tone, `${text} ${some(names, 2)}`];
 }
 
 /** The growth per second of the partitions that each broker leads. Retention and new leaders can shrink a log. */

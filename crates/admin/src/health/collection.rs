@@ -102,6 +102,7 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
         Ok(statuses) => add_tiering(statuses, &mut facts),
         Err(cause) => facts.add_gap(Check::TieredStorage, "", cause),
     }
+    explain_refusals(&mut facts);
     hidden_topics(admin, &mut facts).await;
     transactions::examine(admin, open, target.max_transaction_age, &mut facts).await;
     facts
@@ -120,6 +121,19 @@ fn cause(error: impl Into<AdminError>, permission: &'static str) -> Cause {
             ..
         }) => Cause::Denied(permission),
         error => Cause::Failed(error.to_string()),
+    }
+}
+
+/// Vltava's own services send no error code. They need the same permission as the brokers' configs, which have one.
+fn explain_refusals(facts: &mut Facts) {
+    let denied = Cause::Denied(DESCRIBE_CLUSTER_CONFIGS);
+    if facts.gaps.iter().all(|gap| gap.cause != denied) {
+        return;
+    }
+    for gap in &mut facts.gaps {
+        if let (Check::Mirrors | Check::TieredStorage | Check::Nodes, Cause::Failed(_)) = (gap.check, &gap.cause) {
+            gap.cause = denied.clone();
+        }
     }
 }
 
@@ -201,7 +215,6 @@ async fn partitions(admin: &mut Admin, facts: &mut Facts) {
 async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == crate::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
-        Err(failure) if failure.is_denied() => Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS)),
         listed => listed.map_err(|failure| Cause::Failed(failure.message)),
     }
 }
@@ -226,7 +239,6 @@ async fn tiering(admin: Admin) -> Result<Vec<Status>, Cause> {
     let statuses = tokio::time::timeout(admin.time_left() / 2, crate::tiering::status(admin, None));
     match statuses.await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == TIERED_STORAGE.unsupported() => Ok(vec![]),
-        Err(failure) if failure.is_denied() => Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS)),
         statuses => statuses.map_err(|failure| Cause::Failed(failure.message)),
     }
 }

@@ -8,7 +8,6 @@ use tokio::time::timeout;
 use vltava_client::{Admin, ClientError, Connection};
 use vltava_host::clock;
 
-use super::DESCRIBE_CLUSTER_CONFIGS;
 use super::broker::cluster_id;
 use crate::health::Target;
 use crate::health::facts::{Cause, Check, Facts, Gap, NodeReport, Quorum, Server};
@@ -123,7 +122,6 @@ async fn timed(call: impl Future<Output = Result<Report, Failure>>) -> Answer {
             Ok(Some(NodeReport { clock_ahead_ms: report.now_ms.saturating_sub(nearest_ms), report }))
         }
         Err(failure) if failure == REPORTS.unsupported() => Ok(None),
-        Err(failure) if failure.is_denied() => Err(Cause::Denied(DESCRIBE_CLUSTER_CONFIGS)),
         Err(failure) => Err(Cause::Failed(failure.message)),
     }
 }
