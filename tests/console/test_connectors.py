@@ -52,10 +52,8 @@ def test_a_connectors_life(page, make_cluster, tmp_path):
         act("Restart task 0", "Restart", "RUNNING")
         page.get_by_role("link", name="Offsets").click()
         expect(page.get_by_role("region", name="Committed offsets")).to_contain_text('"position": 4')
-        click(page, "Reset offsets")
-        click(form, "Reset")
-        expect(form.get_by_role("alert")).to_contain_text("STOPPED", ignore_case=True)
-        click(form, "Cancel")
+        for label in ("Edit offsets", "Reset offsets"):
+            expect(page.get_by_role("button", name=label)).to_be_disabled()
         act("Stop", "Stop", "STOPPED")
         click(page, "Edit offsets")
         edit('"position": 4', '"position": 2')

@@ -1,10 +1,13 @@
 """The pages offer no change that the broker always refuses."""
 
 import json
+import subprocess
 
 from playwright.sync_api import expect
 
 from console.pages import actions, click, commit, create_topic, request, visit
+from harness.processes import binary
+from upgrade import archives, fixture
 
 
 def test_the_buttons_depend_on_the_topic(page, cluster, broker):
@@ -38,3 +41,19 @@ def test_the_buttons_depend_on_the_brokers_settings(page, make_cluster):
         assert status == 400 and "Cannot update" in text, text
     click(page, "Edit unclean.leader.election.enable")
     expect(page.get_by_role("dialog").get_by_role("option")).to_have_text(["All brokers"])
+
+
+def test_the_buttons_depend_on_the_finalized_features(page, tmp_path):
+    archives.unpack("d515edb", tmp_path)
+    cluster = fixture.single_broker(tmp_path / "stopped")
+    try:
+        [broker] = cluster.start().brokers
+        offers = json.loads(request(broker, "/api/cluster/offers")[1])
+        assert offers == {"configure": True, "queues": False, "mirrors": False, "security": False}
+        with page.expect_response("**/api/cluster/offers*"):
+            visit(page, broker, "queues")
+        expect(actions(page)).to_have_count(0)
+        subprocess.run([binary(), "features", "upgrade", "-b", broker.address, "--timeout", "60"], check=True)
+        expect(actions(page)).to_have_text(["Create queue"])
+    finally:
+        cluster.destroy()

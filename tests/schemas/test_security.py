@@ -165,6 +165,13 @@ def test_the_console_decodes_with_its_users_rights(secured):
     for route in ("subject/register", "subject/delete", "compatibility"):
         assert request(broker, f"/api/{route}", change, **session)[0] == 403, route
 
+    def offers():
+        return json.loads(request(broker, "/api/subject?name=seen-value", **session)[1])["offers"]
+
+    assert offers() == {"register": False, "configure": False, "delete": False}
+    add_acls(secured, "bob", "ALLOW WRITE LITERAL seen-value")
+    wait_for("the offer", lambda: offers() == {"register": True, "configure": False, "delete": False})
+
 
 def test_a_token_or_a_certificate_identifies_the_user(tmp_path):
     cluster = EveryLogin(tmp_path)

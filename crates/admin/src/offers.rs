@@ -8,6 +8,7 @@ use vltava_acl::Operation;
 use vltava_metadata::ConfigResource;
 use vltava_metadata::controller::is_broker_config_settable;
 use vltava_metadata::controller::mirrors::is_config_alterable;
+use vltava_metadata::features::{Feature, MIRROR_VERSION, SECURITY_VERSION, SHARE_VERSION};
 use vltava_types::BrokerId;
 
 use crate::mirrors::status::MirrorStatus;
@@ -17,6 +18,14 @@ const CLEANUP_POLICY: &str = "cleanup.policy";
 /// The `authorized_operations` of a response.
 #[derive(Clone, Copy, Debug)]
 pub struct Rights(pub i32);
+
+/// What one user knows of the cluster.
+#[derive(Debug)]
+pub struct Cluster {
+    pub rights: Rights,
+    /// The finalized level of each enabled feature.
+    pub features: BTreeMap<String, i16>,
+}
 
 /// What one user knows of a topic.
 #[derive(Debug)]
@@ -45,6 +54,28 @@ impl Rights {
     #[must_use]
     pub fn allow(self, operation: Operation) -> bool {
         self.0 == Self::OMITTED || self.0 & Operation::bit_field([operation]) != 0
+    }
+}
+
+impl Cluster {
+    #[must_use]
+    pub fn can_create_queues(&self) -> bool {
+        self.has(&SHARE_VERSION)
+    }
+
+    #[must_use]
+    pub fn can_change_mirrors(&self) -> bool {
+        self.rights.allow(Operation::Alter) && self.has(&MIRROR_VERSION)
+    }
+
+    /// ACLs and SCRAM users.
+    #[must_use]
+    pub fn can_change_security(&self) -> bool {
+        self.rights.allow(Operation::Alter) && self.has(&SECURITY_VERSION)
+    }
+
+    fn has(&self, feature: &Feature) -> bool {
+        self.features.get(feature.name).is_some_and(|level| *level >= 1)
     }
 }
 

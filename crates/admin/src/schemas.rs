@@ -1,5 +1,6 @@
 //! Checks, registers and deletes the schemas of a registry.
 
+use vltava_acl::Operation;
 use vltava_schema::Reference;
 use vltava_schema_client::{Client, Definition, Error, Registered, Version};
 
@@ -16,9 +17,17 @@ pub struct Checked {
     pub existing_version: Option<i32>,
 }
 
+/// The changes that the registry would not refuse whatever the input.
+#[derive(Debug, serde::Serialize)]
+pub struct Offers {
+    register: bool,
+    configure: bool,
+    delete: bool,
+}
+
 /// The mode of a subject or of the registry, such as `READWRITE`. Empty if it is unknown.
 #[derive(Debug)]
-pub struct Mode(String);
+struct Mode(String);
 
 /// A version, and whether it is soft-deleted. Such a version is found only with `deleted`.
 pub async fn find(
@@ -97,9 +106,26 @@ pub fn subject_and_version(text: &str) -> (&str, Version) {
     versioned.unwrap_or((text, Version::Latest))
 }
 
+impl Offers {
+    /// Without a subject, only the registry's mode counts.
+    pub async fn of(client: &Client, subject: Option<&str>) -> Result<Self, Error> {
+        let mode = Mode::of(client, subject).await?;
+        let allowed = match subject {
+            Some(subject) => Some(client.operations(subject).await?),
+            None => None,
+        };
+        let may = |operation: Operation| allowed.as_ref().is_none_or(|all| all.iter().any(|it| it == operation.name()));
+        Ok(Self {
+            register: mode.allows_registration() && may(Operation::Write),
+            configure: mode.allows_changes() && may(Operation::AlterConfigs),
+            delete: mode.allows_changes() && may(Operation::Delete),
+        })
+    }
+}
+
 impl Mode {
     /// Without a subject, the registry's mode.
-    pub async fn of(client: &Client, subject: Option<&str>) -> Result<Self, Error> {
+    async fn of(client: &Client, subject: Option<&str>) -> Result<Self, Error> {
         let mode = match subject {
             Some(subject) => client.mode(subject).await,
             None => client.global_mode().await,
@@ -111,13 +137,11 @@ impl Mode {
         }
     }
 
-    #[must_use]
-    pub fn allows_changes(&self) -> bool {
+    fn allows_changes(&self) -> bool {
         !self.0.starts_with("READONLY")
     }
 
-    #[must_use]
-    pub fn allows_registration(&self) -> bool {
+    fn allows_registration(&self) -> bool {
         self.allows_changes() && self.0 != "IMPORT"
     }
 }

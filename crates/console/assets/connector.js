@@ -152,7 +152,7 @@ function offsetsTab(view) {
     action: "Save",
     isDangerous: true,
     content: field("Offsets", editor(indented(offsets)),
-      "The connector must be stopped. It will skip or repeat records. An offset of null resets its partition."),
+      "The connector will skip or repeat records. An offset of null resets its partition."),
     submit: async ({ text }) => {
       if (!isJson(text)) throw new Error("the offsets are not valid JSON");
       await change(name, "alter_offsets", { offsets: text });
@@ -164,15 +164,19 @@ function offsetsTab(view) {
     action: "Reset",
     isDangerous: true,
     content: h("p", "This deletes the offsets of ", h("strong.name", name),
-      ", which must be stopped. When it is resumed, it starts over and may copy all its records again."),
+      ". When it is resumed, it starts over and may copy all its records again."),
     submit: () => change(name, "reset_offsets").then(list.refresh),
   });
   const list = liveFromWorker(view, 3000, async () => {
     const { offsets, may_change } = await ask("connector/offsets", { name }, view.signal);
+    const { status } = await ask("connector/status", { name }, view.signal);
+    const whileStopped = status.connector.state !== "STOPPED" && { disabled: true, title: "Stop the connector first" };
     return [
       h("pre.card.document", { tabindex: 0, role: "region", "aria-label": "Committed offsets" }, layOut(offsets)),
-      h("div.row", may_change &&
-        [changeButton("Edit offsets", () => edit(offsets)), changeButton("Reset offsets", reset, { class: "danger" })]),
+      h("div.row", may_change && [
+        changeButton("Edit offsets", () => edit(offsets), { ...whileStopped }),
+        changeButton("Reset offsets", reset, { class: "danger", ...whileStopped }),
+      ]),
     ];
   });
   return list;

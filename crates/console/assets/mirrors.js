@@ -44,13 +44,13 @@ export function mirrorsPage(view) {
       })),
     ];
   });
-  const actions = offered(view, "cluster", "", ({ alter }) => alter && changeButton("Create mirror", createMirror, { class: "primary" }));
+  const actions = offered(view, "cluster", "", ({ mirrors }) => mirrors && changeButton("Create mirror", createMirror, { class: "primary" }));
   return [heading("Mirrors", { actions }), list];
 }
 
 export function mirrorPage(view) {
   const name = view.parameters.name ?? "";
-  const actions = offered(view, "cluster", "", ({ alter }, mirror) => alter && mirror && buttons(name, mirror, content.refresh));
+  const actions = offered(view, "cluster", "", ({ mirrors }, mirror) => mirrors && mirror && buttons(name, mirror, content.refresh));
   const content = live(view, 1000, async () => {
     const mirror = await get("mirror", { name }, view.signal);
     const { state, lag } = mirror;

@@ -34,7 +34,7 @@ export function queuesPage(view) {
       }, q ? "No queue matches." : "There are no queues yet."), pager(view, found.page, list.refresh)),
     ];
   });
-  const actions = changeButton("Create queue", createQueue, { class: "primary" });
+  const actions = offered(view, "cluster", "", ({ queues }) => queues && changeButton("Create queue", createQueue, { class: "primary" }));
   return [heading("Queues", { actions }), h("div.row", filter(view, "Filter queues", list.refresh)), list];
 }
 

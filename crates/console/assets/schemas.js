@@ -18,7 +18,7 @@ const subjectLink = (name, version, deleted) => h("a.name", { href: href("subjec
 export function schemasPage(view) {
   const actions = offered(view, "cluster", "", ({ configure }, found) => found && [
     button("Find by id", findSchema),
-    configure && found.offers.change && changeButton("Default compatibility", () => setCompatibility(null, found.compatibility, list.refresh)),
+    configure && found.offers.configure && changeButton("Default compatibility", () => setCompatibility(null, found.compatibility, list.refresh)),
     found.offers.register && changeButton("Register schema", () => registerSchema({}, (name) => location.assign(href("subject", { name }))), { class: "primary" }),
   ]);
   const list = live(view, REFRESH_MS, async () => {
@@ -81,9 +81,9 @@ function showDeleted(view, refresh) {
 function subjectButtons(subject, showLatest) {
   const { name, offers, compatibility, runs } = subject;
   const text = runs.filter(([sign]) => sign !== "-").map(([, lines]) => lines).join("");
-  return offers.change && [
-    changeButton("Delete", () => deleteSchemas(subject, showLatest), { class: "danger" }),
-    changeButton("Set compatibility", () => setCompatibility(name, compatibility, showLatest)),
+  return [
+    offers.delete && changeButton("Delete", () => deleteSchemas(subject, showLatest), { class: "danger" }),
+    offers.configure && changeButton("Set compatibility", () => setCompatibility(name, compatibility, showLatest)),
     offers.register && changeButton("New version", () => registerSchema({ ...subject, text }, showLatest), { class: "primary" }),
   ];
 }

@@ -12,9 +12,9 @@ function aclsTab(view) {
   const add = h("div");
   const describe = (acl) => `${acl.permission} ${acl.operation} on ${acl.resource_type} ${acl.resource_name} for ${acl.principal}`;
   const list = live(view, 0, async () => {
-    const [found, { alter }] = await Promise.all(["acls", "cluster/offers"].map((path) => get(path, {}, view.signal)));
+    const [found, { security: mayChange }] = await Promise.all(["acls", "cluster/offers"].map((path) => get(path, {}, view.signal)));
     const open = () => addAcl(new Map(found.operations), (acl) => change(view, list, "acls", acl));
-    render(add, alter && changeButton("Add ACL", open, { class: "primary" }));
+    render(add, mayChange && changeButton("Add ACL", open, { class: "primary" }));
     return h("div.card", pagedTable(view, list.refresh, matching(view, found.acls), {
       Principal: (acl) => h("span.name", acl.principal),
       Permission: (acl) => badge(acl.permission, acl.permission === "ALLOW" ? "good" : "bad"),
@@ -22,7 +22,7 @@ function aclsTab(view) {
       Type: (acl) => acl.resource_type,
       Resource: (acl) => h("span.row", h("code", acl.resource_name), acl.pattern_type === "PREFIXED" && badge("prefix")),
       Host: (acl) => acl.host,
-      "#": (acl) => alter && removal(view, list, describe(acl), "acls/delete", acl),
+      "#": (acl) => mayChange && removal(view, list, describe(acl), "acls/delete", acl),
     }, "No ACLs found."));
   });
   return [h("div.row.apart", filter(view, "Filter ACLs", list.refresh), add), list];
@@ -53,14 +53,14 @@ function addAcl(operations, submit) {
 function usersTab(view) {
   const add = h("div");
   const list = live(view, 0, async () => {
-    const [{ users }, { alter }] = await Promise.all(["users", "cluster/offers"].map((path) => get(path, {}, view.signal)));
-    render(add, alter && changeButton("Add user", setPassword, { class: "primary" }));
+    const [{ users }, { security: mayChange }] = await Promise.all(["users", "cluster/offers"].map((path) => get(path, {}, view.signal)));
+    render(add, mayChange && changeButton("Add user", setPassword, { class: "primary" }));
     return h("div.card", pagedTable(view, list.refresh, matching(view, users), {
       User: (user) => h("span.name", user.name),
       Mechanism: (user) => user.mechanism,
       "#Iterations": (user) => user.iterations,
       "#": ({ name, mechanism }) =>
-        alter && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
+        mayChange && removal(view, list, `the ${mechanism} credential of ${name}`, "users", { name, mechanism, password: null }),
     }, "No SCRAM users found."));
   });
   const setPassword = () => dialog({

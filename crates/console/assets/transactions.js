@@ -25,7 +25,8 @@ export function transactionsPage(view) {
       "#Epoch": (row) => row.producer_epoch,
       "#Open for": (row) => duration(row.open_ms),
       "#Timeout": (row) => duration(row.timeout_ms),
-      "#": ({ id }) => h("span.row.actions", changeButton("Abort", () => abort(id), { class: "danger", "aria-label": `Abort ${id}` })),
+      "#": ({ id, state }) => h("span.row.actions",
+        state === "Ongoing" && changeButton("Abort", () => abort(id), { class: "danger", "aria-label": `Abort ${id}` })),
     }, "No transaction is open."))];
   });
   return [heading("Open transactions"), list];

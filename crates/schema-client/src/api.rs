@@ -149,6 +149,11 @@ impl Client {
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
+    /// Which of `WRITE`, `DELETE` and `ALTER_CONFIGS` the user's ACLs allow on a subject. Only Vltava's registry answers.
+    pub async fn operations(&self, subject: &str) -> Result<Vec<String>, Error> {
+        self.get(format!("/v1/operations/{}", segment(subject)?)).await
+    }
+
     /// Whether this Kafka cluster stores the schemas. Vltava's registry confirms that without a login.
     pub async fn belongs_to(&self, cluster_id: &str) -> Result<bool, Error> {
         let path = format!("/v1/metadata/id?clusterId={}", utf8_percent_encode(cluster_id, ESCAPED));

@@ -9,11 +9,11 @@ use vltava_acl::Operation;
 use vltava_admin::mirrors::Failure;
 use vltava_admin::mirrors::messages::{Action, MIRRORS, Request};
 use vltava_admin::mirrors::status::{Description, MirrorStatus};
-use vltava_admin::offers::{Rights, Topic};
+use vltava_admin::offers::{self, Rights, Topic};
 use vltava_client::ClientError;
 use vltava_client::admin::ConfigResourceType;
 use vltava_protocol::make;
-use vltava_protocol::messages::{DescribeGroupsRequest, IncrementalAlterConfigsRequest};
+use vltava_protocol::messages::{ApiVersionsRequest, DescribeGroupsRequest, IncrementalAlterConfigsRequest};
 
 use super::groups::coordinator;
 use super::{Named, Reply, configs};
@@ -23,13 +23,25 @@ use crate::sessions::User;
 
 /// The last version that reports the user's rights on a group that is not a classic one.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
+const API_VERSIONS_VERSION: i16 = 4;
 const MIRRORS_VERSION: i16 = 1;
 
 pub async fn of_cluster(User { cluster, .. }: User) -> Reply {
-    let described = cluster.describe().await?;
-    Ok(Json(
-        json!({ "alter": may(&described, Operation::Alter), "configure": may(&described, Operation::AlterConfigs) }),
-    ))
+    let request = make!(ApiVersionsRequest {
+        client_software_name: "vltava".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+    });
+    let features = cluster.call_any(API_VERSIONS_VERSION, &request).await?.finalized_features;
+    let cluster = offers::Cluster {
+        rights: Rights(cluster.describe().await?.cluster_authorized_operations),
+        features: features.iter().map(|feature| (feature.name.to_string(), feature.max_version_level)).collect(),
+    };
+    Ok(Json(json!({
+        "configure": cluster.rights.allow(Operation::AlterConfigs),
+        "queues": cluster.can_create_queues(),
+        "mirrors": cluster.can_change_mirrors(),
+        "security": cluster.can_change_security(),
+    })))
 }
 
 pub async fn of_topic(user: User, Query(Named { name }): Query<Named>) -> Reply {

@@ -9,7 +9,7 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use similar::TextDiff;
-use vltava_admin::schemas::{Mode, find};
+use vltava_admin::schemas::{Offers, find};
 use vltava_schema::wire::SchemaId;
 use vltava_schema_client::{Client, Definition, Version};
 
@@ -58,7 +58,7 @@ pub async fn subjects(
         let (format, version, id) = (latest.definition.format, latest.version, latest.id);
         subjects.push(json!({ "name": name, "format": format, "version": version, "id": id, "deleted": is_deleted }));
     }
-    let (level, offers) = (client.global_compatibility().await.ok(), offers(&client, None).await?);
+    let (level, offers) = (client.global_compatibility().await.ok(), Offers::of(&client, None).await?);
     Ok(Json(json!({ "subjects": subjects, "page": page, "compatibility": level, "offers": offers })))
 }
 
@@ -84,7 +84,7 @@ pub async fn subject(
     };
     Ok(Json(json!({
         "compatibility": client.compatibility(&name).await?,
-        "offers": offers(&client, Some(&name)).await?,
+        "offers": Offers::of(&client, Some(&name)).await?,
         "deleted": is_deleted,
         "versions": versions,
         "version": shown.version,
@@ -101,11 +101,6 @@ pub async fn by_id(user: User, Query(Identified { id }): Query<Identified>) -> R
     let client = user.schemas()?;
     let text = text(&client, &client.definition(SchemaId::Id(id)).await?).await?;
     Ok(Json(json!({ "text": text })))
-}
-
-async fn offers(client: &Client, subject: Option<&str>) -> Result<Value, Error> {
-    let mode = Mode::of(client, subject).await?;
-    Ok(json!({ "register": mode.allows_registration(), "change": mode.allows_changes() }))
 }
 
 /// Laid out in lines, or as it is stored if it or one of its references cannot be read.

@@ -126,7 +126,8 @@ impl Call {
         Ok(outcome.response)
     }
 
-    fn allows(&self, operation: Operation, scope: Option<&str>) -> bool {
+    /// A denial is not recorded.
+    pub fn allows(&self, operation: Operation, scope: Option<&str>) -> bool {
         self.registry.0.host.allows(
             Requester { principal: self.principal.as_str(), address: self.peer.ip() },
             operation,

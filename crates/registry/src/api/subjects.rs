@@ -29,6 +29,13 @@ pub async fn list(call: Call) -> Reply {
     .await
 }
 
+/// The changes that the ACLs allow this user. Confluent's API has no such route.
+pub async fn operations(call: Call, Path(subject): Path<String>) -> Reply {
+    let subject = call.subject(&subject, Operation::Describe)?;
+    let changes = [Operation::Write, Operation::Delete, Operation::AlterConfigs].into_iter();
+    reply(&Vec::from_iter(changes.filter(|operation| call.allows(*operation, Some(&subject))).map(Operation::name)))
+}
+
 pub async fn versions(call: Call, Path(subject): Path<String>) -> Reply {
     let (subject, visible) = (call.subject(&subject, Operation::Describe)?, call.query.visible()?);
     let sign_of_deleted = if call.query.flag("deletedAsNegative")? { -1 } else { 1 };
