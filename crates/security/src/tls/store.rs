@@ -2,13 +2,14 @@
 
 mod ber;
 mod jceks;
-mod jks;
 mod pem;
 mod pkcs12;
 
 use std::sync::Arc;
 
+use jks::decoder::Decoder;
 use p12_keystore::Pkcs12Archive;
+use ring::digest;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
@@ -63,7 +64,13 @@ pub(super) fn trusted(bytes: &[u8], settings: &Settings) -> Result<Chain, String
                 .map(|bag| bag.cert.as_der().to_vec().into())
                 .collect()
         }
-        Store::Jks(entries) => entries.iter().filter_map(|entry| entry.chain.first().cloned()).collect(),
+        Store::Jks(entries) => (entries.iter())
+            .filter_map(|entry| match entry {
+                jks::Entry::TrustedCertificate(entry) => Some(&entry.certificate),
+                jks::Entry::PrivateKey(entry) => entry.certificate_chain.first(),
+            })
+            .map(|certificate| certificate.content.clone().into())
+            .collect(),
     };
     if certificates.is_empty() {
         return Err("it holds no certificate".into());
@@ -135,10 +142,40 @@ fn pkcs12_identity(archive: &Pkcs12Archive) -> (Option<PrivateKeyDer<'static>>, 
 
 /// As in Java, a store is read without its integrity check if no password is given.
 fn decode_jks(bytes: &[u8], password: Password<'_>) -> Result<Vec<jks::Entry>, String> {
-    if password.value.is_some_and(|value| !jks::is_intact(bytes, value)) {
-        return Err(password.refused());
+    const CORRUPT: &str = "the JKS store is corrupt";
+    let (mut content, stored_digest) = bytes.split_last_chunk::<{ digest::SHA1_OUTPUT_LEN }>().ok_or(CORRUPT)?;
+    // The library would check the digest only after it has allocated by the lengths in a corrupt file.
+    if let Some(value) = password.value {
+        let input = [&utf16(value), jks::common::WHITENER_MESSAGE, content].concat();
+        if digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != stored_digest {
+            return Err(password.refused());
+        }
     }
-    jks::entries(bytes).ok_or_else(|| "the JKS store is corrupt, or holds a secret key".into())
+    let mut read_entries = || -> jks::Result<_> {
+        let mut header = Decoder::new(&mut content);
+        let (_magic, version, count) = (header.read_u32()?, header.read_u32()?, header.read_u32()?);
+        let read_entry = |_| {
+            check_chain_length(content)?;
+            Ok(Decoder::new(&mut content).read_entry(version)?.1)
+        };
+        (0..count).map(read_entry).collect()
+    };
+    read_entries().map_err(|error| format!("{CORRUPT} ({error})"))
+}
+
+/// The library reserves memory for as many certificates as a key's entry claims, and a failure would end the process.
+fn check_chain_length(mut entry: &[u8]) -> jks::Result<()> {
+    let mut decoder = Decoder::new(&mut entry);
+    if decoder.read_u32()? != jks::common::PRIVATE_KEY_TAG {
+        return Ok(());
+    }
+    let (_alias, _created, key_bytes) = (decoder.read_string()?, decoder.read_u64()?, decoder.read_u32()?);
+    let mut chain = entry.get(key_bytes as usize..).unwrap_or_default();
+    let count = Decoder::new(&mut chain).read_u32()?;
+    if count as usize > chain.len() {
+        return Err(jks::KeyStoreError::Other(format!("a key claims {count} certificates")));
+    }
+    Ok(())
 }
 
 fn jks_identity(
@@ -146,15 +183,19 @@ fn jks_identity(
     password: Password<'_>,
     key_password: Password<'_>,
 ) -> Result<(Option<PrivateKeyDer<'static>>, Chain), String> {
-    let keys = entries.iter().filter_map(|entry| Some((entry.protected_key.as_ref()?, &entry.chain)));
-    let Some((protected, chain)) = first_key(keys) else {
+    let keys = entries.iter().filter_map(|entry| match entry {
+        jks::Entry::PrivateKey(entry) => Some(entry),
+        jks::Entry::TrustedCertificate(_) => None,
+    });
+    let Some(entry) = first_key(keys) else {
         return Ok((None, Vec::new()));
     };
     let store_password = password.value.ok_or_else(|| password.refused())?;
     let secret = key_password.value.unwrap_or(store_password);
-    let key = jks::decrypt(protected, secret).or_else(|| jceks::decrypt(protected, secret));
-    let key = key.ok_or_else(|| key_password.refused())?;
-    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain.clone()))
+    let key = jks::keyprotector::decrypt(&entry.private_key, &utf16(secret), <[u8]>::to_vec).ok();
+    let key = key.or_else(|| jceks::decrypt(&entry.private_key, secret)).ok_or_else(|| key_password.refused())?;
+    let chain = entry.certificate_chain.iter().map(|certificate| certificate.content.clone().into()).collect();
+    Ok((Some(PrivateKeyDer::Pkcs8(key.into())), chain))
 }
 
 fn first_key<T>(mut keys: impl Iterator<Item = T>) -> Option<T> {
@@ -163,4 +204,33 @@ fn first_key<T>(mut keys: impl Iterator<Item = T>) -> Option<T> {
         tracing::warn!("the key store holds several private keys; only the first is used");
     }
     first
+}
+
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A store with one key and one certificate, which claims a chain of `chain_length`.
+    fn store(chain_length: u32) -> Vec<u8> {
+        let header = [0xfeed_feed, 2, 1, jks::common::PRIVATE_KEY_TAG].map(u32::to_be_bytes).concat();
+        let key = b"\0\x05alias\0\0\0\0\0\0\0\0\0\0\0\x03key";
+        let digest = [0; digest::SHA1_OUTPUT_LEN];
+        [&header[..], key, &chain_length.to_be_bytes(), b"\0\x05X.509\0\0\0\x04leaf", &digest].concat()
+    }
+
+    #[test]
+    fn only_a_complete_jks_store_has_entries() {
+        let decode = |bytes: &[u8]| decode_jks(bytes, Password { setting: "password", value: None });
+        let complete = store(1);
+        let [jks::Entry::PrivateKey(entry)] = &decode(&complete).unwrap()[..] else { panic!("expected one key") };
+        assert_eq!((&entry.private_key[..], &entry.certificate_chain[0].content[..]), (&b"key"[..], &b"leaf"[..]));
+        for length in 0..complete.len() {
+            assert!(decode(&complete[..length]).is_err(), "{length} bytes");
+        }
+        assert!(decode(&store(u32::MAX)).is_err());
+    }
 }
