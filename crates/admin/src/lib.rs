@@ -37,5 +37,7 @@ pub mod rpc;
 #[cfg(feature = "tools")]
 pub mod schemas;
 pub mod tiering;
+#[cfg(feature = "tools")]
+pub mod topics;
 
 pub use notices::{Monitor, Notices};

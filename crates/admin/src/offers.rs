@@ -103,7 +103,7 @@ impl Topic {
 
     #[must_use]
     pub fn can_delete(&self) -> bool {
-        let deletable = self.configs.get("vltava.schema.registry.deletable");
+        let deletable = self.configs.get(crate::schemas::DELETABLE);
         let is_protected = self.is_registry && !deletable.is_some_and(|value| value.eq_ignore_ascii_case("true"));
         self.rights.allow(Operation::Delete) && self.is_deletion_enabled && !self.is_internal && !is_protected
     }

@@ -12,7 +12,7 @@ use vltava_client::ClientError;
 use vltava_protocol::messages::{TaggedField, TaggedFields};
 use vltava_types::ErrorCode;
 
-pub use channel::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL};
+pub use channel::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL, VERSION};
 
 /// A family of requests with one tag.
 #[derive(Clone, Copy, Debug)]

@@ -7,6 +7,9 @@ use vltava_schema_client::{Client, Definition, Error, Registered, Version};
 /// The topic in which a registry stores its schemas.
 pub const TOPIC: &str = "_schemas";
 
+/// The config without which the brokers refuse to delete that topic.
+pub(crate) const DELETABLE: &str = "vltava.schema.registry.deletable";
+
 /// What registering a schema would do.
 #[derive(Debug, Default)]
 pub struct Checked {

@@ -57,17 +57,21 @@ export function groupPage(view) {
         "#Lag in time": (row) => duration(row.lag_ms),
         Client: (row) => row.client,
       }, "The group has no offsets.")),
-      card("Members", table(group.members, {
-        Client: (member) => member.client,
-        "Member id": (member) => h("code", member.id),
-        "Instance id": (member) => member.instance,
-        Host: (member) => member.host.replace(/^\//, ""),
-        Assignment: ({ assignment }) =>
-          Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
-      }, "The group has no members.")),
+      membersCard("group", group.members, { "Instance id": (member) => member.instance }),
     ];
   });
   return [heading(name, { parent: "Groups", actions }), content];
+}
+
+/** `ids` are further columns that identify a member. */
+export function membersCard(owner, members, ids) {
+  return card("Members", table(members, {
+    Client: (member) => member.client,
+    "Member id": (member) => h("code", member.id),
+    ...ids,
+    Host: (member) => member.host.replace(/^\//, ""),
+    Assignment: ({ assignment }) => Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
+  }, `The ${owner} has no members.`));
 }
 
 /** The attributes of a button whose change the coordinator refuses while the group has members. */

@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { jobCard, offered } from "./changes.js";
 import { h } from "./dom.js";
 import { UNKNOWN, count, duration, plural, some } from "./format.js";
-import { resetOffsets, whileEmpty } from "./groups.js";
+import { membersCard, resetOffsets, whileEmpty } from "./groups.js";
 import { DEAD_LETTER_TOPIC, configureQueue, createQueue, deleteQueue, redrive, redriveTable } from "./queue-forms.js";
 import { card, changeButton, filter, heading, href, live, notice, pagedTable, pager, table, tile, topicLink } from "./widgets.js";
 
@@ -74,13 +74,7 @@ export function queuePage(view) {
         "#Start offset": (row) => row.start && h("a", { href: unfinished(row), title: "Read from here" }, count(row.start)),
         ...COUNT_COLUMNS,
       }, "The queue has not started in any partition.")),
-      card("Members", table(members, {
-        Client: (member) => member.client,
-        "Member id": (member) => h("code", member.id),
-        Host: (member) => member.host.replace(/^\//, ""),
-        Assignment: ({ assignment }) =>
-          Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
-      }, "The queue has no members.")),
+      membersCard("queue", members),
     ];
   });
   // Brokers describe the default configs for any name, so these wait until the queue is known to exist.

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
-use vltava_protocol::make;
 use vltava_protocol::messages::WireId as _;
-use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::Notices;
 use crate::failures::cannot;
 use crate::place::Place;
+use crate::topics;
 
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const ISOLATION_LEVEL: &str = "share.isolation.level";
@@ -117,15 +116,7 @@ pub async fn create_topic(admin: &mut Admin, name: &str, configs: &[(&str, &str)
         return Ok(false);
     }
     let brokers = admin.describe_cluster(true).await.map_err(what())?.brokers.len();
-    let config =
-        |&(name, value): &(&str, &str)| make!(CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = make!(CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: brokers.min(MAX_REPLICAS) as i16,
-        configs: configs.iter().map(config).collect(),
-    });
-    match admin.create_topic(topic).await {
+    match topics::create(admin, name, Some(1), Some(brokers.min(MAX_REPLICAS) as i16), configs).await {
         Err(AdminError::Api(ApiError { code: ErrorCode::TopicAlreadyExists, .. })) => Ok(false),
         outcome => outcome.map(|()| true).map_err(what()),
     }

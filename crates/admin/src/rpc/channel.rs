@@ -12,8 +12,8 @@ use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
 
 use crate::rpc::{Failure, Service};
 
-/// The first version with tagged fields.
-const VERSION: i16 = 1;
+/// The first version of IncrementalAlterConfigs with tagged fields.
+pub const VERSION: i16 = 1;
 
 /// For a request that a broker answers from memory.
 pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,7 +109,8 @@ impl Service {
         self.decode(&connection.call(VERSION, &self.request(message)).await?.unknown_tagged_fields)?
     }
 
-    fn request(self, message: &impl Serialize) -> IncrementalAlterConfigsRequest {
+    /// The request that carries a message.
+    pub fn request(self, message: &impl Serialize) -> IncrementalAlterConfigsRequest {
         make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: self.encode(message) })
     }
 }

@@ -2,16 +2,10 @@
 
 mod sizes;
 
-use std::collections::BTreeMap;
-
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use vltava_admin::schemas;
-use vltava_client::admin::{ConfigChange, ConfigResourceType};
-use vltava_client::{Admin, AdminError, ApiError};
-use vltava_protocol::make;
-use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use vltava_admin::{schemas, topics};
+use vltava_client::AdminError;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::ErrorCode;
 
@@ -105,9 +99,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         }
         Command::Create(arguments) => create(arguments, console).await,
         Command::Grow { common, topic, partitions } => {
-            let wanted =
-                make!(CreatePartitionsTopic { name: topic.as_str().into(), count: partitions, assignments: None });
-            let grown = common.admin(console).await?.create_partitions(vec![wanted]).await;
+            let grown = topics::grow(&mut common.admin(console).await?, &topic, partitions).await;
             grown.map_err(cannot(format!("grow {topic}")))?;
             Ok(console.complain(format_args!("{topic} has {partitions} partitions now"))?)
         }
@@ -120,7 +112,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                     "_schemas holds the schema registry, and without it records cannot be decoded; to delete it anyway, add --delete-schemas"
                 );
             }
-            let outcomes = delete(&mut common.admin(console).await?, &topics, delete_schemas).await;
+            let outcomes = topics::delete(&mut common.admin(console).await?, &topics, delete_schemas).await;
             let mut failures = Failures::to("delete");
             for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {
                 if failures.check(&topic, outcome).is_some() {
@@ -132,46 +124,15 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     }
 }
 
-/// Lifts the protection of `_schemas` only after a refusal, because other brokers do not know its config.
-async fn delete(
-    admin: &mut Admin,
-    topics: &[String],
-    delete_schemas: bool,
-) -> Result<BTreeMap<String, Result<(), ApiError>>, AdminError> {
-    let mut outcomes = admin.delete_each_topic(topics).await?;
-    if delete_schemas
-        && let Some(Err(refusal)) = outcomes.get_mut(schemas::TOPIC)
-        && refusal.code == ErrorCode::PolicyViolation
-    {
-        let change =
-            ConfigChange { name: "vltava.schema.registry.deletable".to_owned(), value: Some("true".to_owned()) };
-        match admin.alter_configs(None, ConfigResourceType::Topic, schemas::TOPIC, &[change]).await {
-            Ok(()) => outcomes.extend(admin.delete_each_topic(&[schemas::TOPIC.to_owned()]).await?),
-            Err(AdminError::Api(error)) => *refusal = error,
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(outcomes)
-}
-
 async fn create(arguments: Create, console: &mut Console<'_>) -> Outcome {
     let mut admin = arguments.common.admin(console).await?;
     let mut failures = Failures::to("create");
     for name in &arguments.topics {
-        let config = |(name, value): &(String, String)| {
-            make!(CreatableTopicConfig { name: name.as_str().into(), value: Some(value.as_str().into()) })
-        };
-        let topic = make!(CreatableTopic {
-            name: name.as_str().into(),
-            num_partitions: arguments.partitions.unwrap_or(-1),
-            replication_factor: arguments.replication_factor.unwrap_or(-1),
-            configs: arguments.configs.iter().map(config).collect(),
-        });
-        match admin.create_topic(topic).await {
+        match topics::create(&mut admin, name, arguments.partitions, arguments.replication_factor, &arguments.configs)
+            .await
+        {
             Ok(()) => console.complain(format_args!("created {name}"))?,
-            Err(vltava_client::AdminError::Api(error))
-                if arguments.if_not_exists && error.code == vltava_types::ErrorCode::TopicAlreadyExists =>
-            {
+            Err(AdminError::Api(error)) if arguments.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {
                 console.complain(format_args!("{name} already exists"))?;
             }
             Err(error) => failures.add(name, error),

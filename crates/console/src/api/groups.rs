@@ -195,7 +195,7 @@ fn row(group: &ListedGroup, lag: Lag) -> Value {
     })
 }
 
-fn member(Member { id, instance_id, client_id, host, partitions, .. }: &Member) -> Value {
+pub fn member(Member { id, instance_id, client_id, host, partitions, .. }: &Member) -> Value {
     let mut assignment: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, index) in partitions {
         assignment.entry(topic).or_default().push(*index);

@@ -10,10 +10,11 @@ use vltava_admin::mirrors::Failure;
 use vltava_admin::mirrors::messages::{Action, MIRRORS, Request};
 use vltava_admin::mirrors::status::{Description, MirrorStatus};
 use vltava_admin::offers::{self, Rights, Topic};
+use vltava_admin::{rpc, schemas};
 use vltava_client::ClientError;
 use vltava_client::admin::ConfigResourceType;
 use vltava_protocol::make;
-use vltava_protocol::messages::{ApiVersionsRequest, DescribeGroupsRequest, IncrementalAlterConfigsRequest};
+use vltava_protocol::messages::{ApiVersionsRequest, DescribeGroupsRequest};
 
 use super::groups::coordinator;
 use super::{Named, Reply, configs};
@@ -24,7 +25,6 @@ use crate::sessions::User;
 /// The last version that reports the user's rights on a group that is not a classic one.
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
 const API_VERSIONS_VERSION: i16 = 4;
-const MIRRORS_VERSION: i16 = 1;
 
 pub async fn of_cluster(User { cluster, .. }: User) -> Reply {
     let request = make!(ApiVersionsRequest {
@@ -75,7 +75,7 @@ pub async fn topic(User { cluster, registry, .. }: &User, name: &str) -> Result<
     let mut topic = Topic {
         rights: Rights(layout.topics[name].topic_authorized_operations),
         is_internal: layout.topics[name].is_internal,
-        is_registry: name == "_schemas" && registry.is_some(),
+        is_registry: name == schemas::TOPIC && registry.is_some(),
         mirror: None,
         configs: BTreeMap::new(),
         is_deletion_enabled: true,
@@ -92,9 +92,8 @@ pub async fn topic(User { cluster, registry, .. }: &User, name: &str) -> Result<
 
 /// Any one broker knows which topics are mirrored.
 async fn mirror_of(cluster: &Cluster, topic: &str) -> Option<MirrorStatus> {
-    let unknown_tagged_fields = MIRRORS.encode(&Request { mirror: String::new(), action: Action::Describe });
-    let request = make!(IncrementalAlterConfigsRequest { unknown_tagged_fields });
-    let response = cluster.call_any(MIRRORS_VERSION, &request).await.ok()?;
+    let request = MIRRORS.request(&Request { mirror: String::new(), action: Action::Describe });
+    let response = cluster.call_any(rpc::VERSION, &request).await.ok()?;
     let described: Result<Description, Failure> = MIRRORS.decode(&response.unknown_tagged_fields).ok()?;
     described.ok()?.mirrors.into_iter().find(|mirror| mirror.topics.contains_key(topic))
 }

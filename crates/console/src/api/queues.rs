@@ -14,9 +14,8 @@ use vltava_client::admin::{ConfigResourceType, ShareDetails, ShareOffsets};
 use vltava_host::clock;
 use vltava_protocol::make;
 use vltava_protocol::messages::ShareGroupDescribeRequest;
-use vltava_protocol::messages::share_group_describe_response::Member;
 
-use super::groups::{Listing, coordinator, listing};
+use super::groups::{Listing, coordinator, listing, member};
 use super::{Long, Named, Paging, Reply};
 use crate::jobs::Kind;
 use crate::sessions::User;
@@ -53,10 +52,11 @@ pub async fn list(User { cluster, .. }: User, Query(paging): Query<Paging>) -> R
 
 pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named { name }): Query<Named>) -> Reply {
     let cluster = &user.cluster;
-    let (_, address) = coordinator(cluster, &name).await?;
+    let (broker, address) = coordinator(cluster, &name).await?;
     let described = cluster.call(&address, DESCRIBE_VERSION, &describe_request(&[&name])).await?;
-    let group = described.groups.first().ok_or(ClientError::Incomplete)?;
+    let group = described.groups.into_iter().next().ok_or(ClientError::Incomplete)?;
     Error::check(group.error_code)?;
+    let group = groups::Group::of_share_group((broker, group));
     let response = cluster.call(&address, DESCRIBE_OFFSETS_VERSION, &ShareOffsets::request(&[&name])).await?;
     let offsets = ShareOffsets::from_response(response.groups.first().ok_or(ClientError::Incomplete)?)?;
     let partitions = offsets.partitions.iter().map(|((topic, index), found)| {
@@ -92,15 +92,5 @@ fn counts(details: &ShareDetails) -> Value {
         "deleted": Long(details.deleted),
         "is_empty": details.lag() == 0,
         "oldest_ms": details.oldest_timestamp.map(|time| Long(clock::now().0.saturating_sub(time.0).max(0))),
-    })
-}
-
-fn member(member: &Member) -> Value {
-    let topics = member.assignment.topic_partitions.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions));
-    json!({
-        "id": member.member_id.as_str(),
-        "client": member.client_id.as_str(),
-        "host": member.client_host.as_str(),
-        "assignment": topics.collect::<BTreeMap<_, _>>(),
     })
 }

@@ -1,13 +1,10 @@
 //! What the brokers report about a topic's tiered storage.
 
 use vltava_acl::Operation;
+use vltava_admin::rpc;
 use vltava_admin::tiering::{Failure, Request, Status, TIERED_STORAGE};
-use vltava_protocol::make;
-use vltava_protocol::messages::IncrementalAlterConfigsRequest;
 
 use crate::cluster::{Cluster, Layout, may};
-
-const INCREMENTAL_ALTER_CONFIGS_VERSION: i16 = 1;
 
 /// From the brokers that answer. None is asked for a user without the permission, so that polling logs no denials.
 pub async fn statuses(cluster: &Cluster, layout: &Layout) -> Vec<Status> {
@@ -15,8 +12,8 @@ pub async fn statuses(cluster: &Cluster, layout: &Layout) -> Vec<Status> {
         return vec![];
     }
     let message = Request::Status { topics: Some(layout.topics.keys().cloned().collect()) };
-    let request = make!(IncrementalAlterConfigsRequest { unknown_tagged_fields: TIERED_STORAGE.encode(&message) });
-    let responses = cluster.call_all(layout, INCREMENTAL_ALTER_CONFIGS_VERSION, request).await.into_values().flatten();
+    let responses =
+        cluster.call_all(layout, rpc::VERSION, TIERED_STORAGE.request(&message)).await.into_values().flatten();
     responses
         .filter_map(|it| TIERED_STORAGE.decode::<Result<Status, Failure>>(&it.unknown_tagged_fields).ok()?.ok())
         .collect()

@@ -6,10 +6,8 @@ use axum::Json;
 use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::json;
+use vltava_admin::topics;
 use vltava_client::admin::{EARLIEST, LATEST};
-use vltava_protocol::make;
-use vltava_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::overview::sizes;
 use super::{Long, Named, Paging, Reply, done, tiering, total};
@@ -101,22 +99,13 @@ pub async fn describe(User { cluster, .. }: User, Query(Named { name }): Query<N
 }
 
 pub async fn create(User { cluster, .. }: User, Json(new): Json<NewTopic>) -> Reply {
-    let config = |(name, value): (String, String)| {
-        make!(CreatableTopicConfig { name: name.as_str().into(), value: Some(value.as_str().into()) })
-    };
-    let topic = make!(CreatableTopic {
-        name: new.name.as_str().into(),
-        num_partitions: new.partitions.unwrap_or(-1),
-        replication_factor: new.replication_factor.unwrap_or(-1),
-        configs: new.configs.into_iter().map(config).collect(),
-    });
-    cluster.admin().await?.create_topic(topic).await?;
+    let configs = Vec::from_iter(new.configs);
+    topics::create(&mut cluster.admin().await?, &new.name, new.partitions, new.replication_factor, &configs).await?;
     done()
 }
 
 pub async fn add_partitions(User { cluster, .. }: User, Json(new): Json<NewCount>) -> Reply {
-    let topic = make!(CreatePartitionsTopic { name: new.name.as_str().into(), count: new.count, assignments: None });
-    cluster.admin().await?.create_partitions(vec![topic]).await?;
+    topics::grow(&mut cluster.admin().await?, &new.name, new.count).await?;
     done()
 }
 

@@ -1,9 +1,10 @@
 //! `vltava queues list`, `describe` and `members`. An unknown count is null.
 
 use serde_json::{Value, json};
+use vltava_admin::groups::Group;
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
-use vltava_admin::queues;
+use vltava_admin::{moves, queues};
 use vltava_client::admin::{ShareDetails, ShareOffsets};
 use vltava_host::clock;
 
@@ -52,13 +53,11 @@ pub async fn describe(queue: &Queue, console: &mut Console<'_>) -> Outcome {
 }
 
 pub async fn members(Queue { common, name }: &Queue, console: &mut Console<'_>) -> Outcome {
-    let described = common.admin(console).await?.describe_share_group(name).await;
+    let described = common.admin(console).await?.describe_share_group(name).await.map(Group::of_share_group);
     let mut report = Report::new(&["member", "client", "host", "partitions"]);
-    for member in described.map_err(cannot(format!("describe {name}")))?.1.members {
-        let topics = member.assignment.topic_partitions.iter();
-        let partitions = topics.flat_map(|it| it.partitions.iter().map(|index| format!("{}-{index}", it.topic_name)));
-        let names = [&member.member_id, &member.client_id, &member.client_host].map(|name| json!(name.as_str()));
-        report.push(names.into_iter().chain([partitions.collect()]).collect());
+    for member in described.map_err(cannot(format!("describe {name}")))?.members {
+        let partitions = member.partitions.iter().map(moves::name).collect();
+        report.push(vec![json!(member.id), json!(member.client_id), json!(member.host), partitions]);
     }
     common.show(&report, console)
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use vltava_admin::groups::{Group, if_found};
+use vltava_admin::lookup::partitions_of;
 use vltava_admin::place::Place;
 use vltava_admin::progress::OffsetKind;
 use vltava_admin::reset::{self, Change, Target};
@@ -181,23 +182,18 @@ async fn check_scope(scope: &BTreeSet<Partition>, admin: &mut Admin) -> Result<(
     if names.is_empty() {
         return Ok(());
     }
-    let mut leaders = BTreeMap::new();
-    for topic in admin.topics(Some(&names)).await? {
-        ApiError::check(topic.error_code, None).map_err(AdminError::Api)?;
-        for partition in &topic.partitions {
-            let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
-            leaders.insert((name, partition.partition_index), partition.leader_id);
-        }
-    }
+    let topics = admin.topics(Some(&names)).await?;
+    topics.iter().try_for_each(|topic| ApiError::check(topic.error_code, None)).map_err(AdminError::Api)?;
+    let has_leader = partitions_of(&topics);
     let named = |is_wanted: &dyn Fn(&Partition) -> bool| {
         let wanted = scope.iter().filter(|partition| is_wanted(partition));
         wanted.map(|(topic, index)| format!("{topic}-{index}")).collect::<Vec<_>>().join(",")
     };
-    let missing = named(&|partition| !leaders.contains_key(partition));
+    let missing = named(&|partition| !has_leader.contains_key(partition));
     if !missing.is_empty() {
         return Err(GroupError::Failed(format!("The partitions \"{missing}\" do not exist")));
     }
-    let leaderless = named(&|partition| leaders.get(partition).is_some_and(|leader| *leader < 0));
+    let leaderless = named(&|partition| has_leader.get(partition) == Some(&false));
     if !leaderless.is_empty() {
         return Err(GroupError::Failed(format!("The partitions \"{leaderless}\" have no leader")));
     }
