@@ -68,6 +68,29 @@ def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, k
     assert missing == (404, "no such topic or partition")
 
 
+def test_a_reset_without_a_topic_leaves_partitions_without_an_offset_alone(cluster, broker):
+    name = "kind-scope"
+    create_topic(cluster, name, 3)
+    commit(cluster, name, name, [0])
+    previewed = api(broker, "group/preview", {"name": name, "to": "latest"})["partitions"]
+    planned = vltava(broker, f"groups reset {name} --to latest")
+    assert [row["partition"] for row in previewed] == [row["partition"] for row in planned] == [0]
+
+
+@pytest.mark.parametrize("deleted", ["queues", "topics"])
+def test_a_preview_is_not_applied_to_something_else(cluster, broker, deleted):
+    name = f"kind-replaced-{deleted}"
+    create_topic(cluster, name)
+    vltava(broker, f"queues create {name} --topic {name} --no-dead-letters")
+    basis = api(broker, "group/preview", {"name": name, "to": "latest"})["basis"]
+    confirmed = {"name": name, "basis": basis, "offsets": [[name, 0, "0"]]}
+    api(broker, "group/reset", confirmed)
+    vltava(broker, f"{deleted} delete {name}")
+    if deleted == "topics":
+        create_topic(cluster, name)
+    assert request(broker, "/api/group/reset", confirmed) == (409, "the group or a topic was deleted after the preview")
+
+
 def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
     name = "kind-marker"
     create_topic(cluster, name)

@@ -2,8 +2,9 @@
 
 pub mod streams;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use vltava_client::admin::{ByPartition, EARLIEST, LATEST, Partition};
 use vltava_client::{Admin, AdminError, ClientError};
 
@@ -14,16 +15,6 @@ use crate::progress::{OffsetKind, Offsets};
 use crate::{Notices, lookup};
 
 pub type Plan = BTreeMap<Partition, Change>;
-
-/// The partitions to reset.
-#[derive(Clone, Copy)]
-pub enum Scope<'a> {
-    Topics(&'a [String]),
-    /// Every partition of the topics that the group has offsets in.
-    CurrentTopics,
-    /// The partitions that the group has offsets in.
-    CurrentPartitions,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -54,22 +45,22 @@ pub async fn kind_of(admin: &mut Admin, group: &str) -> anyhow::Result<OffsetKin
     Ok(if queue.is_some() { OffsetKind::Share } else { OffsetKind::Committed })
 }
 
+/// Without `topics`, plans for the partitions that a group has offsets in, or for all partitions of a queue's topics.
 pub async fn plan(
     admin: &mut Admin,
     group: &str,
     kind: OffsetKind,
-    scope: Scope<'_>,
+    topics: &[String],
     target: Target,
     notices: &mut dyn Notices,
 ) -> anyhow::Result<Plan> {
     let progress = kind.read(admin, group).await.map_err(cannot_reset(group))?;
-    let (old, topics) = (progress.offsets(), Vec::from_iter(progress.topics().into_iter().cloned()));
-    let partitions = match scope {
-        Scope::Topics([]) => vec![],
-        Scope::Topics(topics) => lookup::partitions(admin, topics).await?,
+    let (old, current) = (progress.offsets(), Vec::from_iter(progress.topics().into_iter().cloned()));
+    let partitions = match kind {
+        _ if !topics.is_empty() => lookup::partitions(admin, topics).await?,
         _ if old.is_empty() => return Err(NoOffsets(group.to_owned()).into()),
-        Scope::CurrentTopics => lookup::partitions(admin, &topics).await?,
-        Scope::CurrentPartitions => old.keys().cloned().collect(),
+        OffsetKind::Share => lookup::partitions(admin, &current).await?,
+        OffsetKind::Committed => old.keys().cloned().collect(),
     };
     let plan = plan_partitions(admin, group, partitions, target, &old, notices).await?;
     if let Some(warning) = progress.pending_warning(group, |partition| plan.contains_key(partition)) {
@@ -80,6 +71,15 @@ pub async fn plan(
 
 pub fn new_offsets(plan: &Plan) -> Offsets {
     plan.iter().map(|(partition, change)| (partition.clone(), change.new)).collect()
+}
+
+/// Identifies what offsets were planned for. It changes if the group changes its kind or a topic is created again.
+pub async fn basis(admin: &mut Admin, kind: OffsetKind, offsets: &Offsets) -> anyhow::Result<String> {
+    let mut names = Vec::from_iter(offsets.keys().map(|(topic, _)| topic.clone()));
+    names.dedup();
+    let topics = admin.topics(Some(&names)).await.map_err(cannot("list topics"))?;
+    let ids = BTreeSet::from_iter(topics.iter().map(|topic| topic.topic_id.as_bytes()));
+    Ok(format!("{kind:?} {}", BASE64_URL_SAFE_NO_PAD.encode(Vec::from_iter(ids.into_iter().flatten().copied()))))
 }
 
 /// The coordinator refuses this while the group has members.

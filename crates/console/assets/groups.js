@@ -117,8 +117,8 @@ export function resetOffsets(name, topics, refresh, note) {
       "#Change": (row) => row.old && (BigInt(row.new) - BigInt(row.old)).toLocaleString("en-US", { signDisplay: "exceptZero" }),
       "#New lag": (row) => count(BigInt(row.end) - BigInt(row.new)),
     }, "Nothing would change."))],
-    apply: async (_, { partitions }) => {
-      await post("group/reset", { name, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
+    apply: async (_, { partitions, basis }) => {
+      await post("group/reset", { name, basis, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
       toast(`Reset the offsets of ${plural(partitions.length, "partition")}.`);
       await refresh();
     },

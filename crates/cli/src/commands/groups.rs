@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 use vltava_admin::groups::{Group, Row};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
-use vltava_admin::progress::OffsetKind;
-use vltava_admin::reset::{self, Scope, Target};
+use vltava_admin::reset::{self, Target};
 use vltava_client::Admin;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
@@ -113,12 +112,7 @@ pub(super) async fn reset_offsets(
     console: &mut Console<'_>,
 ) -> anyhow::Result<Report> {
     let kind = reset::kind_of(admin, group).await?;
-    let scope = match (topics, kind) {
-        ([], OffsetKind::Committed) => Scope::CurrentPartitions,
-        ([], OffsetKind::Share) => Scope::CurrentTopics,
-        _ => Scope::Topics(topics),
-    };
-    let plan = reset::plan(admin, group, kind, scope, Target::Place(to), console).await?;
+    let plan = reset::plan(admin, group, kind, topics, Target::Place(to), console).await?;
     match execute {
         true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
         false => console.complain("nothing is changed without --execute")?,

@@ -1,11 +1,12 @@
 //! Resetting a group or a queue: a preview, and then a commit of exactly the offsets that the preview showed.
 
 use axum::Json;
+use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_admin::failures::Failed;
 use vltava_admin::place::Place;
-use vltava_admin::reset::{self, NoOffsets, Scope};
+use vltava_admin::reset::{self, NoOffsets};
 use vltava_client::{AdminError, ApiError};
 
 use super::{Long, Reply, done};
@@ -15,7 +16,7 @@ use crate::sessions::User;
 #[derive(Deserialize)]
 pub struct Wanted {
     name: String,
-    /// All topics that the group has offsets for, if absent.
+    /// If absent, wherever the group has offsets.
     topic: Option<String>,
     #[serde(flatten)]
     target: Target,
@@ -25,6 +26,8 @@ pub struct Wanted {
 pub struct Confirmed {
     name: String,
     offsets: Vec<(String, i32, Long)>,
+    /// From the preview, if there was one.
+    basis: Option<String>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -40,19 +43,25 @@ enum Target {
 pub async fn preview(User { cluster, .. }: User, Json(Wanted { name, topic, target }): Json<Wanted>) -> Reply {
     let (mut admin, mut warnings) = (cluster.admin().await?, Vec::<String>::new());
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
-    let scope = if topic.is_some() { Scope::Topics(topic.as_slice()) } else { Scope::CurrentTopics };
-    let plan = reset::plan(&mut admin, &name, kind, scope, target.into(), &mut warnings).await.map_err(cause)?;
+    let plan =
+        reset::plan(&mut admin, &name, kind, topic.as_slice(), target.into(), &mut warnings).await.map_err(cause)?;
+    let basis = reset::basis(&mut admin, kind, &reset::new_offsets(&plan)).await.map_err(cause)?;
     let rows = plan.into_iter().map(|((topic, partition), change)| {
         let (old, new, end) = (change.old.map(Long), Long(change.new), Long(change.end));
         json!({ "topic": topic, "partition": partition, "old": old, "new": new, "end": end })
     });
-    Ok(Json(json!({ "partitions": rows.collect::<Vec<_>>(), "warnings": warnings })))
+    Ok(Json(json!({ "partitions": rows.collect::<Vec<_>>(), "warnings": warnings, "basis": basis })))
 }
 
-pub async fn apply(User { cluster, .. }: User, Json(Confirmed { name, offsets }): Json<Confirmed>) -> Reply {
+pub async fn apply(User { cluster, .. }: User, Json(Confirmed { name, offsets, basis }): Json<Confirmed>) -> Reply {
     let offsets = offsets.into_iter().map(|(topic, partition, Long(offset))| ((topic, partition), offset)).collect();
     let mut admin = cluster.admin().await?;
     let kind = reset::kind_of(&mut admin, &name).await.map_err(cause)?;
+    if let Some(basis) = basis
+        && basis != reset::basis(&mut admin, kind, &offsets).await.map_err(cause)?
+    {
+        return Err(Error::new(StatusCode::CONFLICT, "the group or a topic was deleted after the preview"));
+    }
     reset::apply(&mut admin, &name, kind, &offsets).await.map_err(cause)?;
     done()
 }
