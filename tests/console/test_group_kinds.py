@@ -26,15 +26,15 @@ def api(broker, path, body=None):
     return json.loads(text)
 
 
-def wait_for_lag(broker, name, lag):
-    """The group and its topic have the same name."""
+def wait_for_lag(broker, name, lag, described=None):
+    """The group and its topic have the same name. `described` is the command line's lag, where it differs."""
     def lags():
         rows = [*api(broker, f"groups?q={name}&queues=true")["groups"],
                 *api(broker, f"topics/lag?names={name}&queues=true")["groups"],
                 api(broker, f"group?name={name}"), *vltava(broker, f"groups describe {name}")]
         return [str(row["lag"]) for row in rows]
 
-    wait_for(f"a lag of {lag} in every view", lambda: lags() == [str(lag)] * 4, 60)
+    wait_for(f"a lag of {lag} in every view", lambda: lags() == [*[str(lag)] * 3, str(described or lag)], 60)
 
 
 @pytest.mark.parametrize("kind", ["classic", "share"])
@@ -100,9 +100,9 @@ def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
     producer.produce(name, "x")
     producer.commit_transaction(60)
     wait_for("the marker", lambda: watermarks(cluster, name, 1) == [(0, 2)], 60)
-    for offset, lag in [(0, 2), (1, 0), (9, 0)]:
+    for offset, lag, described in [(0, 2, 2), (1, 0, 0), (9, 0, -7)]:
         commit(cluster, name, name, [offset])
-        wait_for_lag(broker, name, lag)
+        wait_for_lag(broker, name, lag, described)
 
 
 def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, cluster, broker):

@@ -138,12 +138,14 @@ fn offsets(rows: &[(Row, Lag)]) -> Report {
     let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host"];
     let mut report = Report::new(&columns);
     for (row, lag) in rows {
+        // As in Kafka's tool, a negative lag shows that the group is ahead of the log.
+        let ahead = row.log_end_offset.zip(row.offset).map(|(end, offset)| end - offset).filter(|lag| *lag < 0);
         report.push(vec![
             json!(row.topic),
             json!(row.partition),
             json!(row.offset),
             json!(row.log_end_offset),
-            json!(lag.records),
+            json!(ahead.or(lag.records)),
             json!(row.consumer_id),
             json!(row.host),
         ]);
