@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn short_paths_take_every_test() {
         let holding = r#"status="failed"; status='failed'; status=failed and total=40; status= failed; total>=40; u>6;
-            u="7"; status!=ok; tags!=c; none!=c; none exists; items[1].sku=b; items[*].sku="a=1"; title~and P;
+            u="7"; status!=ok; tags!=c; tags[*]!=a; items[*].sku!=b;
+            none!=c; none exists; items[1].sku=b; items[*].sku="a=1"; title~and P;
             title~"and P" and total=40; not title~"Tolstoy"; .~"total"; etag~"x";
             title contains war; value.title ~ War; . contains TOTAL; $.total<41 && key=42; .["first name"] exists"#;
         let failing = r#"status="ok"; status=failed and total=4; total>40; tags!=a; u!=7; gone!=1; price="12.5";

@@ -87,9 +87,11 @@ impl Condition {
     pub fn holds(&self, subject: &Subject<'_>) -> bool {
         let Some((short, json)) = self.short_in(subject) else { return self.holds_exactly(&self.test, subject.record) };
         let any = |expected: bool| short.any_field(json, &|field| self.test.holds_for(field) == expected);
+        let wants_any = self.path.iter().any(|step| matches!(step, Step::Each));
         match &self.test {
+            Test::Compare(operator, _) if wants_any && !operator(Ordering::Equal) => any(true),
             Test::Substring(_) => short.matches(json),
-            // `=` and `!=`. The latter holds if no element is equal.
+            // `=` and `!=`. Without `[*]`, the latter holds if no element is equal.
             Test::Compare(operator, literal) if operator(Ordering::Less) == operator(Ordering::Greater) => {
                 let wants_equal = operator(Ordering::Equal);
                 let is_equal = if matches!(literal, Literal::Text(_)) { any(wants_equal) } else { short.matches(json) };
