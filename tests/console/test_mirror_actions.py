@@ -114,6 +114,13 @@ def test_a_password_is_literal_and_a_forced_promotion_lists_its_losses(page, mak
     expect(row(page.get_by_role("region", name="Partitions"), "orders").nth(2)).to_have_text("5")
     assert "s3cret" not in request(target.brokers[0], "/api/mirror?name=old")[1]
 
+    preview_promotion(page, force=True)
+    create_topic(source, "later")
+    wait_for("the new topic", lambda: "later" in request(target.brokers[0], "/api/mirror?name=old")[1], 90)
+    click(form, "Promote")
+    expect(page.get_by_role("region", name="Your last promotion")).to_contain_text("has found topic later meanwhile")
+    assert "promoting" not in request(target.brokers[0], "/api/mirror?name=old")[1]
+
     source.brokers[0].kill()
     page.set_viewport_size({"width": 390, "height": 844})
     preview_promotion(page, force=True)

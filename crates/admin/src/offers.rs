@@ -11,7 +11,8 @@ use vltava_metadata::controller::mirrors::is_config_alterable;
 use vltava_metadata::features::{Feature, MIRROR_VERSION, SECURITY_VERSION, SHARE_VERSION};
 use vltava_types::BrokerId;
 
-use crate::mirrors::status::MirrorStatus;
+use crate::mirrors::messages::Phase;
+use crate::mirrors::status::{MirrorStatus, State};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
@@ -46,6 +47,13 @@ pub struct Topic {
 pub fn can_set_broker_config(broker: Option<i32>, name: &str) -> bool {
     let resource = broker.map_or(ConfigResource::ClusterDefault, |id| ConfigResource::Broker(BrokerId(id)));
     is_broker_config_settable(&resource, name)
+}
+
+/// Whether a mirror is paused, or has a partition that waits for a resumption. Nothing undoes a forced promotion.
+#[must_use]
+pub fn can_resume(mirror: &MirrorStatus) -> bool {
+    let mut resumable = mirror.partitions.iter().filter(|partition| partition.phase != Phase::Aborting);
+    mirror.is_paused || resumable.any(|partition| matches!(partition.state, State::Stopped | State::Promoting))
 }
 
 impl Rights {
@@ -120,5 +128,20 @@ impl Topic {
 
     const fn is_written_by_clients(&self) -> bool {
         !self.is_internal && !self.is_registry && self.mirror.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirrors::status::PartitionStatus;
+
+    #[test]
+    fn only_a_promotion_without_force_can_be_resumed() {
+        let resumes = |phase| {
+            let partition = PartitionStatus { phase, state: State::Promoting, ..PartitionStatus::default() };
+            can_resume(&MirrorStatus { partitions: vec![partition], ..MirrorStatus::default() })
+        };
+        assert_eq!([Phase::Frozen { attempt: 1 }, Phase::Aborting].map(resumes), [true, false]);
     }
 }

@@ -87,13 +87,12 @@ function buttons(name, mirror, refresh) {
   const offer = (label, act, attributes) => changeButton(label, () => act(name, mirror, refresh), { "data-key": label, ...attributes });
   const now = (path) => () => post(path, { name }).then(refresh, (error) => toast(sentence(error.message)));
   const isRunning = (kind) => mirror.jobs.some((job) => job.kind === kind && !job.result && !job.error);
-  const isHalted = mirror.is_paused || mirror.partitions.some(({ lag }) => ["stopped", "promoting"].includes(lag.state));
   const hasCopies = mirror.read_only_topics > 0;
   return [
     !hasCopies && offer("Delete mirror", deleteMirror, { class: "danger" }),
     !mirror.is_finished && !isRunning("promotion") && [
       !mirror.is_paused && offer("Pause", now("mirror/pause")),
-      isHalted && offer("Resume", now("mirror/resume")),
+      mirror.can_resume && offer("Resume", now("mirror/resume")),
       offer("Configure", updateMirror),
       hasCopies && offer("Verify", verifyMirror, { disabled: isRunning("verification") }),
       mirror.partitions.length > 0 && offer("Promote", promoteMirror, { class: "primary" }),

@@ -121,8 +121,10 @@ impl LedPartition {
         let is_copied = cursor.source.as_ref().is_some_and(|source| source.end <= offsets.high_watermark);
         let is_current = is_copied && cursor.caught_up_at.is_some_and(|at| at.elapsed() < FRESHNESS);
         let promoting = "a promotion has suspended copying; if it was interrupted, promote again or resume the mirror";
+        let forced = "a forced promotion has ended copying; if it was interrupted, promote again with --force";
         let (state, reason) = match (progress.stop_reason(), progress.error.as_deref()) {
             (Some(reason), _) => (State::Stopped, Some(reason)),
+            _ if phase == Phase::Aborting => (State::Promoting, Some(forced)),
             _ if phase != Phase::Mirroring => (State::Promoting, Some(promoting)),
             (_, Some(error)) => (State::Failing, Some(error)),
             _ if is_paused => (State::Paused, None),

@@ -109,8 +109,11 @@ impl Plan {
         for partition in &promoted.partitions {
             topics.entry(partition.topic.clone()).or_default().push(partition.high_watermark);
         }
-        admin.change(Action::Promote { topics, phase, finishes_mirror }).await?;
-        Ok(promoted)
+        match admin.change(Action::Promote { topics, phase, finishes_mirror }).await {
+            Ok(()) => Ok(promoted),
+            Err(failure) if phase == Phase::Aborting => Err(with_losses(failure, &promoted)),
+            Err(failure) => Err(failure),
+        }
     }
 
     fn pattern(&self) -> &str {
@@ -177,6 +180,13 @@ impl Plan {
     }
 
     async fn abort_transactions(&self, admin: &mut MirrorAdmin) -> Result<Promoted, Failure> {
+        // The controller would refuse to end the mirror, but only after the transactions are aborted.
+        let mut mirrored = admin.status().await?.topics.into_keys();
+        if let Some(new) = mirrored.find(|topic| self.options.topics.is_none() && !self.topics.contains(topic)) {
+            return Err(Failure::new(format!(
+                "nothing was promoted: the mirror has found topic {new} meanwhile; try again"
+            )));
+        }
         // After an interrupted attempt the topics cannot be frozen again.
         let has_begun = self.partitions(admin).await?.iter().any(|partition| partition.phase == Phase::Aborting);
         let phase = if has_begun { Phase::Aborting } else { Phase::Frozen { attempt: random::u64().cast_signed() } };
@@ -196,7 +206,8 @@ impl Plan {
                 Err(failure) => _ = promoted.warnings.insert(format!("groups may repeat records: {failure}")),
             }
         }
-        self.enter(admin, Phase::Aborting).await.map(|_| promoted)
+        self.enter(admin, Phase::Aborting).await.map_err(|failure| with_losses(failure, &promoted))?;
+        Ok(promoted)
     }
 
     /// Sets the phase, and waits until every leader has carried it out.
@@ -226,4 +237,11 @@ impl Plan {
         let seconds = self.options.max_stall.as_secs();
         Failure::retriable(format!("nothing was promoted: no progress for {seconds} seconds (--wait): {waiting}"))
     }
+}
+
+/// A later attempt no longer knows which transactions were aborted.
+fn with_losses(mut failure: Failure, promoted: &Promoted) -> Failure {
+    failure.message += "\nthe forced promotion may have begun, and then only --force completes it";
+    failure.message.extend(promoted.warnings.iter().flat_map(|warning| ["\n", warning]));
+    failure
 }

@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 use vltava_admin::mirrors::status::{self, MirrorStatus, PartitionStatus, Summary};
 use vltava_admin::mirrors::{Failure, MirrorAdmin};
+use vltava_admin::offers::can_resume;
 
 use super::{Long, Named, Reply};
 use crate::jobs::Kind;
@@ -54,6 +55,7 @@ pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named
         "settings": settings::describe(&mirror),
         "state": mirror.state(),
         "is_paused": mirror.is_paused,
+        "can_resume": can_resume(&mirror),
         "is_finished": mirror.is_finished,
         "read_only_topics": mirror.topics.len(),
         "offsets_age_ms": mirror.offsets_age_ms,
