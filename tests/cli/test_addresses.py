@@ -1,8 +1,11 @@
 """Bootstrap addresses as Kafka's clients take them, and addresses at which no broker can be."""
 
+import re
+import subprocess
+
 import pytest
 from harness.connect import Worker
-from harness.processes import Cluster
+from harness.processes import Cluster, binary
 
 from shell import Shell, running
 
@@ -38,3 +41,13 @@ def test_a_wrong_address_is_explained(broker, line):
     for address, cause in {f"127.0.0.1:{broker.http_port}": "serves HTTP", "SSL://no-port": "Invalid url"}.items():
         done = Shell(address).run(line, None)
         assert done.returncode and cause in done.stdout + done.stderr, done
+
+
+def test_a_controller_listener_is_no_second_cluster(broker):
+    controller = re.search(r"CONTROLLER://([^,]+)", broker.settings["listeners"])[1]
+    findings = Shell(f"{controller},{broker.address}").rows("doctor", code=None)
+    assert [row for row in findings if "is nearly full" not in row["problem"]] == []
+
+
+def test_health_takes_a_url(broker):
+    subprocess.run([binary(), "health", "--address", f"http://127.0.0.1:{broker.http_port}/"], check=True, timeout=60)

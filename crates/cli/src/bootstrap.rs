@@ -79,7 +79,7 @@ impl Target {
             _ if error.is_http_port() => return format!("no broker answered at {}: {error}", self.bootstrap),
             // Brokers close the connection of a client that skips the login.
             ClientError::Closed if !self.security.protocol().uses_sasl() => {
-                "if the listener needs TLS or SASL, give the client's settings with --command-config"
+                "use a broker's listener, not a controller's; if the listener needs TLS or SASL, give the client's settings with --command-config"
             }
             ClientError::TimedOut => "it may hang, or a firewall may drop its packets; check the address",
             _ => &advice::when_refused(&self.bootstrap),

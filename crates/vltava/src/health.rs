@@ -5,6 +5,7 @@ use std::io::Write as _;
 use anyhow::{anyhow, ensure};
 use vltava_cli::bootstrap::local_cluster::{DEFAULT_HTTP_LISTENER, LocalCluster};
 use vltava_cli::bootstrap::{advice, probe};
+use vltava_types::HostPort;
 
 use crate::{HealthArguments, logging};
 
@@ -32,7 +33,10 @@ pub fn run(arguments: &HealthArguments) -> anyhow::Result<()> {
 
 fn check_node(arguments: &HealthArguments) -> anyhow::Result<(String, Vec<String>)> {
     match &arguments.address {
-        Some(address) => check(arguments, address),
+        Some(address) => {
+            let parsed = HostPort::parse(address.trim_end_matches('/'));
+            check(arguments, &parsed.map_or_else(|| address.clone(), |address| address.to_string()))
+        }
         None => check(arguments, DEFAULT_HTTP_LISTENER).map_err(|error| match advice::for_stopped_cluster() {
             Some(advice) => anyhow!("{error:#}; {advice}"),
             None => error,

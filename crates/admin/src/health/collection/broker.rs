@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 use vltava_client::admin::Partition;
-use vltava_client::{Admin, AdminError, ClientError, Connection};
+use vltava_client::{Admin, AdminError, ApiError, ClientError, Connection};
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -153,7 +153,10 @@ impl Visit {
 
 pub async fn cluster_id(connection: &mut Connection) -> Result<String, ClientError> {
     let request = make!(DescribeClusterRequest { endpoint_type: 1 });
-    Ok(connection.call(DESCRIBE_CLUSTER_VERSION, &request).await?.cluster_id.to_string())
+    let response = connection.call(DESCRIBE_CLUSTER_VERSION, &request).await?;
+    // A controller listener refuses.
+    ApiError::check(response.error_code, None).map_err(|error| ClientError::Refused(error.code))?;
+    Ok(response.cluster_id.to_string())
 }
 
 fn directory(described: &DescribeLogDirsResult) -> Directory {
