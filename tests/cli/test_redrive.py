@@ -93,6 +93,8 @@ def test_what_cannot_be_sent_is_named(address):
     queue.shell.run("configs set topic gone max.message.bytes=200")
     queue.produce([letter(queue, 4, "e"), letter(queue, 5, bytes(range(256))), letter(queue, 6, "g")], "dlq.gone")
     assert "add --skip 0:5" in queue.shell.run("queues redrive gone", 1).stderr
+    warnings = queue.shell.run("queues redrive gone --dry-run --skip 0:5 --skip 0:99").stderr
+    assert "cannot skip 0:99" in warnings and "cannot skip 0:5" not in warnings
     assert redrive(queue, "--skip 0:5") == {"sent": 2, "skipped": 1}
     assert queue.take(3) == ["d", "e", "g"]
 

@@ -1,6 +1,7 @@
 """Groups, their lag and resets, and open transactions."""
 
 import re
+import subprocess
 import time
 
 import pytest
@@ -8,7 +9,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 from playwright.sync_api import expect
 
 from console.pages import click, commit, committed, create_topic, produce, request, row, visit
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 
 NAME = '../<img src=x onerror=alert(1)>?a=b&c#d'
 
@@ -63,6 +64,8 @@ def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):
         expect(page.get_by_role("button", name=label)).to_be_disabled()
     status, text = request(broker, "/api/group/reset", {"name": name, "offsets": [[name, 0, "0"]]})
     assert status == 409 and "members" in text, text
+    reset = [binary(), "groups", "reset", name, "--to", "earliest", "--execute", "-b", broker.address]
+    assert text in subprocess.run(reset, capture_output=True, text=True, timeout=120, check=False).stderr
     consumer.close()
     expect(page.get_by_role("button", name="Reset offsets")).to_be_enabled()
 

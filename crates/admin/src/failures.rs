@@ -3,13 +3,14 @@
 use std::fmt::Display;
 
 use vltava_client::{AdminError, ApiError};
+use vltava_types::ErrorCode;
 
 /// A message that only describes a state names at most this many items.
 const MAX_NAMED: usize = 5;
 
 /// A failed request. A caller that must tell causes apart downcasts an `anyhow::Error` to this.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {what}: {cause}")]
+#[error("cannot {what}: {cause}{}", advice(.cause))]
 pub struct Failed {
     pub what: String,
     pub cause: AdminError,
@@ -60,6 +61,16 @@ impl Failures {
             |(cause, items): &(String, Vec<String>)| format!("cannot {} {}: {cause}", self.action, items.join(", "));
         anyhow::ensure!(self.is_empty(), self.items_by_cause.iter().map(line).collect::<Vec<_>>().join("\n"));
         Ok(())
+    }
+}
+
+/// For a code whose name hides what to do.
+const fn advice(cause: &AdminError) -> &'static str {
+    match cause {
+        AdminError::Api(ApiError { code: ErrorCode::UnknownMemberId, .. }) => {
+            "; the group has members: stop its consumers first"
+        }
+        _ => "",
     }
 }
 

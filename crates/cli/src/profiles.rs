@@ -1,4 +1,4 @@
-//! Named client settings. A profile is a private properties file, which Kafka's tools can read too.
+//! Named client settings. A profile is a private properties file, in the form that `--command-config` takes.
 //!
 //! A profile is used whole or not at all: its credentials are never combined with another cluster's address.
 

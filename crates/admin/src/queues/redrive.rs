@@ -10,7 +10,7 @@ mod reader;
 mod sender;
 mod sources;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, anyhow, ensure};
 use vltava_client::admin::{ConfigResourceType, Partition};
@@ -49,6 +49,8 @@ struct Redrive<'a> {
     /// `None` in a dry run.
     sender: Option<Sender>,
     sources: Sources,
+    /// Those of the request that have matched no dead letter so far.
+    unused_skips: BTreeSet<(i32, i64)>,
     counts: BTreeMap<Option<Partition>, Counts>,
 }
 
@@ -75,8 +77,15 @@ pub async fn run(
     stop: impl Future<Output = ()>,
     notices: &mut dyn Notices,
 ) -> Redriven {
-    let mut redrive =
-        Redrive { request, clients, admin, sender: None, sources: Sources::default(), counts: BTreeMap::new() };
+    let mut redrive = Redrive {
+        request,
+        clients,
+        admin,
+        sender: None,
+        sources: Sources::default(),
+        unused_skips: request.skip.iter().copied().collect(),
+        counts: BTreeMap::new(),
+    };
     let outcome = tokio::select! {
         biased;
         () = stop => Err(anyhow!("interrupted; run the command again to continue")),
@@ -101,6 +110,11 @@ impl Redrive<'_> {
         ))?;
         }
         self.send_all(topic, notices).await?;
+        for (partition, offset) in &self.unused_skips {
+            notices.notice(format!(
+                "warning: cannot skip {partition}:{offset}, which is no unsent dead letter in {topic}"
+            ))?;
+        }
         let failed: u64 = self.counts.values().map(|counts| counts.failed).sum();
         ensure!(
             failed == 0,
@@ -159,7 +173,7 @@ impl Redrive<'_> {
                 continue;
             } else if is_duplicate {
                 Verdict::Duplicate
-            } else if self.request.skip.contains(&(letter.record.partition, offset)) {
+            } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
             } else {
                 let restored = self.sources.restore(&mut self.admin, &letter).await;
