@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.every_login import write_properties
-from harness.processes import binary, free_ports
+from harness.processes import binary, free_ports, wait_for
 from harness.secure import password
 
 SECRET = password("alice")
@@ -18,11 +18,11 @@ SECRET = password("alice")
 @pytest.fixture
 def run(tmp_path):
     """Runs a command of a user with an empty home. No output may contain the password."""
-    def run(line, code=0, cwd=tmp_path, **variables):
+    def run(line, code=0, cwd=tmp_path, is_stdout=False, **variables):
         done = subprocess.run([binary(), *shlex.split(line)], input=SECRET, capture_output=True, text=True, cwd=cwd,
                               timeout=120, env={"HOME": str(tmp_path), **variables})
         assert done.returncode == code and SECRET not in done.stdout + done.stderr, done
-        return done.stderr if code else done.stdout
+        return done.stderr if code and not is_stdout else done.stdout
 
     return run
 
@@ -55,6 +55,7 @@ def test_a_profile_logs_in_and_keeps_its_secret(run, prod, every_login, tmp_path
 def test_the_option_precedes_the_variable_which_precedes_the_current_profile(run, prod, every_login):
     run(f"profile create plain -b {every_login.bootstrap}")
     assert "profile plain: cannot authenticate" in run("brokers", 1)
+    assert "profile plain: cannot authenticate" in run("doctor", 1, is_stdout=True)
     run("brokers", VLTAVA_PROFILE="prod")
     run("brokers --profile prod", VLTAVA_PROFILE="plain")
     run(f"brokers --profile prod -b SASL_SSL://{every_login.bootstrap}")
@@ -106,3 +107,21 @@ def test_concurrent_changes_are_all_kept(run, prod):
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda name: run(f"profile set prod {name}=1"), names))
     assert set(names) <= set(settings(run))
+
+
+def test_a_reference_to_a_file_works_in_every_directory(run, prod, tmp_path):
+    (tmp_path / "ids").write_text("id=me")
+    run("profile set prod config.providers=file client.id=${file:ids:id} "
+        "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider")
+    run("brokers --timeout 60", cwd=prod.parent)
+
+
+def test_a_current_profile_is_named_beside_a_local_cluster(run, prod, every_login, tmp_path):
+    # Only the HTTP listener of the local cluster is asked, so a running one stands in for it.
+    directory = tmp_path / "vltava-cluster/broker-1"
+    directory.mkdir(parents=True)
+    write_properties(directory / "server.properties", {
+        "controller.quorum.voters": "1@local:1", "advertised.listeners": "PLAINTEXT://local:2",
+        "vltava.http.listener": f"127.0.0.1:{every_login.brokers[0].http_port}"})
+    wait_for("the warning", lambda: "using profile prod" in run("topics describe absent", 1), 60)
+    assert "using profile" not in run("topics describe absent --profile prod", 1)

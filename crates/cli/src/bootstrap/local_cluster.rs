@@ -66,7 +66,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    pub(super) fn in_this_directory() -> Option<Self> {
+    pub(crate) fn in_this_directory() -> Option<Self> {
         Self::read(DEFAULT_DATA_DIR.as_ref()).ok()
     }
 

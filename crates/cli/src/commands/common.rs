@@ -66,10 +66,7 @@ impl Common {
     /// A client that has reached the cluster, with these `NAME=VALUE` pairs among its settings. Warns if the quorum is
     /// lost, which is why every command connects here.
     pub(super) async fn admin_with(&self, pairs: &[String], console: &mut Console<'_>) -> anyhow::Result<Admin> {
-        let target = self.target(pairs)?;
-        let mut admin = target.client();
-        let origin = self.profile()?.map(|profile| format!("profile {}: ", profile.name)).unwrap_or_default();
-        admin.reach_any(GRACE_PERIOD).await.map_err(|error| anyhow!("{origin}{}", target.explain(&error)))?;
+        let mut admin = self.reach(&self.target(pairs)?, console).await?;
         match admin.check_quorum(self.quorum_wait()).await {
             QuorumState::Lost => self.report_lost_quorum(console)?,
             QuorumState::Unanswered => console.complain(
@@ -77,6 +74,24 @@ impl Common {
             )?,
             _ => {}
         }
+        Ok(admin)
+    }
+
+    /// Warns if the current profile hides a cluster that runs in this directory.
+    pub(super) async fn reach(&self, target: &Target, console: &mut Console<'_>) -> anyhow::Result<Admin> {
+        let profile = self.profile()?.map(|profile| &profile.name);
+        if let Some(name) = profile.filter(|_| self.profile.is_none())
+            && let Some(local) = local_cluster::LocalCluster::in_this_directory()
+            && !crate::bootstrap::is_subset(&target.bootstrap, &local.bootstrap())
+            && local.is_live()
+        {
+            console.complain(format_args!(
+                "warning: using profile {name}; for the cluster in this directory, run `vltava profile use --none`"
+            ))?;
+        }
+        let origin = profile.map(|name| format!("profile {name}: ")).unwrap_or_default();
+        let mut admin = target.client();
+        admin.reach_any(GRACE_PERIOD).await.map_err(|error| anyhow!("{origin}{}", target.explain(&error)))?;
         Ok(admin)
     }
 

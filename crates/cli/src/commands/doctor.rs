@@ -9,7 +9,6 @@ use serde_json::json;
 use vltava_admin::health::{self, Finding, Severity, Verdict};
 
 use super::Common;
-use super::common::GRACE_PERIOD;
 use super::report::{Format, Report};
 use crate::console::Console;
 
@@ -34,9 +33,8 @@ pub async fn run(arguments: &Arguments, console: &mut Console<'_>) -> anyhow::Re
         quorum_wait: common.quorum_wait(),
         max_transaction_age: Duration::from_secs(arguments.max_transaction_age.into()),
     };
-    let mut admin = target.client();
-    let reached = admin.reach_any(GRACE_PERIOD).await.map_err(|error| target.explain(&error));
-    let verdict = Verdict::of(&health::collect(reached.and(Ok(&mut admin)), &examined).await);
+    let mut reached = common.reach(&target, console).await;
+    let verdict = Verdict::of(&health::collect(reached.as_mut().map_err(|error| error.to_string()), &examined).await);
     let mut connection = vec!["--bootstrap-server".to_owned(), target.bootstrap];
     connection.extend(common.config_file().into_iter().flat_map(|file| ["--command-config".to_owned(), file]));
     let text = match common.output {

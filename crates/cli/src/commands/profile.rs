@@ -185,6 +185,7 @@ impl Changes {
             if (name.ends_with(".location") || name.ends_with(".file")) && Path::new(value.trim()).exists() {
                 *value = std::path::absolute(value.trim())?.to_string_lossy().into_owned();
             }
+            *value = with_absolute_references(value);
         }
         if let Some(user) = &self.user {
             given.remove("sasl.jaas.config");
@@ -217,6 +218,18 @@ impl Changes {
         }
         Ok(settings)
     }
+}
+
+/// Makes the existing paths in references of the form `${provider:path:key}` absolute.
+fn with_absolute_references(value: &str) -> String {
+    let absolute = |reference: &str| {
+        let (provider, target) = reference.split_once(':')?;
+        let (path, rest) = target.split_once(':').filter(|(path, _)| Path::new(path).exists())?;
+        Some(format!("{provider}:{}:{rest}", std::path::absolute(path).ok()?.display()))
+    };
+    let mut parts = value.split("${");
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |text, part| text + "${" + absolute(part).as_deref().unwrap_or(part))
 }
 
 /// Writes settings that a client accepts. References to config providers are stored unresolved.
