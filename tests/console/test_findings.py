@@ -97,3 +97,5 @@ def test_many_tabs_are_answered_while_a_broker_hangs(page, make_cluster):
     expect(page.locator("a.health")).to_have_class(re.compile("warn|bad"))
     victim.resume()
     wait_healthy(page, watcher)
+    watcher.pause()
+    expect(page.locator("a.health")).to_have_text("No contact", timeout=25_000)

@@ -7,6 +7,8 @@ import { badge, button, heading, href, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
 const CHECKING_MS = 500;
+/** The server answers within two seconds. A broker that hangs must not leave the badge green for long. */
+const TIMEOUT_MS = 10_000;
 const TONES = { critical: "bad", warning: "warn", unknown: "unknown", note: "unknown" };
 
 /** Emits "change" after each response. */
@@ -28,7 +30,7 @@ export class Findings extends EventTarget {
       const refresh = this.#wantsRefresh;
       this.#wantsRefresh = false;
       try {
-        [this.verdict, this.error] = [(await get("findings", { refresh })).verdict, null];
+        [this.verdict, this.error] = [(await get("findings", { refresh }, AbortSignal.timeout(TIMEOUT_MS))).verdict, null];
       } catch (error) {
         [this.verdict, this.error] = [null, error];
         this.#wantsRefresh ||= refresh;
@@ -47,7 +49,7 @@ export class Findings extends EventTarget {
 
 export function healthBadge({ verdict, error }) {
   const link = (text, tone) => h("a.badge.health", { class: tone, href: href("findings") }, text);
-  if (error) return link(error.status === 0 ? "No contact" : "Not checked", "bad");
+  if (error) return link(error.status === 0 || error.name === "TimeoutError" ? "No contact" : "Not checked", "bad");
   if (!verdict) return link("Checking…", "unknown");
   return link(verdict.summary, verdict.severity ? TONES[verdict.severity] : "good");
 }

@@ -71,6 +71,7 @@ export function mirrorPage(view) {
         "Left out": ({ exclude }) => (exclude ? h("code", exclude) : "none"),
         Throttle: ({ throttle }) => (Number(throttle) ? `${bytes(throttle)}/s` : "none"),
         "Also follows": ({ acls, quotas }) => [acls && "ACLs", quotas && "quotas"].filter(Boolean).join(", ") || "nothing",
+        "Records deleted before copying": ({ skip_deleted }) => (skip_deleted ? "skipped" : "stop the partition"),
       })),
       card("Partitions", pagedTable(view, content.refresh, mirror.partitions, {
         Topic: (row) => topicLink(row.name),

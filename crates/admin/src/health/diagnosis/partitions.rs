@@ -155,7 +155,13 @@ fn transaction(open: &Transaction) -> Finding {
 
 pub fn mirrors(facts: &Facts) -> Vec<Finding> {
     let findings = facts.mirrors.iter().filter_map(|mirror| {
-        let problem = format!("mirror {} is {}: {}", mirror.name, mirror.state(), mirror.all_problems().first()?);
+        let Some(cause) = mirror.all_problems().into_iter().next() else {
+            let problem = format!("mirror {} is paused, and the source may delete records that it lacks", mirror.name);
+            let note = Finding::new(Severity::Note, Check::Mirrors, problem, "Resume it:");
+            let note = note.with_command(["mirror", "resume"]).with_operands([&mirror.name]);
+            return (mirror.is_paused && !mirror.is_finished).then_some(note);
+        };
+        let problem = format!("mirror {} is {}: {cause}", mirror.name, mirror.state());
         let finding = Finding::warning(Check::Mirrors, problem, "Its status has all problems, and what to do:");
         Some(finding.with_command(["mirror", "status"]).with_operands([&mirror.name]))
     });

@@ -7,6 +7,7 @@ use super::{Finding, Severity, diagnose};
 use crate::health::facts::{
     Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
+use crate::mirrors::status::MirrorStatus;
 use crate::tiering::{PartitionStatus, Status};
 
 const GIB: i64 = 1 << 30;
@@ -106,6 +107,18 @@ fn a_chosen_single_replica_is_a_note_and_the_cluster_is_healthy() {
         });
         assert_eq!(Vec::from_iter(found.iter().map(|finding| finding.severity)), [Severity::Note]);
     }
+}
+
+#[test]
+fn a_paused_mirror_is_a_note() {
+    let mirror = |is_paused| MirrorStatus { name: "m".to_owned(), is_paused, ..MirrorStatus::default() };
+    check(
+        |facts| facts.mirrors = vec![mirror(false), mirror(true)],
+        expect![[r#"
+            note mirrors: mirror m is paused, and the source may delete records that it lacks
+              $ mirror resume m
+        "#]],
+    );
 }
 
 #[test]
