@@ -112,7 +112,7 @@ def test_voters_brokers_and_partitions(tmp_path):
         assert "without a leader: alone-0" in found[0]["problem"] and "acks=all writes: pair-0" in found[1]["problem"]
         assert found[0]["fix"].startswith("Start broker 4") and found[3]["command"] == down["command"]
         follow(down)
-        follow(found[-1])
+        follow(found[-2])
 
         cluster.broker(4).wipe()
         cluster.start()
