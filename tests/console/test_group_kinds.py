@@ -26,18 +26,19 @@ def api(broker, path, body=None):
     return json.loads(text)
 
 
-def wait_for_lag(broker, name, lag):
-    """The group and its topic have the same name."""
+def wait_for_lag(broker, name, lag, described=None):
+    """The group and its topic have the same name. `described` is the command line's lag, where it differs."""
     def lags():
-        rows = [*api(broker, f"groups?q={name}")["groups"], *api(broker, f"topics/lag?names={name}")["groups"],
+        rows = [*api(broker, f"groups?q={name}&queues=true")["groups"],
+                *api(broker, f"topics/lag?names={name}&queues=true")["groups"],
                 api(broker, f"group?name={name}"), *vltava(broker, f"groups describe {name}")]
         return [str(row["lag"]) for row in rows]
 
-    wait_for(f"a lag of {lag} in every view", lambda: lags() == [str(lag)] * 4, 60)
+    wait_for(f"a lag of {lag} in every view", lambda: lags() == [*[str(lag)] * 3, str(described or lag)], 60)
 
 
 @pytest.mark.parametrize("kind", ["classic", "share"])
-def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
+def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, kind):
     name = f"kind-{kind}"
     create_topic(cluster, name)
     produce(cluster, name, ({"value": "x", "timestamp": 1_700_000_000_000 + index} for index in range(10)))
@@ -46,7 +47,12 @@ def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
     else:
         commit(cluster, name, name, [4])
     wait_for_lag(broker, name, 6)
-    assert [group["kind"] for group in api(broker, f"topics/lag?names={name}")["groups"]] == [kind]
+    for path in (f"groups?q={name}", f"topics/lag?names={name}"):
+        assert [group["kind"] for group in api(broker, f"{path}&queues=true")["groups"]] == [kind]
+        assert len(api(broker, path)["groups"]) == (0 if kind == "share" else 1)
+    for route in (f"groups?q={name}", f"topic?name={name}&tab=consumers"):
+        visit(page, broker, route)
+        expect(page.get_by_role("cell", name=kind, exact=True)).to_be_visible()
     for to, value, place, new in [("earliest", None, "earliest", 0), ("offset", "99", "99", 10),
                                   ("time", "1700000000007", "@1700000000007", 7),
                                   ("time", "1700000000010", "@1700000000010", 10)]:
@@ -62,6 +68,29 @@ def test_every_view_has_the_same_lag_and_the_same_reset(cluster, broker, kind):
     assert missing == (404, "no such topic or partition")
 
 
+def test_a_reset_without_a_topic_leaves_partitions_without_an_offset_alone(cluster, broker):
+    name = "kind-scope"
+    create_topic(cluster, name, 3)
+    commit(cluster, name, name, [0])
+    previewed = api(broker, "group/preview", {"name": name, "to": "latest"})["partitions"]
+    planned = vltava(broker, f"groups reset {name} --to latest")
+    assert [row["partition"] for row in previewed] == [row["partition"] for row in planned] == [0]
+
+
+@pytest.mark.parametrize("deleted", ["queues", "topics"])
+def test_a_preview_is_not_applied_to_something_else(cluster, broker, deleted):
+    name = f"kind-replaced-{deleted}"
+    create_topic(cluster, name)
+    vltava(broker, f"queues create {name} --topic {name} --no-dead-letters")
+    basis = api(broker, "group/preview", {"name": name, "to": "latest"})["basis"]
+    confirmed = {"name": name, "basis": basis, "offsets": [[name, 0, "0"]]}
+    api(broker, "group/reset", confirmed)
+    vltava(broker, f"{deleted} delete {name}")
+    if deleted == "topics":
+        create_topic(cluster, name)
+    assert request(broker, "/api/group/reset", confirmed) == (409, "the group or a topic was deleted after the preview")
+
+
 def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
     name = "kind-marker"
     create_topic(cluster, name)
@@ -71,9 +100,9 @@ def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
     producer.produce(name, "x")
     producer.commit_transaction(60)
     wait_for("the marker", lambda: watermarks(cluster, name, 1) == [(0, 2)], 60)
-    for offset, lag in [(0, 2), (1, 0), (9, 0)]:
+    for offset, lag, described in [(0, 2, 2), (1, 0, 0), (9, 0, -7)]:
         commit(cluster, name, name, [offset])
-        wait_for_lag(broker, name, lag)
+        wait_for_lag(broker, name, lag, described)
 
 
 def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, cluster, broker):

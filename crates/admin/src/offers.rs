@@ -8,15 +8,25 @@ use vltava_acl::Operation;
 use vltava_metadata::ConfigResource;
 use vltava_metadata::controller::is_broker_config_settable;
 use vltava_metadata::controller::mirrors::is_config_alterable;
+use vltava_metadata::features::{Feature, MIRROR_VERSION, SECURITY_VERSION, SHARE_VERSION};
 use vltava_types::BrokerId;
 
-use crate::mirrors::status::MirrorStatus;
+use crate::mirrors::messages::Phase;
+use crate::mirrors::status::{MirrorStatus, State};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// The `authorized_operations` of a response.
 #[derive(Clone, Copy, Debug)]
 pub struct Rights(pub i32);
+
+/// What one user knows of the cluster.
+#[derive(Debug)]
+pub struct Cluster {
+    pub rights: Rights,
+    /// The finalized level of each enabled feature.
+    pub features: BTreeMap<String, i16>,
+}
 
 /// What one user knows of a topic.
 #[derive(Debug)]
@@ -39,12 +49,41 @@ pub fn can_set_broker_config(broker: Option<i32>, name: &str) -> bool {
     is_broker_config_settable(&resource, name)
 }
 
+/// Whether a mirror is paused, or has a partition that waits for a resumption. Nothing undoes a forced promotion.
+#[must_use]
+pub fn can_resume(mirror: &MirrorStatus) -> bool {
+    let mut resumable = mirror.partitions.iter().filter(|partition| partition.phase != Phase::Aborting);
+    mirror.is_paused || resumable.any(|partition| matches!(partition.state, State::Stopped | State::Promoting))
+}
+
 impl Rights {
     const OMITTED: i32 = i32::MIN;
 
     #[must_use]
     pub fn allow(self, operation: Operation) -> bool {
         self.0 == Self::OMITTED || self.0 & Operation::bit_field([operation]) != 0
+    }
+}
+
+impl Cluster {
+    #[must_use]
+    pub fn can_create_queues(&self) -> bool {
+        self.has(&SHARE_VERSION)
+    }
+
+    #[must_use]
+    pub fn can_change_mirrors(&self) -> bool {
+        self.rights.allow(Operation::Alter) && self.has(&MIRROR_VERSION)
+    }
+
+    /// ACLs and SCRAM users.
+    #[must_use]
+    pub fn can_change_security(&self) -> bool {
+        self.rights.allow(Operation::Alter) && self.has(&SECURITY_VERSION)
+    }
+
+    fn has(&self, feature: &Feature) -> bool {
+        self.features.get(feature.name).is_some_and(|level| *level >= 1)
     }
 }
 
@@ -72,7 +111,7 @@ impl Topic {
 
     #[must_use]
     pub fn can_delete(&self) -> bool {
-        let deletable = self.configs.get("vltava.schema.registry.deletable");
+        let deletable = self.configs.get(crate::schemas::DELETABLE);
         let is_protected = self.is_registry && !deletable.is_some_and(|value| value.eq_ignore_ascii_case("true"));
         self.rights.allow(Operation::Delete) && self.is_deletion_enabled && !self.is_internal && !is_protected
     }
@@ -89,5 +128,20 @@ impl Topic {
 
     const fn is_written_by_clients(&self) -> bool {
         !self.is_internal && !self.is_registry && self.mirror.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirrors::status::PartitionStatus;
+
+    #[test]
+    fn only_a_promotion_without_force_can_be_resumed() {
+        let resumes = |phase| {
+            let partition = PartitionStatus { phase, state: State::Promoting, ..PartitionStatus::default() };
+            can_resume(&MirrorStatus { partitions: vec![partition], ..MirrorStatus::default() })
+        };
+        assert_eq!([Phase::Frozen { attempt: 1 }, Phase::Aborting].map(resumes), [true, false]);
     }
 }

@@ -7,7 +7,9 @@ import { badge, button, heading, href, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
 const CHECKING_MS = 500;
-const TONES = { critical: "bad", warning: "warn", unknown: "unknown" };
+/** The server answers within two seconds. A broker that hangs must not leave the badge green for long. */
+const TIMEOUT_MS = 10_000;
+const TONES = { critical: "bad", warning: "warn", unknown: "unknown", note: "unknown" };
 
 /** Emits "change" after each response. */
 export class Findings extends EventTarget {
@@ -28,7 +30,7 @@ export class Findings extends EventTarget {
       const refresh = this.#wantsRefresh;
       this.#wantsRefresh = false;
       try {
-        [this.verdict, this.error] = [(await get("findings", { refresh })).verdict, null];
+        [this.verdict, this.error] = [(await get("findings", { refresh }, AbortSignal.timeout(TIMEOUT_MS))).verdict, null];
       } catch (error) {
         [this.verdict, this.error] = [null, error];
         this.#wantsRefresh ||= refresh;
@@ -47,13 +49,13 @@ export class Findings extends EventTarget {
 
 export function healthBadge({ verdict, error }) {
   const link = (text, tone) => h("a.badge.health", { class: tone, href: href("findings") }, text);
-  if (error) return link(error.status === 0 ? "No contact" : "Not checked", "bad");
+  if (error) return link(error.status === 0 || error.name === "TimeoutError" ? "No contact" : "Not checked", "bad");
   if (!verdict) return link("Checking…", "unknown");
   return link(verdict.summary, verdict.severity ? TONES[verdict.severity] : "good");
 }
 
 export function worstFinding({ verdict }) {
-  const worst = verdict?.findings[0];
+  const worst = verdict?.severity && verdict.findings[0];
   return worst && h("p.notice.worst", { class: TONES[worst.severity] }, `${worst.check}: ${worst.problem}. `,
     h("a", { href: href("findings") }, `See ${plural(verdict.total, "finding")}`));
 }
@@ -72,7 +74,8 @@ function content({ verdict, error }) {
   const omitted = verdict.total - verdict.findings.length;
   return [
     h("p.muted", "The checks of ", h("code", "vltava doctor"), `, run with your rights ${verdict.age_seconds} s ago.`),
-    verdict.total ? verdict.findings.map(entry) : notice("No problem found. All checks ran.", "good"),
+    !verdict.severity && notice("No problem found. All checks ran.", "good"),
+    verdict.findings.map(entry),
     omitted > 0 && h("p.muted", h("code", "vltava doctor"), ` lists ${plural(omitted, "more finding")}.`),
   ];
 }

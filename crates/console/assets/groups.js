@@ -15,7 +15,7 @@ export const PLACES = [["earliest", "Earliest"], ["latest", "Latest"], ["offset"
 export function groupsPage(view) {
   const list = live(view, 2000, async () => {
     const { q = "", page } = view.parameters;
-    const found = await get("groups", { q, page: page || 0 }, view.signal);
+    const found = await get("groups", { q, page: page || 0, queues: true }, view.signal);
     return [found.warnings.map((warning) => notice(warning)), h("div.card", table(found.groups, {
       Name: (group) => groupLink(group),
       State: (group) => stateBadge(group.state),
@@ -57,17 +57,21 @@ export function groupPage(view) {
         "#Lag in time": (row) => duration(row.lag_ms),
         Client: (row) => row.client,
       }, "The group has no offsets.")),
-      card("Members", table(group.members, {
-        Client: (member) => member.client,
-        "Member id": (member) => h("code", member.id),
-        "Instance id": (member) => member.instance,
-        Host: (member) => member.host.replace(/^\//, ""),
-        Assignment: ({ assignment }) =>
-          Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
-      }, "The group has no members.")),
+      membersCard("group", group.members, { "Instance id": (member) => member.instance }),
     ];
   });
   return [heading(name, { parent: "Groups", actions }), content];
+}
+
+/** `ids` are further columns that identify a member. */
+export function membersCard(owner, members, ids) {
+  return card("Members", table(members, {
+    Client: (member) => member.client,
+    "Member id": (member) => h("code", member.id),
+    ...ids,
+    Host: (member) => member.host.replace(/^\//, ""),
+    Assignment: ({ assignment }) => Object.entries(assignment).map(([topic, indexes]) => h("div", `${topic}: ${some(indexes, 12)}`)),
+  }, `The ${owner} has no members.`));
 }
 
 /** The attributes of a button whose change the coordinator refuses while the group has members. */
@@ -113,8 +117,8 @@ export function resetOffsets(name, topics, refresh, note) {
       "#Change": (row) => row.old && (BigInt(row.new) - BigInt(row.old)).toLocaleString("en-US", { signDisplay: "exceptZero" }),
       "#New lag": (row) => count(BigInt(row.end) - BigInt(row.new)),
     }, "Nothing would change."))],
-    apply: async (_, { partitions }) => {
-      await post("group/reset", { name, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
+    apply: async (_, { partitions, basis }) => {
+      await post("group/reset", { name, basis, offsets: partitions.map((row) => [row.topic, row.partition, row.new]) });
       toast(`Reset the offsets of ${plural(partitions.length, "partition")}.`);
       await refresh();
     },

@@ -44,13 +44,13 @@ export function mirrorsPage(view) {
       })),
     ];
   });
-  const actions = offered(view, "cluster", "", ({ alter }) => alter && changeButton("Create mirror", createMirror, { class: "primary" }));
+  const actions = offered(view, "cluster", "", ({ mirrors }) => mirrors && changeButton("Create mirror", createMirror, { class: "primary" }));
   return [heading("Mirrors", { actions }), list];
 }
 
 export function mirrorPage(view) {
   const name = view.parameters.name ?? "";
-  const actions = offered(view, "cluster", "", ({ alter }, mirror) => alter && mirror && buttons(name, mirror, content.refresh));
+  const actions = offered(view, "cluster", "", ({ mirrors }, mirror) => mirrors && mirror && buttons(name, mirror, content.refresh));
   const content = live(view, 1000, async () => {
     const mirror = await get("mirror", { name }, view.signal);
     const { state, lag } = mirror;
@@ -71,6 +71,7 @@ export function mirrorPage(view) {
         "Left out": ({ exclude }) => (exclude ? h("code", exclude) : "none"),
         Throttle: ({ throttle }) => (Number(throttle) ? `${bytes(throttle)}/s` : "none"),
         "Also follows": ({ acls, quotas }) => [acls && "ACLs", quotas && "quotas"].filter(Boolean).join(", ") || "nothing",
+        "Records deleted before copying": ({ skip_deleted }) => (skip_deleted ? "skipped" : "stop the partition"),
       })),
       card("Partitions", pagedTable(view, content.refresh, mirror.partitions, {
         Topic: (row) => topicLink(row.name),
@@ -87,13 +88,12 @@ function buttons(name, mirror, refresh) {
   const offer = (label, act, attributes) => changeButton(label, () => act(name, mirror, refresh), { "data-key": label, ...attributes });
   const now = (path) => () => post(path, { name }).then(refresh, (error) => toast(sentence(error.message)));
   const isRunning = (kind) => mirror.jobs.some((job) => job.kind === kind && !job.result && !job.error);
-  const isHalted = mirror.is_paused || mirror.partitions.some(({ lag }) => ["stopped", "promoting"].includes(lag.state));
   const hasCopies = mirror.read_only_topics > 0;
   return [
     !hasCopies && offer("Delete mirror", deleteMirror, { class: "danger" }),
     !mirror.is_finished && !isRunning("promotion") && [
       !mirror.is_paused && offer("Pause", now("mirror/pause")),
-      isHalted && offer("Resume", now("mirror/resume")),
+      mirror.can_resume && offer("Resume", now("mirror/resume")),
       offer("Configure", updateMirror),
       hasCopies && offer("Verify", verifyMirror, { disabled: isRunning("verification") }),
       mirror.partitions.length > 0 && offer("Promote", promoteMirror, { class: "primary" }),

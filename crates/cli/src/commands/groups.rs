@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 use vltava_admin::groups::{Group, Row};
 use vltava_admin::lag::Lag;
 use vltava_admin::probe::Probe;
-use vltava_admin::progress::OffsetKind;
-use vltava_admin::reset::{self, Scope, Target};
+use vltava_admin::reset::{self, Target};
 use vltava_client::Admin;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 
@@ -113,12 +112,7 @@ pub(super) async fn reset_offsets(
     console: &mut Console<'_>,
 ) -> anyhow::Result<Report> {
     let kind = reset::kind_of(admin, group).await?;
-    let scope = match (topics, kind) {
-        ([], OffsetKind::Committed) => Scope::CurrentPartitions,
-        ([], OffsetKind::Share) => Scope::CurrentTopics,
-        _ => Scope::Topics(topics),
-    };
-    let plan = reset::plan(admin, group, kind, scope, Target::Place(to), console).await?;
+    let plan = reset::plan(admin, group, kind, topics, Target::Place(to), console).await?;
     match execute {
         true => reset::apply(admin, group, kind, &reset::new_offsets(&plan)).await?,
         false => console.complain("nothing is changed without --execute")?,
@@ -144,12 +138,14 @@ fn offsets(rows: &[(Row, Lag)]) -> Report {
     let columns = ["topic", "partition", "offset", "log_end_offset", "lag", "consumer", "host"];
     let mut report = Report::new(&columns);
     for (row, lag) in rows {
+        // As in Kafka's tool, a negative lag shows that the group is ahead of the log.
+        let ahead = row.log_end_offset.zip(row.offset).map(|(end, offset)| end - offset).filter(|lag| *lag < 0);
         report.push(vec![
             json!(row.topic),
             json!(row.partition),
             json!(row.offset),
             json!(row.log_end_offset),
-            json!(lag.records),
+            json!(ahead.or(lag.records)),
             json!(row.consumer_id),
             json!(row.host),
         ]);
