@@ -419,15 +419,17 @@ impl Partition {
                 // Permanent: no other copy exists, so the reader must be told.
                 CorruptionResponse::Refuse => ErrorCode::CorruptMessage,
             },
+            // A truncation may overtake any read, so this is no finding of the doctor.
+            StorageError::Truncated => ErrorCode::KafkaStorageError,
             StorageError::Io { .. }
             | StorageError::Full { .. }
             | StorageError::TooManyFiles { .. }
             | StorageError::InvalidAppend { .. }
-            | StorageError::Truncated
             | StorageError::Locked { .. }
             | StorageError::Foreign { .. }
             | StorageError::Exists { .. } => {
-                tracing::error!(partition = %self.name, %error, "read failed");
+                let is_disk_full = matches!(error, StorageError::Full { .. });
+                tracing::error!(partition = %self.name, %error, is_disk_full, "read failed");
                 ErrorCode::KafkaStorageError
             }
         }
