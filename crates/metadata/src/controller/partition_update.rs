@@ -249,8 +249,10 @@ impl PartitionUpdate {
         if out_of_sync().next().is_none() && state.unverified_epoch < target.leader_epoch {
             state.missing_below = Offset(0);
         }
-        // A removed replica keeps its fork point, because its broker may return with the log.
-        state.fork_points.retain(|(replica, _)| target.leader != Some(*replica));
+        // A removed replica keeps its fork point, because its broker may return with the log. A winner needs its own
+        // until it has taken its role, because a remote log may replace its records.
+        let is_unreported = state.unreported_fork.is_some();
+        state.fork_points.retain(|(id, known)| target.leader != Some(*id) || (is_unreported && known.is_some()));
         state.unreported_fork.take_if(|_| state.fork_points.is_empty());
         if target.replicas.len() == 1 {
             let ElectionState { unverified_epoch, unreported_fork, fork_points, .. } = std::mem::take(&mut state);

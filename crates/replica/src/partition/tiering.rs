@@ -139,7 +139,13 @@ impl State {
                 && log.last_unmoved().is_none_or(|last| last.id.end_offset <= offsets.log_start_offset);
             if is_stored { log.end_offset() } else { log.start_offset() }
         });
-        end.clamp(offsets.log_start_offset, offsets.high_watermark)
+        // Other records may have been uploaded at the offsets of abandoned ones.
+        end.min(self.abandoned_from().unwrap_or(end)).clamp(offsets.log_start_offset, offsets.high_watermark)
+    }
+
+    fn abandoned_from(&self) -> Option<Offset> {
+        let log = self.log.as_ref()?;
+        self.discard_policy.abandoned_from(log.log_start_offset()..log.log_end_offset(), log.epochs())
     }
 
     /// The epochs of the local log, or of both tiers if `epoch` precedes the local ones.
@@ -240,8 +246,15 @@ impl Partition {
         let (offset, log_end_offset) = (remote.end_offset(), log.log_end_offset());
         let last_epoch = remote.epoch_of(offset.plus(-1));
         let diverges = last_epoch.is_some_and(|epoch| log.epochs().contradicts(offset.plus(-1), epoch));
+        let go_offline = |error: StorageError| {
+            self.on_write_failed(&error.into_disk_failure());
+            ReplicaOffline
+        };
+        // Below the start of the remote log, only the fork point shows a divergence.
+        let abandoned_from = state.abandoned_from().filter(|from| *from < remote.start_offset());
         if (offset <= log_end_offset && !diverges) || mutation::is_off("remote-continue") {
-            return Ok(());
+            let uncompared = abandoned_from.filter(|_| last_epoch.is_none());
+            return uncompared.map_or(Ok(()), |from| self.set_aside_diverged(log, from..offset).map_err(go_offline));
         }
         if state.restored_in().is_none_or(|epoch| epoch < leader_epoch) {
             tracing::warn!(partition = %self.name, %log_end_offset, %offset, "the new leader lacks uploaded records, and continues after them");
@@ -249,14 +262,12 @@ impl Partition {
         let uploaded = remote.epochs().iter().map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });
         let shared = remote.start_offset()..offset.min(log_end_offset);
         let diverges_at = log.epochs().first_difference(&EpochCache::from_entries(uploaded), shared);
-        let kept = diverges_at.map_or(Ok(()), |from| self.set_aside_diverged(log, from..log_end_offset));
+        let kept =
+            abandoned_from.or(diverges_at).map_or(Ok(()), |from| self.set_aside_diverged(log, from..log_end_offset));
         let follower = FollowerState::new(self.context.node_id, None, leader_epoch, state.role.offsets());
         self.change_role(state, Role::Follower(follower));
         state.leader_since_epoch = leader_epoch;
-        kept.and_then(|()| self.restart_log(state, offset, ProducerStates::default())).map_err(|error| {
-            self.on_write_failed(&error.into_disk_failure());
-            ReplicaOffline
-        })
+        kept.and_then(|()| self.restart_log(state, offset, ProducerStates::default())).map_err(go_offline)
     }
 
     /// The leader's response to a follower that must or may skip uploaded records.
