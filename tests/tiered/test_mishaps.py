@@ -202,7 +202,8 @@ def test_abandoned_records_do_not_pass_as_uploaded_or_deleted(start, files, lead
     topic.write(6)
     topic.wait_uploaded()
     if leads:
-        topic.admin.delete_records([TopicPartition(topic.name, 0, 5)]).popitem()[1].result(60)
+        (deletion,) = topic.admin.delete_records([TopicPartition(topic.name, 0, 5)]).values()
+        deletion.result(60)
         winner.stop()
         elect(loser)
     else:
