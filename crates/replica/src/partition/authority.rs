@@ -147,8 +147,7 @@ mod tests {
     fn a_promise_ends_once_its_holder_has_seen_a_later_one() {
         let promise = |subject: Option<(i32, i64)>| {
             let subject = subject.map(|(leader, offset)| {
-                let mut image = ClusterImage::default();
-                image.offset = MetadataOffset(offset);
+                let image = ClusterImage { offset: MetadataOffset(offset), ..ClusterImage::default() };
                 (BrokerId(leader), Arc::new(image))
             });
             GivenPromise { subject, end_ms: 0 }
