@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
@@ -114,14 +115,19 @@ def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):
     doctor.wait_cleared(scene.cluster)
 
 
-@pytest.mark.parametrize("restarts", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_records_acknowledged_by_a_cut_leader_alone_are_set_aside(scene, restarts):
+@pytest.mark.parametrize("then", ["restart", *(pytest.param(it, marks=pytest.mark.long) for it in ("heal", "delete"))])
+def test_records_acknowledged_by_a_cut_leader_alone_are_set_aside(scene, then):
     wait_for("a committed write", scene.write)
     scene.links.cut(scene.leader, scene.followers)
     wait_for("an unreplicated write", lambda: scene.write(b"only on the leader", acks=1))
     wait_for("a handover", lambda: scene.cluster.leader(TOPIC).node_id != scene.leader, 60)
     wait_for("a write without the former leader", scene.write, 60)
-    if restarts:
+    if then == "delete":
+        # The former leader's log then ends exactly where its successor's starts.
+        admin = AdminClient({"bootstrap.servers": scene.cluster.leader(TOPIC).address})
+        (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, 2)], operation_timeout=1).values()
+        assert deletion.exception(60), "the deletion waits for the former leader"
+    if then == "restart":
         scene.cluster.broker(scene.leader).kill()
         scene.cluster.broker(scene.leader).start()
     scene.links.heal()

@@ -229,6 +229,10 @@ impl State {
         let from = match action {
             FollowerAction::TruncateTo(offset) => offset.max(log.log_start_offset()),
             FollowerAction::RestartAt(_) => self.role.offsets().high_watermark,
+            // The logs share no offset, so they have not been compared.
+            FollowerAction::AdvanceLogStart(offset) if log.log_end_offset() <= offset => {
+                self.role.offsets().high_watermark
+            }
             _ => return discard,
         };
         let precedes_handover =
