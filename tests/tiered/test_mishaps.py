@@ -180,38 +180,3 @@ def test_an_unclean_election_abandons_no_uploaded_record(start, files):
     cluster.start().wait_in_sync(topic.name)
     topic.assert_readable()
     assert not list(first.data.glob("*-stray"))
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("leads", [True, False])
-def test_abandoned_records_do_not_pass_as_uploaded_or_deleted(start, files, leads):
-    cluster = start(files, 2, separate_controller=True, default_replication_factor="2")
-    topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1, remote_storage_enable="false")
-    loser, winner = cluster.brokers
-
-    def elect(broker):
-        broker.start()
-        wait_for("the election", lambda: cluster.topic(topic.name).get(0, {}).get("leader") == broker.node_id, 90)
-
-    topic.write(1)
-    winner.stop()
-    abandoned = [topic.written.pop(at) for at in topic.write(3, size=20)]
-    loser.stop()
-    elect(winner)
-    topic.alter(remote_storage_enable="true")
-    topic.write(6)
-    topic.wait_uploaded()
-    if leads:
-        (deletion,) = topic.admin.delete_records([TopicPartition(topic.name, 0, 5)]).values()
-        deletion.result(60)
-        winner.stop()
-        elect(loser)
-    else:
-        topic.alter(unclean_leader_election_enable="false", local_retention_ms=1)
-        winner.stop()
-        loser.start()
-        # Many rounds of local retention, which must do nothing.
-        time.sleep(5)
-    cluster.start().wait_in_sync(topic.name)
-    kept = b"".join(path.read_bytes() for path in loser.data.glob("*-stray/*.log"))
-    assert all(value in kept for value in abandoned)

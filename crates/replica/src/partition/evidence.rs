@@ -63,7 +63,7 @@ impl Partition {
         self.state.lock().missing_below()
     }
 
-    /// Call this before the same image's role is set.
+    /// Call this before the same image's tier and role are set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
         self.state.lock().discard_policy = policy;
     }
@@ -235,9 +235,7 @@ impl State {
             }
             _ => return discard,
         };
-        let precedes_handover =
-            log.epochs().epoch_of(from).is_some_and(|epoch| epoch < self.discard_policy.handover_epoch);
-        if self.acknowledged_alone_below <= from || !precedes_handover {
+        if !self.has_acknowledged_alone(from) {
             return discard;
         }
         match discard {
@@ -245,6 +243,12 @@ impl State {
             Discard::AfterSettingAside(kept) => Discard::AfterSettingAside(kept.start.min(from)..log.log_end_offset()),
             Discard::Refused | Discard::Postponed => discard,
         }
+    }
+
+    /// Whether this replica may have acknowledged the record at `offset` with acks=1 before a handover.
+    pub(super) fn has_acknowledged_alone(&self, offset: Offset) -> bool {
+        let epoch = self.log.as_ref().and_then(|log| log.epochs().epoch_of(offset));
+        offset < self.acknowledged_alone_below && epoch.is_some_and(|epoch| epoch < self.discard_policy.handover_epoch)
     }
 
     fn missing_below(&self) -> Offset {

@@ -37,6 +37,8 @@ pub struct Tier {
     pub log: Option<Arc<RemoteLog>>,
     /// For a restored partition, the first leader epoch that serves clients. The largest epoch until that is known.
     restored_in: Option<LeaderEpoch>,
+    /// The partition's leader epoch in that image.
+    leader_epoch: LeaderEpoch,
 }
 
 /// A tiered partition on its leader, at one instant.
@@ -83,6 +85,7 @@ impl Tier {
         });
         Some(Self {
             restored_in,
+            leader_epoch: image.partition(id.topic_id, id.partition).map_or(LeaderEpoch::NONE, |it| it.leader_epoch),
             generation: *image.remote.topics.get(&id.topic_id)?,
             log: image.remote.logs.get(&id).cloned(),
         })
@@ -226,6 +229,10 @@ impl Partition {
 
     /// Lets a leader's log start no earlier than the remote log. Followers learn the offset from their leader.
     pub(super) fn follow_remote_start(&self, state: &mut MutexGuard<'_, State>) {
+        // A successor may have deleted other records at the offsets of this log.
+        if state.tier.as_ref().is_some_and(|tier| current_epoch(state) < tier.leader_epoch) {
+            return;
+        }
         let offset = state.log_start_offset().min(state.role.offsets().high_watermark);
         if let State { role: Role::Leader(_), log: Some(log), .. } = &mut **state
             && let Ok(true) = log.advance_log_start_offset(offset)
@@ -250,8 +257,10 @@ impl Partition {
             self.on_write_failed(&error.into_disk_failure());
             ReplicaOffline
         };
-        // Below the start of the remote log, only the fork point shows a divergence.
-        let abandoned_from = state.abandoned_from().filter(|from| *from < remote.start_offset());
+        // Below the start of the remote log, epochs cannot show a divergence.
+        let tail = Some(state.role.offsets().high_watermark).filter(|from| state.has_acknowledged_alone(*from));
+        let abandoned_from = state.abandoned_from().into_iter().chain(tail).min();
+        let abandoned_from = abandoned_from.filter(|from| *from < remote.start_offset());
         if (offset <= log_end_offset && !diverges) || mutation::is_off("remote-continue") {
             let uncompared = abandoned_from.filter(|_| last_epoch.is_none());
             return uncompared.map_or(Ok(()), |from| self.set_aside_diverged(log, from..offset).map_err(go_offline));

@@ -71,8 +71,8 @@ impl RoleAssigner {
             if let (Some(partition), Some(state)) =
                 (self.partitions.get(id), image.partition(id.topic_id, id.partition))
             {
-                partition.set_tier(Tier::of(image, id));
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
+                partition.set_tier(Tier::of(image, id));
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
             }
