@@ -6,15 +6,11 @@ import pytest
 from conftest import QUICK
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from tiering import Topic
+from tiering import Topic, set_aside
 
 from harness import wire
 from harness.links import linked_cluster
 from harness.processes import wait_for
-
-
-def set_aside(broker):
-    return b"".join(path.read_bytes() for path in broker.data.glob("*-stray/*.log"))
 
 
 def wait_elected(cluster, broker, topic):
@@ -29,14 +25,15 @@ def write(broker, topic, value, acks=-1):
         return wire.produce(connection, topic.name, 0, wire.record_batch([value]), acks=acks)[0] == "NONE"
 
 
-def delete(broker, topic, below):
-    """The deletion takes effect although it times out while a live replica is cut off."""
+def delete(broker, topic, below, timeout=2):
+    """Returns the request's error. The deletion takes effect although it times out while a live replica is cut off."""
     admin = AdminClient({"bootstrap.servers": broker.address, "log_level": 0})
-    (deletion,) = admin.delete_records([TopicPartition(topic.name, 0, below)], operation_timeout=2).values()
-    deletion.exception(60)
+    (deletion,) = admin.delete_records([TopicPartition(topic.name, 0, below)], operation_timeout=timeout).values()
+    error = deletion.exception(60)
     first = TopicPartition(topic.name, 0)
     earliest = {first: OffsetSpec.earliest()}
     wait_for("the deletion", lambda: admin.list_offsets(earliest)[first].result(60).offset == below)
+    return error
 
 
 @pytest.mark.long
@@ -55,7 +52,7 @@ def test_the_loser_of_an_unclean_election_restarts(start, files, leads):
     topic.write(6)
     topic.wait_uploaded()
     if leads:
-        delete(winner, topic, 5)
+        assert delete(winner, topic, 5, timeout=60) is None
         winner.stop()
         loser.start()
         wait_elected(cluster, loser, topic)
@@ -97,8 +94,7 @@ def test_the_loser_of_an_unclean_election_still_leads_when_it_learns_of_a_deleti
 @pytest.mark.long
 @pytest.mark.parametrize("below", [2, 5])
 def test_a_leader_that_has_handed_over_is_elected_again(tmp_path, files, below):
-    settings = QUICK | files.settings | {"vltava.controlled.shutdown.timeout.ms": "500"}
-    with linked_cluster(tmp_path, controllers=1, **settings) as (cluster, links):
+    with linked_cluster(tmp_path, controllers=1, **(QUICK | files.settings)) as (cluster, links):
         topic = Topic(cluster.start(), unclean_leader_election_enable="true")
         former = cluster.leader(topic.name)
         others = cluster.others(former)
@@ -115,5 +111,9 @@ def test_a_leader_that_has_handed_over_is_elected_again(tmp_path, files, below):
             broker.kill()
         wait_elected(cluster, former, topic)
         wait_for("the tail", lambda: tail[0] in set_aside(former), 10)
-        # A record beyond the deleted offsets stays in the log.
-        assert below == 2 or tail[1] in set_aside(former)
+        links.heal()
+        cluster.start().wait_in_sync(topic.name)
+        if below == 2:
+            assert topic.read() == {(0, 2): tail[1]}, "a record beyond the deleted offsets stays in the log"
+        else:
+            assert tail[1] in set_aside(former)

@@ -7,7 +7,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
-from tiering import LATEST_TIERED, MIB, Topic, alter, metric, offloaded, offsets_of, vltava, wait_finding, wait_renewed
+from tiering import (
+    LATEST_TIERED,
+    MIB,
+    Topic,
+    alter,
+    metric,
+    offloaded,
+    offsets_of,
+    set_aside,
+    vltava,
+    wait_finding,
+    wait_renewed,
+)
 
 from harness.object_store import FileStore
 from harness.processes import wait_for
@@ -161,7 +173,7 @@ def test_a_new_leader_sets_aside_the_records_that_contradict_uploaded_ones(start
     topic.wait_uploaded()
     replace(second, first)
     topic.assert_readable()
-    kept = b"".join(path.read_bytes() for path in first.data.glob("*-stray/*.log"))
+    kept = set_aside(first)
     assert all(value in kept for value in diverged)
 
 

@@ -62,6 +62,10 @@ def alter(cluster: Cluster, kind: str, name: str, **settings: object) -> None:
     admin.incremental_alter_configs([resource])[resource].result(60)
 
 
+def set_aside(broker: Broker) -> bytes:
+    return b"".join(path.read_bytes() for path in broker.data.glob("*-stray/*.log"))
+
+
 def metric(broker: Broker, name: str, label: str = "") -> float:
     """The sum of the series whose labels contain `label`."""
     series = re.findall(rf"^{name}(\{{.*\}})? (\S+)$", broker.get("/metrics", 30)[1], re.MULTILINE)
