@@ -8,6 +8,7 @@ pub mod failures;
 pub mod groups;
 #[cfg(feature = "tools")]
 pub mod health;
+pub mod inventory;
 #[cfg(feature = "tools")]
 pub mod lag;
 #[cfg(feature = "tools")]
