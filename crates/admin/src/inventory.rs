@@ -248,6 +248,12 @@ impl LeftBehind {
         self.0.retain(|kind, _| is_left(*kind));
     }
 
+    /// Separated by commas.
+    #[must_use]
+    pub fn kinds(&self) -> String {
+        Vec::from_iter(self.0.keys().map(|kind| kind.name())).join(", ")
+    }
+
     /// One line for each kind.
     #[must_use]
     pub fn describe(&self, carrier: Carrier) -> Vec<String> {

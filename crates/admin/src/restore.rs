@@ -1,20 +1,41 @@
-//! Restores another cluster's tiered topics. The brokers copy the records; this starts them, waits, and then asks for
-//! the groups.
+//! Restores another cluster's backup, or its tiered topics. The brokers copy the records. This starts them, waits, and
+//! then asks for the groups and the settings.
 
-use std::collections::BTreeMap;
+mod scope;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use tokio::time::{Instant, sleep};
 use vltava_client::Admin;
 
 use crate::Monitor;
-use crate::mirrors::TopicPattern;
-use crate::tiering::restore::{Options, PartitionReport, RestoreAdmin, Source, State};
+use crate::inventory::{Kind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
+use crate::queues::redrive::{self, Clients};
+use crate::tiering::restore::{Options, PartitionReport, RestoreAdmin, State};
+use scope::Scope;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = "the restore is not finished; run the command again to continue";
 
+/// ACLs are last, because they may take the operator's rights away.
+const LATE_SETTINGS: [Kind; 4] = [Kind::GroupConfigs, Kind::Quotas, Kind::Users, Kind::Acls];
+
+pub struct Request {
+    /// A pattern. `None` asks for the whole cluster.
+    pub topics: Option<String>,
+    /// The old cluster's id or directory.
+    pub from: Option<String>,
+    /// The time of the backup point, or a later one.
+    pub at: Option<i64>,
+    /// Ignores the backup, and takes the newest uploads of the tiered topics.
+    pub is_tiered_only: bool,
+    pub leave_behind: BTreeSet<Kind>,
+    pub options: Options,
+}
+
+#[derive(Default)]
 pub struct Restored {
     pub partitions: Vec<PartitionReport>,
     /// The number of positions that each group was given.
@@ -23,80 +44,127 @@ pub struct Restored {
     pub problems: Vec<String>,
 }
 
-/// `from` is the old cluster's id or directory. A second run continues the first.
+struct Run<'a> {
+    admin: RestoreAdmin,
+    scope: Scope,
+    options: Options,
+    monitor: &'a mut dyn Monitor,
+    restored: Restored,
+}
+
+/// A second run continues the first.
 pub async fn run(
     admin: Admin,
-    pattern: &TopicPattern,
-    from: Option<&str>,
-    options: Options,
-    max_stall: Duration,
+    clients: &Clients,
+    request: Request,
     monitor: &mut dyn Monitor,
 ) -> anyhow::Result<Restored> {
     let mut admin = RestoreAdmin::new(admin);
-    let source = choose_source(admin.sources().await?, from)?;
-    if let Some(unmatched) = pattern.unmatched(source.topics.keys()) {
-        bail!("no topic in {} matches {unmatched}; `vltava restore --dry-run` shows all", source.directory);
-    }
-    ensure!(source.topics.keys().any(|topic| pattern.matches(topic)), "--topics names no topic");
-    monitor.notice(format!("source: {}", describe(&source)))?;
-    let (mut begun, mut partitions, mut problems) = (vec![], vec![], vec![]);
-    for topic in source.topics.keys().filter(|topic| pattern.matches(topic)) {
-        match admin.begin(&source, topic, options.clone()).await {
-            Ok(plan) => {
-                plan.warnings
-                    .iter()
-                    .try_for_each(|warning| monitor.notice(format!("warning: topic {topic}: {warning}")))?;
-                partitions.extend(plan.partitions);
-                begun.push(topic.clone());
-            }
-            Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
-            Err(failure) => problems.push(format!("topic {topic}: {failure}")),
+    let scope = Scope::choose(&mut admin, &request, monitor).await?;
+    let mut run = Run { admin, scope, options: request.options, monitor, restored: Restored::default() };
+    run.restored.problems.extend(run.scope.refusal.take());
+    // The defaults decide what retention deletes of the restored topics.
+    run.settings(Kind::ClusterConfigs).await?;
+    let begun = run.begin_topics().await?;
+    if !begun.is_empty() {
+        if !run.options.is_dry_run {
+            let waited = wait(&mut run.admin, &begun, clients.limit, run.monitor).await;
+            run.restored.partitions = waited.context(UNFINISHED)?;
         }
+        run.restored.problems.extend(damage(&run.restored.partitions));
+        run.groups(&begun).await;
+        run.redrive_positions(clients, &begun).await;
     }
-    let mut groups = BTreeMap::new();
-    if begun.is_empty() {
-        return Ok(Restored { partitions, groups, problems });
+    for kind in LATE_SETTINGS {
+        run.settings(kind).await?;
     }
-    if !options.is_dry_run {
-        partitions = wait(&mut admin, &begun, max_stall, monitor).await.context(UNFINISHED)?;
+    Ok(run.restored)
+}
+
+impl Run<'_> {
+    /// Returns the topics whose restores have begun.
+    async fn begin_topics(&mut self) -> anyhow::Result<Vec<String>> {
+        let (Scope { source, point, is_from_backup, topics, .. }, mut begun) = (&self.scope, vec![]);
+        for topic in topics {
+            let plan = if *is_from_backup || topic == SCHEMAS_TOPIC {
+                self.admin.begin_from_backup((source, point), topic, self.options.clone()).await
+            } else {
+                self.admin.begin(source, topic, self.options.clone()).await
+            };
+            match plan {
+                Ok(plan) => {
+                    for warning in plan.warnings {
+                        self.monitor.notice(format!("warning: topic {topic}: {warning}"))?;
+                    }
+                    self.restored.partitions.extend(plan.partitions);
+                    begun.push(topic.clone());
+                }
+                Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
+                // No record may come back without its schema.
+                Err(failure) if topic == SCHEMAS_TOPIC => bail!("topic {topic}: {failure}"),
+                Err(failure) => self.restored.problems.push(format!("topic {topic}: {failure}")),
+            }
+        }
+        Ok(begun)
     }
-    problems.extend(damage(&partitions));
-    match admin.groups(&source, &begun, options.is_dry_run).await {
-        Ok(report) => {
-            problems.extend(report.problems.iter().map(|problem| format!("groups: {problem}")));
-            for (group, result) in report.groups {
-                match result {
-                    Ok(count) => _ = groups.insert(group, count),
-                    Err(failure) => problems.push(format!("group {}: {failure}", group.escape_debug())),
+
+    async fn groups(&mut self, topics: &[String]) {
+        let (Scope { source, point, is_from_backup, .. }, Restored { groups, problems, .. }) =
+            (&self.scope, &mut self.restored);
+        let report = if *is_from_backup {
+            self.admin.groups_of_backup((source, point), topics, self.options.is_dry_run).await
+        } else {
+            self.admin.groups(source, topics, self.options.is_dry_run).await
+        };
+        match report {
+            Ok(report) => {
+                problems.extend(report.problems.iter().map(|problem| format!("groups: {problem}")));
+                for (group, result) in report.groups {
+                    match result {
+                        Ok(count) => _ = groups.insert(group, count),
+                        Err(failure) => problems.push(format!("group {}: {failure}", group.escape_debug())),
+                    }
                 }
             }
+            Err(failure) => problems.push(format!("groups: {failure}\n{UNFINISHED}")),
         }
-        Err(failure) => problems.push(format!("groups: {failure}\n{UNFINISHED}")),
     }
-    Ok(Restored { partitions, groups, problems })
+
+    async fn redrive_positions(&mut self, clients: &Clients, topics: &[String]) {
+        let restored = topics.iter().filter(|_| self.scope.is_from_backup && !self.options.is_dry_run);
+        for dead_letters in restored.filter_map(|topic| topic.strip_suffix(REDRIVE_SUFFIX)) {
+            let Some(former_id) = self.scope.point.topics.get(dead_letters) else { continue };
+            if topics.iter().any(|topic| topic == dead_letters)
+                && let Err(error) = redrive::carry_positions(self.admin.admin(), clients, dead_letters, former_id).await
+            {
+                self.restored
+                    .problems
+                    .push(format!("{} of {dead_letters}: {error:#}\n{UNFINISHED}", Kind::RedrivePositions));
+            }
+        }
+    }
+
+    async fn settings(&mut self, kind: Kind) -> anyhow::Result<()> {
+        let Scope { source, point, has_settings: true, .. } = &self.scope else { return Ok(()) };
+        let is_dry_run = self.options.is_dry_run;
+        let report = self.admin.settings((source, point), kind, is_dry_run).await;
+        let report = report.with_context(|| format!("cannot restore the {kind}")).context(UNFINISHED)?;
+        if report.restored + report.kept > 0 && report.problems.is_empty() {
+            let verb = if is_dry_run { "to restore" } else { "restored" };
+            self.monitor.notice(format!("{kind}: {} {verb}, {} already set here", report.restored, report.kept))?;
+        }
+        if report.is_ignored {
+            self.monitor
+                .notice("warning: this cluster has no authorizer.class.name, so the ACLs have no effect".to_owned())?;
+        }
+        self.restored.problems.extend(report.problems.iter().map(|problem| format!("{kind}: {problem}")));
+        Ok(())
+    }
 }
 
 /// ISO 8601 in UTC. `None` if the time is not known.
 pub fn time(timestamp_ms: i64) -> Option<String> {
     jiff::Timestamp::from_millisecond(timestamp_ms).ok().filter(|_| timestamp_ms >= 0).map(|time| format!("{time:.3}"))
-}
-
-fn choose_source(mut sources: Vec<Source>, from: Option<&str>) -> anyhow::Result<Source> {
-    ensure!(
-        !sources.is_empty(),
-        "the object store holds no topic of another cluster; vltava.remote.storage.url must be the old cluster's"
-    );
-    sources.sort_by_key(|source| source.created_at);
-    let all = Vec::from_iter(sources.iter().map(describe)).join("\n  ");
-    sources.retain(|source| from.is_none_or(|name| source.directory == name || source.cluster_id.as_deref() == from));
-    ensure!(sources.len() == 1, "--from must name one of these directories:\n  {all}");
-    Ok(sources.remove(0))
-}
-
-fn describe(source: &Source) -> String {
-    let created = source.created_at.and_then(time);
-    let [id, created] = [&source.cluster_id, &created].map(|text| text.as_deref().unwrap_or("unknown"));
-    format!("{} (cluster id {id}, created {created}, {} topic(s))", source.directory, source.topics.len())
 }
 
 /// Gives up if nothing is copied for `max_stall` and there is a reason. A throttled copy has none.

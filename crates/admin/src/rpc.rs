@@ -54,8 +54,7 @@ impl Service {
     pub fn decode<T: DeserializeOwned>(self, fields: &TaggedFields) -> Result<T, Failure> {
         let field = fields.iter().find(|field| field.tag() == self.tag).ok_or_else(|| self.unsupported())?;
         // The parser's own message can quote a credential.
-        serde_json::from_slice(field.data())
-            .map_err(|_| Failure::new("the message is malformed, or from a newer release"))
+        serde_json::from_slice(field.data()).map_err(|_| Failure::malformed())
     }
 }
 
@@ -78,6 +77,12 @@ impl Failure {
 
     pub fn retriable(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_retriable: true }
+    }
+
+    /// Also the answer of a release that lacks the request.
+    #[must_use]
+    pub fn malformed() -> Self {
+        Self::new("the message is malformed, or from a newer release")
     }
 
     #[must_use]

@@ -10,7 +10,7 @@ use crate::rpc::{Channel, LOCAL_TIMEOUT, Service};
 use serde::{Deserialize, Serialize};
 use vltava_client::{Admin, ClientError};
 
-pub use status::{PartitionStatus, Status};
+pub use status::{BackupStatus, PartitionStatus, Status};
 
 pub const TIERED_STORAGE: Service = Service::new(0x564d, "this cluster does not support Vltava's tiered storage");
 
@@ -26,6 +26,16 @@ pub enum Request {
     Progress { topics: BTreeSet<String>, metadata_offset: i64 },
     /// Restores the groups that this broker coordinates, in the finished partitions. Returns a [`restore::GroupsReport`].
     RestoreGroups { from: String, generations: BTreeSet<u64>, metadata_offset: i64, is_dry_run: bool },
+    /// Returns [`restore::Backups`].
+    Backups,
+    /// Returns the [`restore::Point`] that a restore would use.
+    Point { from: String, at: Option<i64> },
+    /// As `RestoreTopic`, from a backup point.
+    RestoreBackupTopic { from: String, time: i64, topic: String, options: restore::Options },
+    /// As `RestoreGroups`, for the topics with these ids in the backup point, or for all.
+    RestoreBackupGroups { from: String, time: i64, topics: BTreeSet<String>, metadata_offset: i64, is_dry_run: bool },
+    /// Returns a [`restore::SettingsReport`].
+    RestoreSettings { from: String, time: i64, kind: crate::inventory::Kind, is_dry_run: bool },
 }
 
 /// The status of each broker that responds, for the given topics or all. Retries until at least one does.

@@ -6,6 +6,7 @@
 
 pub mod api;
 mod authorizer;
+mod backup_host;
 mod compat;
 mod fetch;
 pub mod groups;
@@ -137,6 +138,7 @@ impl Broker {
                 Arc::clone(&controller),
                 Arc::clone(&replicas),
                 Arc::new(remote_groups::RemoteGroups(broker.clone())),
+                Arc::new(backup_host::BackupHost::new(broker.clone())),
             ),
             producer_ids: ProducerIds::start(config.node_id, Arc::clone(&controller), replicas.assigned_images()),
             images: controller.images(),

@@ -12,17 +12,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::sync::RwLock;
 use vltava_coordinator::Outcome;
 use vltava_coordinator::transaction::{
     Partitions, TransactionConfig, TransactionCoordinator, TransactionEvent, TransactionFilter, TransactionMetadata,
-    TransactionRequest, TransactionResponse,
+    TransactionRequest, TransactionResponse, TransactionState,
 };
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::TRANSACTION_VERSION;
 use vltava_peer::transactions::TransactionsClient;
+use vltava_protocol::make;
+use vltava_protocol::messages::ListTransactionsRequest;
 use vltava_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
-use vltava_types::{ErrorCode, ProducerId, ProducerIdAndEpoch};
+use vltava_types::{ErrorCode, LeaderEpoch, PartitionIndex, ProducerId, ProducerIdAndEpoch};
 
 use crate::Broker;
 use crate::config::BrokerConfig;
@@ -59,6 +62,8 @@ pub(crate) struct TransactionCoordinators {
     config: TransactionConfig,
     shards: Arc<ShardSet<TransactionCoordinator>>,
     peers: Peers<TransactionsClient>,
+    /// A commit holds it for reading until its outcome is replicated, and a backup point for writing.
+    pub commit_gate: Arc<RwLock<()>>,
 }
 
 impl TransactionCoordinators {
@@ -80,7 +85,7 @@ impl TransactionCoordinators {
                 task::spawn(task::critical("transaction markers", completion::run(Weak::clone(&broker), shard)));
             },
         );
-        Self { config, shards, peers: Peers::default() }
+        Self { config, shards, peers: Peers::default(), commit_gate: Arc::default() }
     }
 
     /// Fences earlier producers of the id, aborts their transaction, and returns the new identity. `allocate` is awaited
@@ -126,7 +131,24 @@ impl TransactionCoordinators {
         is_commit: bool,
         is_v2: bool,
     ) -> Outcome<ProducerIdAndEpoch> {
+        let _gate = if is_commit { Some(self.commit_gate.read().await) } else { None };
         self.ask(id, TransactionRequest::End { producer, is_commit, is_v2 }).await.map(producer_of)
+    }
+
+    /// Whether a commit of the shard still lacks markers. Fails unless the shard serves in this epoch.
+    pub async fn is_committing(&self, partition: PartitionIndex, leader_epoch: LeaderEpoch) -> Outcome<bool> {
+        let state_filters = vec![TransactionState::PrepareCommit.name().into()];
+        let filter =
+            Arc::new(TransactionFilter::new(&make!(ListTransactionsRequest { state_filters, duration_filter: -1 }))?);
+        match self
+            .shards
+            .shard_in(partition, leader_epoch)?
+            .ask(|token| TransactionEvent::List { token, filter })
+            .await?
+        {
+            TransactionResponse::Listed(listed) => Ok(!listed.is_empty()),
+            other => mismatched(&other),
+        }
     }
 
     pub async fn describe(&self, id: &str) -> Outcome<TransactionMetadata> {

@@ -38,7 +38,7 @@ pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0
 pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level: 0, max_level: 1 };
 
 /// Level 1 enables tiered storage (KIP-405).
-pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 1 };
+pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables the schema registry's connections between brokers, and the topic configs that validate schema ids.
 pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 1 };

@@ -328,7 +328,7 @@ impl ClusterImage {
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
         }
-        if self.remote.topics.contains_key(&topic_id) {
+        if self.remote.topics.contains_key(&topic_id) || self.remote.backup_sources.contains_key(&topic_id) {
             Arc::make_mut(&mut self.remote).remove_topic(topic_id);
         }
         if self.mirrors.topics.contains_key(&topic_id) {

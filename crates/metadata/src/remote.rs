@@ -53,6 +53,28 @@ pub struct RemoteImage {
     pub segment_count: usize,
     /// An entry outlives its restore, so that the command can be repeated.
     pub restores: ImageMap<TopicPartition, Restore>,
+    /// The topics among `restores` that come from a backup. They need not be tiered.
+    pub backup_sources: ImageMap<TopicId, BackupSource>,
+    /// The newest backup point. The next one builds on it.
+    pub backup: Option<BackupPoint>,
+}
+
+/// A state of the cluster that is saved in the object store (ADR 25).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupPoint {
+    pub store_id: StoreId,
+    /// Names the point, and grows with each one.
+    pub time: TimestampMs,
+    /// Otherwise it has only the schemas.
+    pub is_whole: bool,
+}
+
+/// A topic of a backup point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupSource {
+    pub store_id: StoreId,
+    pub time: TimestampMs,
+    pub topic_id: TopicId,
 }
 
 /// A partition's copy from another cluster's directory. The partition serves no client until it is finished.
@@ -157,6 +179,14 @@ pub enum RemoteRecord {
         partition: TopicPartition,
         restore: Restore,
     },
+    /// This record and the next need `remote.storage.version` 2.
+    BackupSource {
+        topic_id: TopicId,
+        source: BackupSource,
+    },
+    Backup {
+        point: BackupPoint,
+    },
     Claim {
         claim: Claim,
         holder: Option<Holder>,
@@ -203,6 +233,8 @@ impl RemoteImage {
                 self.segment_count += segments.len();
             }
             RemoteRecord::Restore { partition, restore } => _ = self.restores.insert(*partition, restore.clone()),
+            RemoteRecord::BackupSource { topic_id, source } => _ = self.backup_sources.insert(*topic_id, *source),
+            RemoteRecord::Backup { point } => self.backup = Some(*point),
             RemoteRecord::Trim { partition, start_offset } => {
                 self.segment_count -= Arc::make_mut(self.logs.get_or_default(*partition)).trim(*start_offset);
             }
@@ -211,8 +243,11 @@ impl RemoteImage {
 
     pub(crate) fn remove_topic(&mut self, topic_id: TopicId) {
         self.topics.remove(&topic_id);
-        for partition in Vec::from_iter(self.logs_of(topic_id).map(|(partition, _)| *partition)) {
+        self.backup_sources.remove(&topic_id);
+        for partition in Vec::from_iter(self.restores_of(topic_id).map(|(partition, _)| partition)) {
             self.restores.remove(&partition);
+        }
+        for partition in Vec::from_iter(self.logs_of(topic_id).map(|(partition, _)| *partition)) {
             self.segment_count -= self.logs.remove(&partition).map_or(0, |log| log.segments.len());
         }
     }
@@ -229,7 +264,17 @@ impl RemoteImage {
     }
 
     pub fn restores_of(&self, topic_id: TopicId) -> impl Iterator<Item = (TopicPartition, &Restore)> {
-        self.logs_of(topic_id).filter_map(|(partition, _)| Some((*partition, self.restores.get(partition)?)))
+        let at = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        self.restores.range(at(0)..=at(i32::MAX)).map(|(partition, restore)| (*partition, restore))
+    }
+
+    /// For a restored partition, the first leader epoch that serves clients. The largest epoch until that is known.
+    #[must_use]
+    pub fn restored_in(&self, partition: TopicPartition) -> Option<LeaderEpoch> {
+        self.restores.get(&partition).map(|restore| match restore.state {
+            RestoreState::Finished { leader_epoch, .. } => leader_epoch,
+            _ => LeaderEpoch(i32::MAX),
+        })
     }
 
     pub(crate) fn to_records(&self) -> Vec<RemoteRecord> {
@@ -258,6 +303,10 @@ impl RemoteImage {
         for (&partition, restore) in &self.restores {
             records.push(RemoteRecord::Restore { partition, restore: restore.clone() });
         }
+        for (&topic_id, &source) in &self.backup_sources {
+            records.push(RemoteRecord::BackupSource { topic_id, source });
+        }
+        records.extend(self.backup.map(|point| RemoteRecord::Backup { point }));
         records
     }
 }

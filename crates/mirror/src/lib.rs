@@ -9,7 +9,6 @@
 //! Only `source` opens connections to the source, and it sends nothing that writes.
 
 mod assessment;
-mod batches;
 mod cursor;
 mod fetcher;
 mod groups;
@@ -32,6 +31,7 @@ use parking_lot::Mutex;
 use vltava_config::BrokerConfig;
 use vltava_metadata::mirrors::MirrorSettings;
 use vltava_replica::controller::Controller;
+use vltava_replica::copied_batches as batches;
 use vltava_replica::replica_manager::ReplicaManager;
 
 pub use groups::{COPIED_OFFSET_EPOCH, Groups};

@@ -11,6 +11,7 @@
 //! Connections are secured beneath HTTP/2, so no service can be reached without that check: [`gate`] admits them, and
 //! [`security`] opens them.
 
+pub mod backup;
 pub mod callback;
 pub mod client;
 pub mod clock;

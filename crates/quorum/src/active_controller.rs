@@ -553,7 +553,9 @@ fn draw_topic_ids(request: &mut ControllerRequest) {
     let draw = || TopicId::from_random(random::bytes());
     match request {
         ControllerRequest::CreateTopics(request) => request.topics.iter_mut().for_each(|topic| topic.topic_id = draw()),
-        ControllerRequest::ChangeRemote(RemoteChange::BeginRestore(request)) => request.topic.topic_id = draw(),
+        ControllerRequest::ChangeRemote(
+            RemoteChange::BeginRestore(request) | RemoteChange::BeginBackupRestore { request, .. },
+        ) => request.topic.topic_id = draw(),
         ControllerRequest::ChangeMirror { change: MirrorChange::FollowTopics(topics), .. } => {
             topics.iter_mut().for_each(|topic| topic.topic_id = draw());
         }

@@ -9,6 +9,7 @@ use crate::definition::Definition;
 
 /// The subject of the NOOP record that keeps the highest id. Other registries ignore NOOP records.
 const HIGHEST_ID: &str = "__vltava_highest_id";
+const SKIPPED_IDS: &str = "__vltava_skipped_ids";
 const OWNED_TOPIC: &str = "__vltava_owned_topic";
 
 /// A subject, or with `None` the whole registry.
@@ -39,6 +40,8 @@ pub enum Record {
     ClearSubject(Scope),
     /// Outlives the compaction of permanently deleted schemas, so that their ids are not given again.
     HighestId(i32),
+    /// A restore writes it. The old cluster may have given out this many ids after its last backup point.
+    SkippedIds(i32),
     /// The id of the topic that the registry has written a schema to. In a copy of that topic it has no effect.
     OwnedTopic(String),
 }
@@ -106,6 +109,7 @@ impl Record {
             Self::DeleteSubject { last_version, .. } => last_version.map(|version| json!({ "version": version })),
             Self::ClearSubject(_) => Some(json!({})),
             Self::HighestId(id) => Some(json!({ "id": id })),
+            Self::SkippedIds(count) => Some(json!({ "count": count })),
             Self::OwnedTopic(topic_id) => Some(json!({ "topicId": topic_id })),
         };
         let (_, subject, version) = self.key_fields();
@@ -145,6 +149,7 @@ impl Record {
             }),
             "CLEAR_SUBJECT" => value.map(|_| Self::ClearSubject(subject)),
             "NOOP" if subject.as_deref() == Some(HIGHEST_ID) => field(value, "id")?.map(Self::HighestId),
+            "NOOP" if subject.as_deref() == Some(SKIPPED_IDS) => field(value, "count")?.map(Self::SkippedIds),
             "NOOP" if subject.as_deref() == Some(OWNED_TOPIC) => field(value, "topicId")?.map(Self::OwnedTopic),
             _ => None,
         })
@@ -158,6 +163,7 @@ impl Record {
             Self::DeleteSubject { subject, .. } => ("DELETE_SUBJECT", Some(subject), None),
             Self::ClearSubject(scope) => ("CLEAR_SUBJECT", scope.as_deref(), None),
             Self::HighestId(_) => ("NOOP", Some(HIGHEST_ID), None),
+            Self::SkippedIds(_) => ("NOOP", Some(SKIPPED_IDS), None),
             Self::OwnedTopic(_) => ("NOOP", Some(OWNED_TOPIC), None),
         }
     }

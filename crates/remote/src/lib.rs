@@ -7,8 +7,10 @@
 //! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
 //! - `ownership` checks that the store is this cluster's, and `sweeper` deletes the objects that no image can list.
 //! - `mover` gives a cluster that was started from a backup or a clone its own copies of the segments.
+//! - `backup` saves the whole cluster at consistent points.
 //! - `catalog` saves topics' settings and groups' positions, and [`restore`] copies from another cluster's directory.
 
+mod backup;
 mod cache;
 mod catalog;
 mod document;
@@ -36,6 +38,7 @@ use vltava_host::task::{self, Isolated};
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
 
+pub use backup::Host;
 pub use catalog::groups::{Coordinators, Group, Position};
 use node::Node;
 use reader::Reader;
@@ -52,6 +55,9 @@ struct Running {
     reader: Arc<Reader>,
     store: Arc<dyn Store>,
     coordinators: Arc<dyn Coordinators>,
+    backup_inbox: backup::participant::Inbox,
+    /// For restores.
+    points: Arc<backup::point::Cache>,
     _tasks: Isolated,
 }
 
@@ -63,10 +69,11 @@ impl RemoteStorage {
         controller: Arc<dyn Controller>,
         replicas: Arc<ReplicaManager>,
         coordinators: Arc<dyn Coordinators>,
+        host: Arc<dyn Host>,
     ) -> Self {
         let node = Arc::new(Node::new(config, controller, replicas));
         let running = match store::open(&node.config) {
-            Ok(Some(store)) => run(&node, store, coordinators),
+            Ok(Some(store)) => run(&node, store, coordinators, host),
             Ok(None) => Err("remote.log.storage.system.enable is not true on this broker".to_owned()),
             Err(error) => Err(error),
         };
@@ -75,13 +82,21 @@ impl RemoteStorage {
 }
 
 /// The tasks have their own threads, so that checksums and TLS delay no request.
-fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinators>) -> Result<Running, String> {
+fn run(
+    node: &Arc<Node>,
+    store: Arc<dyn Store>,
+    coordinators: Arc<dyn Coordinators>,
+    host: Arc<dyn Host>,
+) -> Result<Running, String> {
     let store: Arc<dyn Store> = Arc::new(store::Metered::new(store, Arc::clone(&node.counters)));
     let (reader, downloads) = Reader::new(node, &store);
     node.replicas.set_remote_reader(Arc::<Reader>::downgrade(&reader));
-    let shared = (Arc::clone(node), Arc::clone(&store), Arc::clone(&coordinators));
+    let ((backup_inbox, steps), points) =
+        (backup::participant::Inbox::new(), Arc::new(backup::point::Cache::default()));
+    let shared =
+        (Arc::clone(node), Arc::clone(&store), Arc::clone(&coordinators), backup_inbox.clone(), Arc::clone(&points));
     let tasks = async move {
-        let (node, store, coordinators) = shared;
+        let (node, store, coordinators, inbox, points) = shared;
         // An image from before this broker's registration may be stale.
         if node.replicas.applied_images().wait_for(|image| !image.brokers.is_empty()).await.is_ok() {
             let (node, store) = (&node, &*store);
@@ -90,7 +105,11 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinato
                 downloads,
                 ownership::run(node, store).boxed(),
                 uploader::run(node, &uploader).boxed(),
-                restore::copier::run(node, store, &uploader).boxed(),
+                restore::copier::run(node, store, &uploader, &points).boxed(),
+                backup::participant::Participant::new(node, store, &uploader, &*coordinators, &*host)
+                    .run(steps)
+                    .boxed(),
+                backup::coordinator::Coordinator::new(node, store, &*host, inbox).run().boxed(),
                 mover::run(node, store, &uploader).boxed(),
                 catalog::groups::run(node, store, &*coordinators).boxed(),
                 retention::run(node).boxed(),
@@ -105,6 +124,8 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinato
         reader,
         store,
         coordinators,
+        backup_inbox,
+        points,
         _tasks: tasks.map_err(|error| format!("cannot start the threads of tiered storage: {error}"))?,
     })
 }

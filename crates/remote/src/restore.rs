@@ -1,12 +1,17 @@
 //! Restores topics from another cluster's directory, which is only read.
 //!
 //! Any broker plans a topic's restore and has the controller create it (`planning`). Each leader then copies its
-//! partition as a series of uploads (`copier`). The image holds the progress, so a restore survives any restart.
+//! partition as a series of uploads (`copier`), or into its log if it is not tiered (`refill`). The image and the logs hold
+//! the progress, so a restore survives any restart. `points` and `settings` serve restores from a backup.
 
+mod contents;
 pub(crate) mod copier;
 mod groups;
 mod planning;
+mod points;
+pub(crate) mod refill;
 mod selection;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +37,7 @@ pub struct Restorer<'a> {
     node: &'a Node,
     store: &'a dyn Store,
     coordinators: &'a dyn Coordinators,
+    points: &'a crate::backup::point::Cache,
     own: StoreId,
 }
 
@@ -48,7 +54,13 @@ impl RemoteStorage {
             };
             Failure::retriable(self.node.problems.get(Job::Check).unwrap_or_else(|| pending.to_owned()))
         })?;
-        Ok(Restorer { node: &self.node, store: &*running.store, coordinators: &*running.coordinators, own })
+        Ok(Restorer {
+            node: &self.node,
+            store: &*running.store,
+            coordinators: &*running.coordinators,
+            points: &running.points,
+            own,
+        })
     }
 }
 
@@ -58,9 +70,7 @@ impl Restorer<'_> {
         for store_id in ownership::clusters(self.store).await? {
             let topics = if store_id == self.own { continue } else { self.topics(store_id).await? };
             if !topics.is_empty() {
-                let marker = document::read::<Marker>(self.store, &layout::marker(store_id)).await;
-                let (cluster_id, created_at) = marker.ok().map(|it| (it.cluster_id, it.created_at)).unzip();
-                sources.push(Source { directory: layout::cluster_directory(store_id), cluster_id, created_at, topics });
+                sources.push(Source { topics, ..self.describe(store_id).await });
             }
         }
         Ok(sources)
@@ -76,6 +86,13 @@ impl Restorer<'_> {
             );
         }
         Ok(plan)
+    }
+
+    /// Without its topics.
+    async fn describe(&self, store_id: StoreId) -> Source {
+        let marker = document::read::<Marker>(self.store, &layout::marker(store_id)).await;
+        let (cluster_id, created_at) = marker.ok().map(|it| (it.cluster_id, it.created_at)).unzip();
+        Source { directory: layout::cluster_directory(store_id), cluster_id, created_at, topics: BTreeMap::new() }
     }
 
     async fn topics(&self, store_id: StoreId) -> Result<BTreeMap<String, u64>, StoreError> {
@@ -138,16 +155,15 @@ impl From<StoreError> for Failure {
 
 fn reports(image: &ClusterImage, topic_id: TopicId) -> Vec<PartitionReport> {
     let reports = image.remote.restores_of(topic_id).map(|(id, restore)| {
-        let log = &image.remote.logs[&id];
+        let log = image.remote.logs.get(&id).cloned().unwrap_or_default();
+        let copied = log.end_offset().max(restore.start_offset);
         let (state, end_offset, max_timestamp, missing) = match &restore.state {
             RestoreState::Copying { .. } => {
                 let has_leader = image.partition(topic_id, id.partition).is_some_and(|state| state.leader.is_some());
-                let offsets_left = restore.end_offset.0 - log.end_offset().0;
-                (State::Copying { offsets_left, has_leader }, log.end_offset(), -1, vec![])
+                let offsets_left = restore.end_offset.0 - copied.0;
+                (State::Copying { offsets_left, has_leader }, copied, -1, vec![])
             }
-            RestoreState::Stopped { reason } => {
-                (State::Stopped(reason.clone()), log.end_offset(), log.max_timestamp().0, vec![])
-            }
+            RestoreState::Stopped { reason } => (State::Stopped(reason.clone()), copied, log.max_timestamp().0, vec![]),
             RestoreState::Finished { end_offset, max_timestamp, missing, .. } => {
                 (State::Finished, *end_offset, max_timestamp.0, numbers(missing))
             }

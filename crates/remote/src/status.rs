@@ -83,6 +83,7 @@ impl RemoteStorage {
                 .collect(),
             hold: self.node.access().and_then(|access| Some(layout::hold(access.store_id, access.hold?))),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
+            backup: self.backup_status(),
             partitions,
         }
     }
@@ -162,6 +163,8 @@ pub(crate) enum Job {
     Hold,
     Catalog,
     Groups,
+    Backup,
+    BackupExpiry,
     Move(TopicPartition),
     Restore(TopicPartition),
     Upload(TopicPartition),
@@ -187,6 +190,7 @@ impl Problems {
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
             Job::Check | Job::Sweep | Job::Claim | Job::Hold | Job::Catalog | Job::Groups => true,
+            Job::Backup | Job::BackupExpiry => true,
             Job::Upload(partition) => is_uploading(*partition),
             Job::Read(_) | Job::Move(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });

@@ -154,6 +154,25 @@ impl<'a> Uploader<'a> {
         self.publish(partition.name(), leader, upload).await
     }
 
+    /// Steps 1 to 3 for a backup. `read` takes a limit in bytes, and may block. `None` if it finds no batch.
+    pub async fn copy(
+        &self,
+        read: impl FnOnce(u64) -> Result<Upload, String> + Send + 'static,
+        keys: impl FnOnce(&Manifest) -> SegmentKeys,
+    ) -> Result<Option<Manifest>, String> {
+        let mut permit = self.reserve(MAX_SEGMENT_BYTES.into()).await;
+        let upload = task::blocking(move || read(MAX_SEGMENT_BYTES.into())).await?;
+        let manifest = upload.manifest.clone();
+        let _permit = permit.split(charge(manifest.size_bytes()) as usize);
+        drop(permit);
+        if upload.blocks.is_empty() {
+            return Ok(None);
+        }
+        self.node.throttle(&self.quota, "remote.log.manager.copy.max.bytes.per.second", manifest.size_bytes()).await;
+        self.write(&keys(&manifest), upload).await.map_err(|error| error.to_string())?;
+        Ok(Some(manifest))
+    }
+
     /// Waits for the memory of one upload.
     pub async fn reserve(&self, bytes: u64) -> SemaphorePermit<'_> {
         self.memory.acquire_many(charge(bytes)).await.expect("the semaphore is never closed")

@@ -9,6 +9,7 @@ mod cold_reads;
 mod compat;
 pub mod controller;
 pub mod coordinator_log;
+pub mod copied_batches;
 mod dirty_set;
 pub mod disk;
 mod follower_links;

@@ -5,6 +5,7 @@
 //!
 //! - `role` applies leader changes, and `leader` and `follower` hold the two write paths.
 //! - `read` serves fetches and offset queries.
+//! - `backup` takes the snapshots of backup points, and fills a log from one.
 //! - `tiering` joins the local log to the records in the object store.
 //! - `status` decides whether the replica is online and serves clients.
 //! - `corruption` decides when a corrupt log is reset and when it is kept.
@@ -14,6 +15,7 @@
 
 mod append;
 mod authority;
+mod backup;
 mod cleaning;
 mod context;
 mod corruption;
@@ -52,6 +54,7 @@ use crate::partition_config::PartitionConfig;
 #[allow(deprecated)]
 pub use crate::compat::{Damage, LeaderNewsError, Surroundings, on_damage};
 pub use append::{Acks, AppendError, AppendOptions, Appended, ProduceError};
+pub use backup::{Cut, RefillPosition};
 pub(crate) use cleaning::AfterFailure;
 pub use context::PartitionContext;
 pub use corruption::{CorruptionResponse, corruption_response};
@@ -127,6 +130,8 @@ struct State {
     config: Arc<PartitionConfig>,
     /// `None` unless the topic is tiered.
     tier: Option<Tier>,
+    /// See `RemoteImage::restored_in`.
+    restored_in: Option<LeaderEpoch>,
     /// The log start offset in the checkpoint file.
     checkpointed_log_start: Offset,
     /// The readers that wait for a change, by subscription id.
@@ -220,6 +225,7 @@ impl Partition {
             former_leaders: Vec::new(),
             config,
             tier: None,
+            restored_in: None,
             checkpointed_log_start,
             waiters: BTreeMap::new(),
             next_waiter: 0,

@@ -140,6 +140,7 @@ impl Node {
         let late_broker = Arc::new(LateBroker::default());
         let routes = transactions::add_routes(routes, Arc::clone(&late_broker));
         let routes = shares::add_routes(routes, Arc::clone(&late_broker).shares_handler());
+        let routes = vltava_peer::backup::add_routes(routes, Arc::clone(&late_broker).backup_handler());
         let reporter = Reporter::new(incarnation_id);
         let routes = reports::add_routes(routes, reporter.clone());
         let data_plane = Arc::new(server::serve(Plane::Data, routes));

@@ -134,6 +134,20 @@ tests:
             exp_annotations:
               summary: "uploads of a fail, so its records stay on disk; see vltava doctor"
 
+  - name: an overdue backup is reported once for the cluster
+    interval: 1m
+    input_series:
+      - series: vltava_backup_overdue{instance="a"}
+        values: 1x16
+      - series: vltava_backup_overdue{instance="b"}
+        values: 1x16
+    alert_rule_test:
+      - alertname: BackupOverdue
+        eval_time: 16m
+        exp_alerts:
+          - exp_annotations:
+              summary: "the cluster has no recent backup point; see vltava doctor"
+
   - name: a growing upload lag is reported, and one that is steady or rose once is not
     interval: 1m
     input_series:

@@ -130,6 +130,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use the object store: old records are unreadable, and its disks fill"
 
+      - alert: BackupOverdue
+        expr: max(vltava_backup_overdue) == 1
+        for: 15m
+        annotations:
+          summary: "the cluster has no recent backup point; see vltava doctor"
+
       - alert: UploadsFailing
         expr: sum by (topic) (vltava_remote_failing_upload_partitions) > 0
         for: 5m

@@ -1,5 +1,6 @@
 //! Turns facts into findings. Pure: no I/O and no clock.
 
+mod backup;
 mod maintenance;
 mod nodes;
 mod partitions;
@@ -25,6 +26,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         nodes::brokers,
         tiering::stores,
         tiering::objects,
+        backup::backups,
         nodes::disks,
         nodes::set_aside_data,
         reports::problems,

@@ -21,6 +21,7 @@ use crate::Notices;
 pub use clients::Clients;
 use letter::{DUPLICATE_WINDOW, Duplicates, Letter};
 use positions::Positions;
+pub use positions::carry_positions;
 use reader::{Reader, log_ranges};
 use sender::Sender;
 use sources::Sources;

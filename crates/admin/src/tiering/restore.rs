@@ -7,6 +7,7 @@ use crate::rpc::Channel;
 use serde::{Deserialize, Serialize};
 use vltava_client::Admin;
 
+use crate::inventory::{Kind, LeftBehind};
 use crate::tiering::{Failure, Request, TIERED_STORAGE};
 
 /// Keeps a request with the longest names within the broker's limit.
@@ -20,6 +21,50 @@ pub struct Source {
     pub created_at: Option<i64>,
     /// Each with its newest generation.
     pub topics: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Backups {
+    /// The directories with a backup of a whole cluster, without their topics.
+    pub sources: Vec<Source>,
+    pub own_directory: String,
+}
+
+/// A backup point.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Point {
+    /// 0 if the source has saved none.
+    pub time: i64,
+    /// Otherwise it has only the schemas.
+    pub is_whole: bool,
+    /// An earlier run has chosen it.
+    pub has_newer: bool,
+    /// With their ids, and without `_schemas`.
+    pub topics: BTreeMap<String, String>,
+    pub schemas: Schemas,
+    pub left_behind: LeftBehind,
+    /// What a restore of only the tiered topics lacks.
+    pub left_without_backup: LeftBehind,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Schemas {
+    /// There are none that this cluster lacks.
+    #[default]
+    None,
+    Restorable,
+    /// This cluster's registry has its own, or older ones.
+    Conflicting,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SettingsReport {
+    pub restored: usize,
+    /// Those that this cluster already had, perhaps with another value.
+    pub kept: usize,
+    /// They are ACLs, and this cluster has no authorizer.
+    pub is_ignored: bool,
+    pub problems: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -82,6 +127,43 @@ impl RestoreAdmin {
         self.channel.call(&Request::Sources).await
     }
 
+    /// `None` if the cluster runs a release without backups.
+    pub async fn backups(&mut self) -> Result<Option<Backups>, Failure> {
+        match self.channel.call(&Request::Backups).await {
+            Err(failure) if failure == Failure::malformed() => Ok(None),
+            backups => backups.map(Some),
+        }
+    }
+
+    pub async fn point(&mut self, source: &Source, at: Option<i64>) -> Result<Point, Failure> {
+        self.channel.call(&Request::Point { from: source.directory.clone(), at }).await
+    }
+
+    pub async fn begin_from_backup(
+        &mut self,
+        (source, point): (&Source, &Point),
+        topic: &str,
+        options: Options,
+    ) -> Result<Plan, Failure> {
+        let (from, topic) = (source.directory.clone(), topic.to_owned());
+        self.plan(Request::RestoreBackupTopic { from, time: point.time, topic, options }).await
+    }
+
+    pub async fn settings(
+        &mut self,
+        (source, point): (&Source, &Point),
+        kind: Kind,
+        is_dry_run: bool,
+    ) -> Result<SettingsReport, Failure> {
+        let from = source.directory.clone();
+        self.channel.call(&Request::RestoreSettings { from, time: point.time, kind, is_dry_run }).await
+    }
+
+    #[must_use]
+    pub fn admin(&self) -> Admin {
+        self.channel.admin.fork()
+    }
+
     /// `topic` must be one of the source's.
     pub async fn begin(&mut self, source: &Source, topic: &str, options: Options) -> Result<Plan, Failure> {
         let (from, generation) = (source.directory.clone(), source.topics[topic]);
@@ -105,7 +187,8 @@ impl RestoreAdmin {
         let statuses = crate::tiering::status(self.channel.admin.fork(), None).await?;
         Ok(statuses.iter().find_map(|status| {
             let mut led = status.partitions.iter().filter(|it| wanted.contains(&(it.topic.as_str(), it.partition)));
-            let problem = led.find_map(|it| status.store_problem.as_ref().or(it.upload_problem.as_ref()))?;
+            let problem = led.find_map(|it| status.store_problem.as_ref().or(it.upload_problem.as_ref()));
+            let problem = problem.or(status.backup.restore_problem.as_ref())?;
             Some(format!("broker {}: {problem}", status.broker_id))
         }))
     }
@@ -116,9 +199,27 @@ impl RestoreAdmin {
         topics: &[String],
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
+        let generations = topics.iter().filter_map(|topic| source.topics.get(topic).copied()).collect();
+        let (from, metadata_offset) = (source.directory.clone(), self.metadata_offset);
+        self.restore_groups(Request::RestoreGroups { from, generations, metadata_offset, is_dry_run }).await
+    }
+
+    pub async fn groups_of_backup(
+        &mut self,
+        (source, point): (&Source, &Point),
+        topics: &[String],
+        is_dry_run: bool,
+    ) -> Result<GroupsReport, Failure> {
+        let mut topics = BTreeSet::from_iter(topics.iter().filter_map(|topic| point.topics.get(topic).cloned()));
+        if topics.len() == point.topics.len() {
+            topics.clear();
+        }
+        let (from, time, metadata_offset) = (source.directory.clone(), point.time, self.metadata_offset);
+        self.restore_groups(Request::RestoreBackupGroups { from, time, topics, metadata_offset, is_dry_run }).await
+    }
+
+    async fn restore_groups(&mut self, request: Request) -> Result<GroupsReport, Failure> {
         self.channel.admin.restart_time_limit();
-        let (from, generations) = (source.directory.clone(), topics.iter().map(|topic| source.topics[topic]).collect());
-        let request = Request::RestoreGroups { from, generations, metadata_offset: self.metadata_offset, is_dry_run };
         let is_open = |result: &Result<usize, Failure>| result.as_ref().is_err_and(|failure| failure.is_retriable);
         let mut all = GroupsReport::default();
         loop {

@@ -23,6 +23,22 @@ pub struct Status {
     pub cached_bytes: usize,
     /// The tiered partitions that this broker leads.
     pub partitions: Vec<PartitionStatus>,
+    pub backup: BackupStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupStatus {
+    pub is_enabled: bool,
+    /// Of the newest point that has the whole cluster.
+    pub age_ms: Option<u64>,
+    pub is_overdue: bool,
+    /// Why the last attempt failed, also if it would have saved only the schemas.
+    pub problem: Option<String>,
+    /// Why old points could not be deleted.
+    pub expiry_problem: Option<String>,
+    /// Why the restore of a partition that is not tiered does not advance.
+    pub restore_problem: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

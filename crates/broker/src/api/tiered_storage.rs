@@ -1,7 +1,7 @@
 //! The requests about tiered storage, which arrive in a tagged field of IncrementalAlterConfigs.
 //!
 //! The status needs DescribeConfigs on the cluster. A restore needs Alter on the cluster, because it creates topics and
-//! offsets from any directory that the brokers can read.
+//! offsets from any directory that the brokers can read. Restoring settings needs AlterConfigs too.
 
 use vltava_acl::{Operation, Resource};
 use vltava_admin::tiering::{Failure, Request, TIERED_STORAGE};
@@ -37,6 +37,31 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
             let result = restorer()?.begin(&from, &topic, generation, options).await;
             if !is_dry_run {
                 audit_result(context, format!("restore topic {topic:.249} from {from:.100}"), &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::Backups => TIERED_STORAGE.encode(&restorer()?.backups().await),
+        Request::Point { from, at } => TIERED_STORAGE.encode(&restorer()?.point(&from, at).await),
+        Request::RestoreBackupTopic { from, time, topic, options } => {
+            let is_dry_run = options.is_dry_run;
+            let result = restorer()?.begin_from_backup(&from, time, &topic, options).await;
+            if !is_dry_run {
+                audit_result(context, format!("restore topic {topic:.249} from the backup of {from:.100}"), &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::RestoreBackupGroups { from, time, topics, metadata_offset, is_dry_run } => {
+            let result = restorer()?.groups_of_backup((&from, time), &topics, metadata_offset, is_dry_run).await;
+            if !is_dry_run {
+                audit_result(context, format!("restore groups from the backup of {from:.100}"), &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::RestoreSettings { from, time, kind, is_dry_run } => {
+            authorize(context, Operation::AlterConfigs)?;
+            let result = restorer()?.settings(&from, time, kind, is_dry_run).await;
+            if !is_dry_run {
+                audit_result(context, format!("restore {kind} from the backup of {from:.100}"), &result);
             }
             TIERED_STORAGE.encode(&result)
         }

@@ -76,6 +76,13 @@ impl<C: Coordinator> ShardSet<C> {
         self.shards.lock().running.get(&partition).map(|(_, shard)| shard.handle()).ok_or(ErrorCode::NotCoordinator)
     }
 
+    /// As [`ShardSet::shard`], but only in this leader epoch.
+    pub fn shard_in(&self, partition: PartitionIndex, leader_epoch: LeaderEpoch) -> Result<ShardHandle<C>, ErrorCode> {
+        let shards = self.shards.lock();
+        let running = shards.running.get(&partition).filter(|(_, shard)| shard.leader_epoch == leader_epoch);
+        running.map(|(_, shard)| shard.handle()).ok_or(ErrorCode::NotCoordinator)
+    }
+
     /// Whether a key's shard is about to serve here, or may be because this broker does not know the topic yet.
     pub fn is_starting(&self, key: &str) -> bool {
         let Some(partition) = self.partition_of(key) else { return true };

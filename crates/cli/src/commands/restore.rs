@@ -2,9 +2,11 @@
 
 use clap::Args;
 use serde_json::json;
-use vltava_admin::mirrors::TopicPattern;
-use vltava_admin::restore::{self, time};
+use vltava_admin::inventory::Kind;
+use vltava_admin::queues::redrive::Clients;
+use vltava_admin::restore::{self, Request, time};
 use vltava_admin::tiering::restore::{Options, PartitionReport, State};
+use vltava_client::Security;
 
 use super::report::Report;
 use super::{Common, Outcome, pair};
@@ -13,12 +15,21 @@ use crate::progress::{ConsoleMonitor, Progress};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// The topics to restore: names or regular expressions, separated by commas.
-    #[arg(long, value_name = "PATTERN", default_value = TopicPattern::ALL)]
-    topics: String,
+    /// The topics to restore: names or regular expressions, separated by commas [default: the whole cluster].
+    #[arg(long, value_name = "PATTERN")]
+    topics: Option<String>,
     /// The old cluster's id or directory, if the object store holds several.
     #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
     from: Option<String>,
+    /// Use the last backup point up to this time, such as 2026-01-31T09:00:00Z [default: the newest].
+    #[arg(long, value_name = "TIME", conflicts_with = "tiered_only")]
+    at: Option<jiff::Timestamp>,
+    /// Ignore the backup, and restore the tiered topics up to their newest uploads.
+    #[arg(long)]
+    tiered_only: bool,
+    /// Continue although these kinds of state cannot be restored, such as acls,users.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',')]
+    leave_behind: Vec<Kind>,
     /// The number of replicas [default: as in the old cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -36,16 +47,30 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { topics, from, replication_factor, config, skip_damaged, dry_run, common } = arguments;
+    let Arguments {
+        topics,
+        from,
+        at,
+        tiered_only,
+        leave_behind,
+        replication_factor,
+        config,
+        skip_damaged,
+        dry_run,
+        common,
+    } = arguments;
     let options = Options {
         replication_factor,
         configs: config.into_iter().collect(),
         skips_damaged: skip_damaged,
         is_dry_run: dry_run,
     };
-    let (pattern, admin) = (TopicPattern::new(&topics)?, common.admin(console).await?);
+    let (at, leave_behind) = (at.map(jiff::Timestamp::as_millisecond), leave_behind.into_iter().collect());
+    let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, options };
+    let (admin, mut settings) = (common.admin(console).await?, common.client_settings(&[])?);
+    let clients = Clients { security: Security::from_settings(&mut settings)?, settings, limit: common.limit() };
     let mut monitor = ConsoleMonitor(Progress::new("offsets restored", 0), console);
-    let restored = restore::run(admin, &pattern, from.as_deref(), options, common.limit(), &mut monitor).await?;
+    let restored = restore::run(admin, &clients, request, &mut monitor).await?;
     if !restored.partitions.is_empty() {
         common.show(&report(&restored.partitions), console)?;
     }

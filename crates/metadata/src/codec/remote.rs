@@ -3,7 +3,10 @@
 use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::controller::remote::{RemoteChange, RemoteLeader, RestoreTopic};
-use crate::remote::{Claim, Holder, RemoteRecord, RemoteSegment, Restore, RestoreSource, RestoreState, SegmentId};
+use crate::remote::{
+    BackupPoint, BackupSource, Claim, Holder, RemoteRecord, RemoteSegment, Restore, RestoreSource, RestoreState,
+    SegmentId,
+};
 
 wire_enum! {
     RemoteRecord {
@@ -16,6 +19,8 @@ wire_enum! {
         6 => Claim { claim, holder, former_stores },
         7 => Unmoved { partition, end_offset },
         8 => Move { partition, segment },
+        20 => BackupSource { topic_id, source },
+        21 => Backup { point },
     }
 }
 wire_struct! { Claim { sequence, nonce } }
@@ -34,12 +39,17 @@ wire_enum! {
         6 => EndMove { store_id },
         7 => Move { leader, store_id, segment },
         8 => CheckApplied { partition, offset },
+        20 => RecordBackup { previous, point },
+        21 => BeginBackupRestore { request, source },
+        22 => EndRefill { partition, leader_epoch, state },
     }
 }
 wire_struct! { RemoteLeader { partition, generation, leader_epoch } }
 
 wire_struct! { RestoreTopic { topic, source, offsets, leader_epoch, next_producer_id, skips_damaged, validate_only } }
 wire_struct! { Restore { source, start_offset, end_offset, state } }
+wire_struct! { BackupPoint { store_id, time, is_whole } }
+wire_struct! { BackupSource { store_id, time, topic_id } }
 wire_struct! { RestoreSource { store_id, generation } }
 wire_enum! {
     RestoreState {

@@ -13,7 +13,9 @@ use crate::configs::{Configs, InvalidConfig, TieringConfig};
 use crate::features::REMOTE_STORAGE_VERSION;
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
-use crate::remote::{Claim, Epochs, Generation, Holder, RemoteRecord, RemoteSegment, StoreId};
+use crate::remote::{
+    BackupPoint, BackupSource, Claim, Epochs, Generation, Holder, RemoteRecord, RemoteSegment, RestoreState, StoreId,
+};
 pub use restore::RestoreTopic;
 
 /// Keeps the segments within half of the largest metadata snapshot.
@@ -41,6 +43,13 @@ pub enum RemoteChange {
     ResumeRestore { topic_id: TopicId, skips_damaged: bool },
     /// Opens the partition to clients, or stops its restore because of `damage`.
     EndRestore { leader: RemoteLeader, damage: Option<String> },
+    /// Records a backup point, unless another has followed `previous`. This change and the next two need
+    /// `remote.storage.version` 2.
+    RecordBackup { previous: Option<BackupPoint>, point: BackupPoint },
+    /// As `BeginRestore`, from a backup point.
+    BeginBackupRestore { request: Box<RestoreTopic>, source: BackupSource },
+    /// As `EndRestore`, for a partition that is not tiered. Only its leader knows what it holds.
+    EndRefill { partition: TopicPartition, leader_epoch: LeaderEpoch, state: RestoreState },
 }
 
 /// What a change of a remote log is fenced by.
@@ -61,7 +70,10 @@ impl Controller {
         let response = check_feature(image)
             .and_then(|()| decide(&mut draft, &mut self.metric_names, &self.sessions, change))
             .map(|()| draft.decided());
-        if response.is_err() || matches!(change, RemoteChange::BeginRestore(request) if request.validate_only) {
+        if response.is_err()
+            || matches!(change, RemoteChange::BeginRestore(request) | RemoteChange::BeginBackupRestore { request, .. }
+                if request.validate_only)
+        {
             return Decision { records: vec![], response: response.map(|_| image.offset) };
         }
         draft.decide(response)
@@ -144,7 +156,26 @@ fn decide(
         RemoteChange::CheckApplied { partition, offset } => {
             return check_applied(&draft.image, sessions, partition, offset);
         }
-        RemoteChange::BeginRestore(ref request) => return restore::begin(draft, metrics, request),
+        RemoteChange::BeginRestore(ref request) => return restore::begin(draft, metrics, request, None),
+        RemoteChange::RecordBackup { .. } | RemoteChange::BeginBackupRestore { .. }
+            if REMOTE_STORAGE_VERSION.level(&draft.image) < 2 =>
+        {
+            let message = "Backups need remote.storage.version 2. Run `vltava features upgrade`.";
+            return Err(error(ErrorCode::UnsupportedVersion, message));
+        }
+        RemoteChange::RecordBackup { point, .. } if remote.backup == Some(point) => return Ok(()),
+        RemoteChange::RecordBackup { previous, point } => {
+            if remote.backup != previous || remote.store_id != Some(point.store_id) {
+                return conflict("Another broker has recorded a backup point, or the directory has changed.");
+            }
+            RemoteRecord::Backup { point }
+        }
+        RemoteChange::BeginBackupRestore { ref request, source } => {
+            return restore::begin(draft, metrics, request, Some(source));
+        }
+        RemoteChange::EndRefill { partition, leader_epoch, ref state } => {
+            return restore::end_refill(draft, partition, leader_epoch, state);
+        }
         RemoteChange::ResumeRestore { topic_id, skips_damaged } => {
             restore::resume(draft, topic_id, skips_damaged);
             return Ok(());
@@ -221,6 +252,12 @@ pub(super) fn check_configs(
         return Err(refuse(InvalidConfig::NoTieredStorage.to_string()));
     }
     check_feature(&draft.image)?;
+    let remote = &draft.image.remote;
+    if !remote.topics.contains_key(&topic_id)
+        && remote.restores_of(topic_id).any(|(_, restore)| !matches!(restore.state, RestoreState::Finished { .. }))
+    {
+        return Err(refuse("The topic can be tiered once its restore has finished.".to_owned()));
+    }
     // A coordinator must be able to load its state without the object store.
     if matches!(name, CONSUMER_OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC) {
         return Err(refuse(format!("The internal topic {name} cannot be tiered.")));

@@ -71,6 +71,7 @@ impl State {
                 cleared.iter().for_each(|version| self.remove(&version.subject, version.number));
             }
             Record::HighestId(id) => self.highest_id = self.highest_id.max(id),
+            Record::SkippedIds(count) => self.highest_id = self.highest_id.saturating_add(count.max(0)),
             Record::OwnedTopic(topic_id) => self.owned_topic = Some(topic_id),
         }
     }

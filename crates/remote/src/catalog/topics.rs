@@ -111,7 +111,7 @@ pub fn defaults(node: &Node, image: &ClusterImage) -> BTreeMap<String, String> {
 }
 
 impl TopicDocument {
-    fn of(node: &Node, image: &ClusterImage, topic_id: TopicId) -> Self {
+    pub fn of(node: &Node, image: &ClusterImage, topic_id: TopicId) -> Self {
         let (topic, remote) = (&image.topics[&topic_id], &image.remote);
         let ids = || topic.indexed_partitions().map(|(partition, _)| TopicPartition { topic_id, partition });
         let end_offset = |id| match remote.restores.get(&id) {

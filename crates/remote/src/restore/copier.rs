@@ -1,24 +1,26 @@
 //! Copies the segments of the partitions that this broker leads and restores.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
-use vltava_metadata::remote::{Restore, RestoreState};
+use vltava_metadata::remote::{BackupSource, Generation, Restore, RestoreSource, RestoreState};
 use vltava_storage::PartitionName;
-use vltava_types::{ErrorCode, Offset, TopicPartition};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
-use super::selection;
+use super::contents::{self, Piece};
+use super::refill;
+use crate::backup::point::{self, Entry};
 use crate::catalog::topics::TopicDocument;
-use crate::layout::{self, SegmentKeys};
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
 use crate::uploader::Uploader;
-use crate::{catalog, download};
+use crate::{catalog, download, layout};
 
 const CONCURRENT_PARTITIONS: usize = 8;
 const PAUSE: Duration = Duration::from_secs(1);
@@ -27,24 +29,29 @@ struct Copier<'a> {
     node: &'a Node,
     store: &'a dyn Store,
     uploader: &'a Uploader<'a>,
+    points: &'a point::Cache,
 }
 
 /// What is left of a partition's restore in one leader epoch.
-struct Task {
-    name: PartitionName,
-    leader: RemoteLeader,
-    directory: String,
+pub(super) struct Task {
+    pub name: PartitionName,
+    pub partition: TopicPartition,
+    pub leader_epoch: LeaderEpoch,
+    /// `None` unless the new topic is tiered.
+    generation: Option<Generation>,
+    source: RestoreSource,
+    backup: Option<BackupSource>,
     next_offset: Offset,
-    end_offset: Offset,
-    skips_damaged: bool,
+    pub end_offset: Offset,
+    pub skips_damaged: bool,
 }
 
-pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
-    let copier = Copier { node, store, uploader };
+pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>, points: &point::Cache) {
+    let copier = Copier { node, store, uploader, points };
     let (mut copies, mut copying) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
         for task in tasks(node, &copying) {
-            copying.insert(task.leader.partition);
+            copying.insert(task.partition);
             copies.push(copier.attempt(task).boxed());
         }
         tokio::select! {
@@ -60,21 +67,20 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
 fn tasks(node: &Node, copying: &BTreeSet<TopicPartition>) -> Vec<Task> {
     let image = node.image();
     let tasks = image.remote.restores.iter().filter_map(|(id, restore)| {
-        let Restore { source, end_offset, state: RestoreState::Copying { skips_damaged }, .. } = *restore else {
+        let Restore { source, start_offset, end_offset, state: RestoreState::Copying { skips_damaged } } = *restore
+        else {
             return None;
         };
         let state = image.partition(id.topic_id, id.partition)?;
         (state.leader == Some(node.config.node_id) && !copying.contains(id) && node.store_id().is_some()).then(|| {
-            let name = PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition };
             Task {
-                directory: layout::partition_directory(source.store_id, &name, source.generation),
-                name,
-                leader: RemoteLeader {
-                    partition: *id,
-                    generation: image.remote.topics[&id.topic_id],
-                    leader_epoch: state.leader_epoch,
-                },
-                next_offset: image.remote.logs[id].end_offset(),
+                name: PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition },
+                partition: *id,
+                leader_epoch: state.leader_epoch,
+                generation: image.remote.topics.get(&id.topic_id).copied(),
+                source,
+                backup: image.remote.backup_sources.get(&id.topic_id).copied(),
+                next_offset: image.remote.logs.get(id).map_or(start_offset, |log| log.end_offset()),
                 end_offset,
                 skips_damaged,
             }
@@ -85,26 +91,59 @@ fn tasks(node: &Node, copying: &BTreeSet<TopicPartition>) -> Vec<Task> {
 
 impl Copier<'_> {
     async fn attempt(&self, mut task: Task) -> TopicPartition {
-        let result = self.copy(&mut task).await;
+        let result = self.restore(&mut task).await;
         let problem = result.as_ref().err().map(|error| format!("cannot restore {}: {error}", task.name));
-        self.node.problems.report(Job::Restore(task.leader.partition), problem);
+        self.node.problems.report(Job::Restore(task.partition), problem);
         if result != Ok(true) {
             sleep(PAUSE).await;
         }
-        task.leader.partition
+        task.partition
     }
 
     /// Returns false if the store, the leader or the remote log has changed meanwhile.
-    async fn copy(&self, task: &mut Task) -> Result<bool, String> {
-        let listing = self.store.list(&task.directory).await.map_err(|error| error.to_string())?;
-        let mut stored = selection::complete(&listing.objects);
-        // The source may still be running.
-        stored.retain(|id| id.leader_epoch < task.leader.leader_epoch);
-        for id in selection::choose(stored, task.next_offset, task.end_offset) {
-            if let Some(gap) = task.gap_below(id.base_offset) {
-                return self.end(task, Some(gap)).await;
+    async fn restore(&self, task: &mut Task) -> Result<bool, String> {
+        let mut entry = None;
+        if let Some(BackupSource { store_id, time, topic_id }) = task.backup {
+            let saved = self.points.load(self.store, store_id, time).await.map_err(|error| error.to_string())?;
+            let found = saved.entry(TopicPartition { topic_id, ..task.partition });
+            entry = Some(found.ok_or("the backup point lacks the partition")?.clone());
+        }
+        let (source, offsets) = ((task.source, &task.name, entry.as_ref()), task.next_offset..task.end_offset);
+        let pieces = contents::pieces(self.store, source, offsets, task.leader_epoch).await;
+        let pieces = pieces.map_err(|error| error.to_string())?;
+        match (task.generation, &entry) {
+            (Some(generation), _) => {
+                let leader = RemoteLeader { partition: task.partition, generation, leader_epoch: task.leader_epoch };
+                self.copy(task, leader, entry.as_ref(), pieces).await
             }
-            let keys = SegmentKeys::new(&task.directory, id);
+            (None, Some(entry)) => {
+                refill::run((self.node, self.store, self.uploader), task, entry, &pieces).await.map(|()| true)
+            }
+            (None, None) => unreachable!("only a backup has topics that are not tiered"),
+        }
+    }
+
+    async fn copy(
+        &self,
+        task: &mut Task,
+        leader: RemoteLeader,
+        entry: Option<&Entry>,
+        mut pieces: Vec<Piece>,
+    ) -> Result<bool, String> {
+        let mut aborted = vec![];
+        if let Some(entry) = entry {
+            match contents::aborted(self.store, &pieces, entry).await {
+                Ok(found) => aborted = found,
+                Err(StoreError::Failed(error)) => return Err(error),
+                // Without every manifest, the backup's pieces could reveal aborted records.
+                Err(_) if task.skips_damaged => pieces.retain(|piece| !piece.is_of_backup),
+                Err(error) => return self.end(task, leader, Some(error.to_string())).await,
+            }
+        }
+        for Piece { offsets, keys, is_of_backup } in pieces {
+            if let Some(gap) = task.gap(task.next_offset..offsets.start) {
+                return self.end(task, leader, Some(gap)).await;
+            }
             let (mut upload, _memory) = match download::segment(self.store, self.uploader, &keys).await {
                 Ok(downloaded) => downloaded,
                 Err(StoreError::Failed(error)) => return Err(error),
@@ -112,28 +151,42 @@ impl Copier<'_> {
                     tracing::warn!(partition = %task.name, %error, "the restore skips a segment");
                     continue;
                 }
-                Err(error) => return self.end(task, Some(error.to_string())).await,
+                Err(error) => return self.end(task, leader, Some(error.to_string())).await,
             };
             // The log may start within its first segment.
-            upload.manifest.base_offset = id.base_offset.max(task.next_offset).0;
-            if !self.uploader.publish(&task.name, task.leader, upload).await? {
+            upload.manifest.base_offset = offsets.start.max(task.next_offset).0;
+            if is_of_backup {
+                let overlapping =
+                    aborted.iter().filter(|it| it.first_offset < offsets.end && offsets.start <= it.last_offset);
+                upload.manifest.aborted = overlapping.copied().map(Into::into).collect();
+            }
+            if !self.uploader.publish(&task.name, leader, upload).await? {
                 return Ok(false);
             }
-            self.node.problems.clear(Job::Restore(task.leader.partition));
-            task.next_offset = id.end_offset;
+            self.node.problems.clear(Job::Restore(task.partition));
+            task.next_offset = offsets.end;
         }
-        self.end(task, task.gap_below(task.end_offset)).await
+        if let Some(closing) =
+            entry.and_then(contents::closing).filter(|it| it.manifest.base_offset == task.next_offset.0)
+        {
+            task.next_offset = closing.manifest.end_offset();
+            if !self.uploader.publish(&task.name, leader, closing).await? {
+                return Ok(false);
+            }
+        }
+        self.end(task, leader, task.gap(task.next_offset..task.end_offset)).await
     }
 
-    async fn end(&self, task: &Task, mut damage: Option<String>) -> Result<bool, String> {
+    async fn end(&self, task: &Task, leader: RemoteLeader, mut damage: Option<String>) -> Result<bool, String> {
         // A running source may have deleted its first records since the plan.
         if damage.is_some()
+            && task.backup.is_none()
             && let start_offset = self.source_start(task).await?.min(task.end_offset)
             && task.next_offset < start_offset
         {
-            let log = self.node.image().remote.logs.get(&task.leader.partition).cloned();
+            let log = self.node.image().remote.logs.get(&task.partition).cloned();
             if log.is_some_and(|log| log.start_offset() == task.next_offset) {
-                let change = RemoteChange::Trim { leader: task.leader, start_offset };
+                let change = RemoteChange::Trim { leader, start_offset };
                 return self.node.change(change).await.map(|()| true).map_err(|error| error.message);
             }
             // The copied records are now the only ones, so the operator decides about the gap after them.
@@ -144,15 +197,15 @@ impl Copier<'_> {
             Some(error) => tracing::error!(partition = %task.name, error, "stopping the restore"),
             None => tracing::info!(partition = %task.name, end_offset = %task.next_offset, "finishing the restore"),
         }
-        match self.node.change(RemoteChange::EndRestore { leader: task.leader, damage }).await {
+        match self.node.change(RemoteChange::EndRestore { leader, damage }).await {
             Err(error) if error.code != ErrorCode::NotLeaderOrFollower => Err(error.message),
             result => Ok(result.is_ok()),
         }
     }
 
     async fn source_start(&self, task: &Task) -> Result<Offset, String> {
-        let id = task.leader.partition;
-        let (topic_directory, _) = task.directory.rsplit_once('/').expect("a partition's directory is in its topic's");
+        let id = task.partition;
+        let topic_directory = &layout::topic_directory(task.source.store_id, &task.name.topic, task.source.generation);
         let document = match catalog::read::<TopicDocument>(self.store, topic_directory).await {
             Err(StoreError::Failed(error)) => return Err(error),
             read => read.ok().flatten(),
@@ -163,10 +216,11 @@ impl Copier<'_> {
 }
 
 impl Task {
-    /// The reason to stop, if the next stored record is at `offset`.
-    fn gap_below(&self, offset: Offset) -> Option<String> {
-        let (first, last) = (self.next_offset, offset.plus(-1));
-        (first <= last && !self.skips_damaged)
-            .then(|| format!("offsets {first}-{last} are missing from {}", self.directory))
+    /// The reason to stop, if no segment has these offsets.
+    pub fn gap(&self, offsets: Range<Offset>) -> Option<String> {
+        (!offsets.is_empty() && !self.skips_damaged).then(|| {
+            let directory = layout::partition_directory(self.source.store_id, &self.name, self.source.generation);
+            format!("offsets {}-{} are missing from {directory}", offsets.start, offsets.end.plus(-1))
+        })
     }
 }

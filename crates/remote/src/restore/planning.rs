@@ -6,9 +6,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use vltava_admin::tiering::Failure;
 use vltava_admin::tiering::restore::{Options, PartitionReport, Plan, State};
 use vltava_host::clock;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CreateTopic;
 use vltava_metadata::controller::remote::{RemoteChange, RestoreTopic};
-use vltava_metadata::remote::{Generation, RestoreSource, SegmentId, gaps};
+use vltava_metadata::remote::{BackupSource, Generation, RestoreSource, gaps};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicId};
 
 use super::{CONCURRENT_REQUESTS, Restorer, numbers, reports, selection};
@@ -30,11 +31,11 @@ const PLACEMENT_CONFIGS: [&str; 3] = [
 ];
 
 /// What the source holds of a partition.
-struct Survey {
-    report: PartitionReport,
-    leader_epoch: i32,
+pub(super) struct Survey {
+    pub report: PartitionReport,
+    pub leader_epoch: i32,
     /// The largest timestamp of the first segment, or -1.
-    first_timestamp: i64,
+    pub first_timestamp: i64,
 }
 
 impl Restorer<'_> {
@@ -44,22 +45,32 @@ impl Restorer<'_> {
             (self.node.image(), RestoreSource { store_id: self.source(from)?, generation: Generation(generation) });
         let plan = match image.topic_id(topic) {
             None => self.create(source, topic, options).await?,
-            Some(topic_id) if image.remote.restores_of(topic_id).any(|(_, restore)| restore.source == source) => {
-                if !options.is_dry_run {
-                    self.change(RemoteChange::ResumeRestore { topic_id, skips_damaged: options.skips_damaged }).await?;
-                }
-                let has_overrides = options.replication_factor.is_some() || !options.configs.is_empty();
-                let warning = has_overrides
-                    .then(|| "an earlier run created it, so its configs and replicas stay as they are".to_owned());
-                Plan { partitions: reports(&image, topic_id), warnings: Vec::from_iter(warning), ..Plan::default() }
-            }
-            Some(_) => {
-                return Err(Failure::new(
-                    "a topic of this name already exists; delete it, or leave it out with --topics",
-                ));
+            Some(topic_id) => {
+                let is_same = image.remote.restores_of(topic_id).any(|(_, restore)| restore.source == source);
+                self.resume(&image, topic_id, is_same, &options).await?
             }
         };
         Ok(Plan { metadata_offset: self.node.image().offset.0, ..plan })
+    }
+
+    /// `is_same` says whether an earlier run of this restore created the topic.
+    pub(super) async fn resume(
+        &self,
+        image: &ClusterImage,
+        topic_id: TopicId,
+        is_same: bool,
+        options: &Options,
+    ) -> Result<Plan, Failure> {
+        if !is_same {
+            return Err(Failure::new("a topic of this name already exists; delete it, or leave it out with --topics"));
+        }
+        if !options.is_dry_run {
+            self.change(RemoteChange::ResumeRestore { topic_id, skips_damaged: options.skips_damaged }).await?;
+        }
+        let has_overrides = options.replication_factor.is_some() || !options.configs.is_empty();
+        let warning =
+            has_overrides.then(|| "an earlier run created it, so its configs and replicas stay as they are".to_owned());
+        Ok(Plan { partitions: reports(image, topic_id), warnings: Vec::from_iter(warning), ..Plan::default() })
     }
 
     async fn create(&self, source: RestoreSource, topic: &str, options: Options) -> Result<Plan, Failure> {
@@ -73,10 +84,21 @@ impl Restorer<'_> {
         let surveys =
             stream::iter(0..document.start_offsets.len()).map(|index| self.survey(&directory, &document, index));
         let surveys: Vec<Survey> = surveys.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-        let configs = configs(&document, &defaults(self.node, &self.node.image()), options.configs);
+        self.create_surveyed(source, None, &document, surveys, options).await
+    }
+
+    pub(super) async fn create_surveyed(
+        &self,
+        source: RestoreSource,
+        backup: Option<BackupSource>,
+        document: &TopicDocument,
+        surveys: Vec<Survey>,
+        options: Options,
+    ) -> Result<Plan, Failure> {
+        let configs = configs(document, &defaults(self.node, &self.node.image()), options.configs);
         let request = RestoreTopic {
             topic: CreateTopic {
-                name: topic.to_owned(),
+                name: document.name.clone(),
                 // The active controller draws it.
                 topic_id: TopicId::ZERO,
                 partition_count: i32::try_from(surveys.len()).unwrap_or(i32::MAX),
@@ -94,7 +116,12 @@ impl Restorer<'_> {
             skips_damaged: options.skips_damaged,
             validate_only: options.is_dry_run,
         };
-        self.change(RemoteChange::BeginRestore(Box::new(request))).await?;
+        let request = Box::new(request);
+        let change = match backup {
+            Some(source) => RemoteChange::BeginBackupRestore { request, source },
+            None => RemoteChange::BeginRestore(request),
+        };
+        self.change(change).await?;
         let mut warnings = Vec::from_iter(self.retention_warning(&configs, &surveys));
         if surveys.iter().any(|it| !it.report.missing.is_empty())
             && let Ok(Marker { moved_from: Some(former), .. }) =
@@ -120,8 +147,11 @@ impl Restorer<'_> {
         let end = selection::end_offset(&stored, Offset(document.end_offsets.get(index).copied().unwrap_or(0)));
         let chosen = selection::choose(stored, start.unwrap_or(Offset(0)), end);
         let start = start.or(chosen.first().map(|id| id.base_offset)).unwrap_or(end);
-        let (first_timestamp, max_timestamp) =
-            futures::try_join!(self.timestamp(&directory, chosen.first()), self.timestamp(&directory, chosen.last()))?;
+        let (mut first_timestamp, mut max_timestamp) = (-1, -1);
+        if let Some((first, last)) = chosen.first().zip(chosen.last()) {
+            let [first, last] = [first, last].map(|id| SegmentKeys::new(&directory, *id));
+            (first_timestamp, max_timestamp) = futures::try_join!(self.timestamp(&first), self.timestamp(&last))?;
+        }
         let report = PartitionReport {
             topic: document.name.clone(),
             partition: i32::try_from(index).unwrap_or(i32::MAX),
@@ -135,11 +165,10 @@ impl Restorer<'_> {
     }
 
     /// -1 for a damaged manifest, which the copy reports.
-    async fn timestamp(&self, directory: &str, id: Option<&SegmentId>) -> Result<i64, StoreError> {
-        let Some(id) = id else { return Ok(-1) };
-        match document::read::<Manifest>(self.store, &SegmentKeys::new(directory, *id).manifest).await {
+    pub(super) async fn timestamp(&self, keys: &SegmentKeys) -> Result<i64, StoreError> {
+        match document::read::<Manifest>(self.store, &keys.manifest).await {
             Err(error @ StoreError::Failed(_)) => Err(error),
-            read => Ok(read.map_or(-1, |manifest| manifest.segment(id.leader_epoch, id.nonce).max_timestamp.0)),
+            read => Ok(read.map_or(-1, |manifest| manifest.segment(LeaderEpoch::NONE, 0).max_timestamp.0)),
         }
     }
 

@@ -417,6 +417,18 @@ impl Partition {
         options: &AppendOptions,
         bytes: usize,
     ) -> Result<&'a LeaderState, AppendError> {
+        if state.is_restoring() {
+            return Err(AppendError::NotLeader);
+        }
+        self.admit_even_if_restoring(state, options, bytes)
+    }
+
+    pub(super) fn admit_even_if_restoring<'a>(
+        &self,
+        state: &'a State,
+        options: &AppendOptions,
+        bytes: usize,
+    ) -> Result<&'a LeaderState, AppendError> {
         if state.log.is_none() || self.is_unusable() {
             return Err(AppendError::Offline);
         }
@@ -426,9 +438,6 @@ impl Partition {
                 Some(too_few) if options.acks == Acks::All => AppendError::NotEnoughReplicas(too_few),
                 _ => AppendError::NotLeader,
             });
-        }
-        if state.is_restoring() {
-            return Err(AppendError::NotLeader);
         }
         leader.check_leader_epoch(options.leader_epoch)?;
         if options.acks == Acks::All {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use vltava_metadata::mirrors::Phase;
 use vltava_protocol::batch::Origin;
 use vltava_replication::{ActiveProducer, LogOffsets};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
-use super::{Acks, AppendError, AppendOptions, Appended, Partition, ReadSource, Role};
+use super::{Acks, AppendError, AppendOptions, Appended, Partition, ReadSource, Role, State};
 
 /// A mirrored partition on its leader, at one instant.
 #[derive(Clone, Debug)]
@@ -61,27 +62,40 @@ impl Partition {
         batches: &Bytes,
     ) -> Result<Option<Appended>, AppendError> {
         let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: Some(leader_epoch) };
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         let offsets = self.admit(&state, &options, batches.len())?.offsets();
         if state.config.mirror_phase != Some(Phase::Mirroring) || offsets.log_end_offset != log_end_offset {
             return Ok(None);
         }
+        self.append_copied(state, leader_epoch, batches).map(Some)
+    }
+
+    /// Appends admitted batches at their own offsets.
+    pub(super) fn append_copied(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        leader_epoch: LeaderEpoch,
+        batches: &Bytes,
+    ) -> Result<Appended, AppendError> {
+        let offsets = state.role.offsets();
         let log = state.log.as_mut().expect("an append was admitted");
         let appended = log.append_shared_as_follower(batches).map_err(|error| self.on_append_failed(error));
         let has_rolled = appended.as_ref().is_ok_and(|appended| appended.rolled);
         // If the disk filled up, some of the batches may be in the log despite the error.
-        if log_end_offset < log.log_end_offset() && self.on_leader_appended(&mut state, batches.len(), has_rolled) {
+        if offsets.log_end_offset < log.log_end_offset()
+            && self.on_leader_appended(&mut state, batches.len(), has_rolled)
+        {
             drop(state);
             self.mark_dirty();
         }
         let appended = appended?;
-        Ok(Some(Appended {
+        Ok(Appended {
             base_offset: appended.base_offset,
             last_offset: appended.last_offset,
             log_append_time: TimestampMs::NONE,
             log_start_offset: offsets.log_start_offset,
             leader_epoch,
             duplicate: false,
-        }))
+        })
     }
 }

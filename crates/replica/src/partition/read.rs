@@ -357,24 +357,33 @@ impl Partition {
     pub fn delete_records_before(&self, offset: Option<Offset>) -> Result<Offset, ErrorCode> {
         let mut state = self.state.lock();
         self.readable(&state, None, false)?;
+        self.raise_log_start(&mut state, offset)
+    }
+
+    /// The caller has checked that this replica leads, and has a log.
+    pub(super) fn raise_log_start(
+        &self,
+        state: &mut parking_lot::MutexGuard<'_, State>,
+        offset: Option<Offset>,
+    ) -> Result<Offset, ErrorCode> {
         let offsets = state.role.offsets();
         let offset = offset.unwrap_or(offsets.high_watermark);
         if offset < Offset(0) || offsets.high_watermark < offset {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        let log = state.log.as_mut().expect("the log was checked above");
+        let log = state.log.as_mut().expect("the caller has checked the log");
         let last_epoch = log.epochs().epoch_of(offset.plus(-1)).filter(|_| offsets.log_start_offset < offset);
         if let Err(error) = log.advance_log_start_offset(offset) {
             return Err(self.on_read_error(&error));
         }
         let log_start_offset = log.log_start_offset();
         if offset == log_start_offset {
-            self.accept_log_start(&mut state);
+            self.accept_log_start(state);
         }
-        self.on_log_start_moved(&mut state, log_start_offset);
-        self.checkpoint_log_start_if_moved(&state);
+        self.on_log_start_moved(state, log_start_offset);
+        self.checkpoint_log_start_if_moved(state);
         if let Some(last_epoch) = last_epoch {
-            self.report_deletion(&state, last_epoch, offset);
+            self.report_deletion(state, last_epoch, offset);
         }
         Ok(log_start_offset)
     }

@@ -13,7 +13,7 @@ use vltava_host::task::block_in_place;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::TopicConfig;
 use vltava_metadata::controller::remote::RemoteLeader;
-use vltava_metadata::remote::{Generation, RemoteLog, RestoreState};
+use vltava_metadata::remote::{Generation, RemoteLog};
 use vltava_peer::replica::UpdateKind;
 use vltava_replication::{EpochCache, EpochEntry, FollowerAction, FollowerState, FollowerSubscription, ProducerStates};
 use vltava_storage::{
@@ -35,8 +35,6 @@ pub struct Tier {
     pub generation: Generation,
     /// `None` before the first upload or deletion.
     pub log: Option<Arc<RemoteLog>>,
-    /// For a restored partition, the first leader epoch that serves clients. The largest epoch until that is known.
-    restored_in: Option<LeaderEpoch>,
     /// The partition's leader epoch in that image.
     leader_epoch: LeaderEpoch,
 }
@@ -79,12 +77,7 @@ impl Tier {
     /// `None` unless the topic is tiered.
     #[must_use]
     pub fn of(image: &ClusterImage, id: TopicPartition) -> Option<Self> {
-        let restored_in = image.remote.restores.get(&id).map(|restore| match restore.state {
-            RestoreState::Finished { leader_epoch, .. } => leader_epoch,
-            _ => LeaderEpoch(i32::MAX),
-        });
         Some(Self {
-            restored_in,
             leader_epoch: image.partition(id.topic_id, id.partition).map_or(LeaderEpoch::NONE, |it| it.leader_epoch),
             generation: *image.remote.topics.get(&id.topic_id)?,
             log: image.remote.logs.get(&id).cloned(),
@@ -113,15 +106,6 @@ impl TierPosition {
 }
 
 impl State {
-    /// Compares epochs, because the tier changes before the role does, and only the new role moves the local log.
-    pub(super) fn is_restoring(&self) -> bool {
-        self.restored_in().is_some_and(|epoch| current_epoch(self) < epoch)
-    }
-
-    fn restored_in(&self) -> Option<LeaderEpoch> {
-        self.tier.as_ref()?.restored_in
-    }
-
     /// The first offset in either tier.
     pub(super) fn log_start_offset(&self) -> Offset {
         self.remote_log().map_or_else(|| self.role.offsets().log_start_offset, RemoteLog::start_offset)
@@ -265,7 +249,7 @@ impl Partition {
             let uncompared = abandoned_from.filter(|_| last_epoch.is_none());
             return uncompared.map_or(Ok(()), |from| self.set_aside_diverged(log, from..offset).map_err(go_offline));
         }
-        if state.restored_in().is_none_or(|epoch| epoch < leader_epoch) {
+        if state.restored_in.is_none_or(|epoch| epoch < leader_epoch) {
             tracing::warn!(partition = %self.name, %log_end_offset, %offset, "the new leader lacks uploaded records, and continues after them");
         }
         let uploaded = remote.epochs().iter().map(|&(epoch, start_offset)| EpochEntry { epoch, start_offset });

@@ -72,6 +72,7 @@ impl RoleAssigner {
                 (self.partitions.get(id), image.partition(id.topic_id, id.partition))
             {
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
+                partition.set_restored_in(image.remote.restored_in(id));
                 partition.set_tier(Tier::of(image, id));
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
@@ -226,6 +227,7 @@ impl RoleAssigner {
         let logs = image.remote.logs.changes_since(&before.remote.logs);
         let of_topics = topics.flat_map(|change| self.partitions.of_topic(*change.key));
         for partition in of_topics.chain(logs.filter_map(|change| self.partitions.get(*change.key))) {
+            partition.set_restored_in(image.remote.restored_in(partition.id()));
             partition.set_tier(Tier::of(image, partition.id()));
         }
     }

@@ -30,6 +30,13 @@ impl LateBroker {
         Box::new(move |cluster_id| shares::handler(self.get()?, cluster_id))
     }
 
+    pub fn backup_handler(self: Arc<Self>) -> vltava_peer::backup::Handler {
+        Box::new(move |cluster_id, step| {
+            let broker = self.get();
+            Box::pin(async move { broker?.backup_step(cluster_id, step).await })
+        })
+    }
+
     fn get(&self) -> Result<Arc<Broker>, CallError> {
         self.broker.get().and_then(Weak::upgrade).ok_or_else(|| CallError::Refused("no broker runs here".to_owned()))
     }

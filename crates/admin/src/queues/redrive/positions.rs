@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::time::sleep;
-use vltava_client::{Admin, ProducerRecord};
+use vltava_client::{Admin, Producer, ProducerConfig, ProducerRecord};
 use vltava_types::TopicId;
 
 use super::clients::Clients;
 use super::reader::{Reader, log_ranges};
+use crate::inventory::REDRIVE_SUFFIX;
 use crate::queues::settings::{create_topic, topic_exists};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -26,7 +27,7 @@ pub struct Positions {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, key_prefix) = (format!("{dead_letter_topic}.redrive"), format!("{topic_id}:{queue}:"));
+        let (topic, key_prefix) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), format!("{topic_id}:{queue}:"));
         Self { topic, key_prefix, offsets: BTreeMap::new() }
     }
 
@@ -67,6 +68,42 @@ impl Positions {
         let (key, value) = (Some(format!("{}{partition}", self.key_prefix).into()), Some(offset.to_string().into()));
         ProducerRecord { topic: self.topic.clone(), partition: Some(0), key, value, ..ProducerRecord::default() }
     }
+}
+
+/// Gives a restored dead-letter topic the positions that it had under its former id, unless it has its own.
+pub async fn carry_positions(
+    mut admin: Admin,
+    clients: &Clients,
+    dead_letter_topic: &str,
+    former_id: &str,
+) -> anyhow::Result<()> {
+    admin.restart_time_limit();
+    let (topic, (id, _)) =
+        (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), log_ranges(&mut admin, dead_letter_topic).await?);
+    let offsets = log_ranges(&mut admin, &topic).await?.1.remove(&0).context("a topic has no partition 0")?;
+    let (mut reader, mut values) = (Reader::new(clients, &topic, 0, offsets)?, BTreeMap::new());
+    while let Some((records, _)) = reader.next().await? {
+        values.extend(records.into_iter().filter_map(|record| Some((record.key?, record.value))));
+    }
+    let config = ProducerConfig::from_settings(&mut clients.settings.clone())?;
+    let producer = Producer::with_security(config, clients.security.clone());
+    for (key, value) in &values {
+        let Some(rest) = key.strip_prefix(format!("{former_id}:").as_bytes()) else { continue };
+        let key = bytes::Bytes::from([format!("{id}:").as_bytes(), rest].concat());
+        if !values.contains_key(&key) {
+            let record = ProducerRecord {
+                topic: topic.clone(),
+                partition: Some(0),
+                key: Some(key),
+                value: value.clone(),
+                ..ProducerRecord::default()
+            };
+            tokio::time::timeout(clients.limit, producer.send(record).await?)
+                .await
+                .context("the leader does not answer")??;
+        }
+    }
+    Ok(())
 }
 
 fn number<N: std::str::FromStr>(bytes: &[u8]) -> Option<N> {

@@ -54,6 +54,24 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("remote.log.storage.system.enable", "false", Medium)
         .honoured()
         .doc("Whether topics may use tiered storage. Set it on brokers and controllers."),
+    boolean("vltava.backup.enable", "false", Medium)
+        .cluster_wide()
+        .honoured()
+        .doc("Keeps a backup of the whole cluster in the object store."),
+    long("vltava.backup.interval.ms", "900000", Medium)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("The time between backup points."),
+    long("vltava.backup.max.pause.ms", "3000", Low)
+        .at_least(1)
+        .cluster_wide()
+        .honoured()
+        .doc("The longest that commits of transactions wait for a backup point. After that the point is abandoned."),
+    boolean("vltava.backup.users.enable", "false", Medium)
+        .cluster_wide()
+        .honoured()
+        .doc("Whether backups include SCRAM credentials."),
     password("vltava.remote.storage.access.key.id", Medium).honoured().doc("The access key id for an s3:// URL."),
     long("vltava.remote.storage.cache.bytes", "134217728", Medium)
         .at_least(16 << 20)

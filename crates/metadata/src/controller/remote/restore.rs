@@ -10,7 +10,7 @@ use crate::controller::metric_names::MetricNames;
 use crate::controller::topics::create_topic_in_epoch;
 use crate::controller::{ControllerError, CreateTopic};
 use crate::record::{MetadataRecord, PartitionChange};
-use crate::remote::{RemoteRecord, Restore, RestoreSource, RestoreState, gaps};
+use crate::remote::{BackupSource, RemoteRecord, Restore, RestoreSource, RestoreState, gaps};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTopic {
@@ -29,20 +29,28 @@ pub(super) fn begin(
     draft: &mut Draft<'_>,
     metrics: &mut MetricNames,
     request: &RestoreTopic,
+    backup: Option<BackupSource>,
 ) -> Result<(), ControllerError> {
     let RestoreTopic { source, skips_damaged, next_producer_id: next, .. } = *request;
     let existing = draft.image.topic_id(&request.topic.name);
-    if existing.is_some_and(|id| draft.image.remote.restores_of(id).any(|(_, restore)| restore.source == source)) {
+    let remote = &draft.image.remote;
+    let has_source = |id| remote.restores_of(id).any(|(_, restore)| restore.source == source);
+    if existing.is_some_and(|id| has_source(id) && remote.backup_sources.get(&id) == backup.as_ref()) {
         return Ok(());
     }
     let mut budget = draft.config.max_partitions_per_request;
     let created = create_topic_in_epoch(draft, &request.topic, metrics, &mut budget, request.leader_epoch)?;
-    if !draft.image.remote.topics.contains_key(&created.topic_id) {
+    let is_tiered = draft.image.remote.topics.contains_key(&created.topic_id);
+    if let Some(source) = backup {
+        draft.push(MetadataRecord::Remote(RemoteRecord::BackupSource { topic_id: created.topic_id, source }));
+    } else if !is_tiered {
         return Err(error(ErrorCode::InvalidConfig, "A restored topic needs remote.storage.enable=true."));
     }
     for (index, &(start_offset, end_offset)) in (0..created.partition_count).zip(&request.offsets) {
         let partition = TopicPartition { topic_id: created.topic_id, partition: PartitionIndex(index) };
-        draft.push(MetadataRecord::Remote(RemoteRecord::Trim { partition, start_offset }));
+        if is_tiered {
+            draft.push(MetadataRecord::Remote(RemoteRecord::Trim { partition, start_offset }));
+        }
         set(
             draft,
             partition,
@@ -85,6 +93,24 @@ pub(super) fn end(draft: &mut Draft<'_>, leader: RemoteLeader, damage: Option<&s
     set(draft, partition, Restore { state, start_offset: log.start_offset(), ..*restore });
     // In a new epoch, the leader starts its local log at the end of the remote one.
     bump_leader_epoch(draft, partition);
+    Ok(())
+}
+
+pub(super) fn end_refill(
+    draft: &mut Draft<'_>,
+    partition: TopicPartition,
+    leader_epoch: LeaderEpoch,
+    state: &RestoreState,
+) -> Result<(), ControllerError> {
+    if draft.image.partition(partition.topic_id, partition.partition).is_none_or(|it| it.leader_epoch != leader_epoch) {
+        return Err(error(ErrorCode::NotLeaderOrFollower, "The partition has another leader."));
+    }
+    if let Some(restore @ Restore { state: RestoreState::Copying { .. }, .. }) =
+        draft.image.remote.restores.get(&partition).cloned()
+    {
+        set(draft, partition, Restore { state: state.clone(), ..restore });
+        bump_leader_epoch(draft, partition);
+    }
     Ok(())
 }
 

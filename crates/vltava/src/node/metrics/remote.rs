@@ -38,6 +38,13 @@ const GAUGES: [Gauge; 7] = [
 
 pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bool) -> fmt::Result {
     let (status, counters) = (broker.remote.status(), broker.remote.counters());
+    if status.backup.is_enabled {
+        let help = "1 while the cluster has no backup point, or none from the last two intervals";
+        out.gauge("vltava_backup_overdue", help, status.backup.is_overdue.into())?;
+        if let Some(age_ms) = status.backup.age_ms {
+            out.gauge("vltava_backup_age_seconds", "The age of the newest backup point", age_ms / 1000)?;
+        }
+    }
     // A broker without an object store has a problem only if a topic is tiered.
     if counters.is_none() && status.store_problem.is_none() {
         return Ok(());

@@ -1,12 +1,14 @@
-//! Turns the source's batches into the ones that are stored here. Their records are not decoded.
+//! Turns the batches of another cluster, the source of a mirror or a restore, into the ones that are stored here. Their
+//! records are not decoded.
 
 use bytes::{Bytes, BytesMut};
 use vltava_protocol::batch::{
     BatchBuilder, BatchError, BatchHeader, LOG_OVERHEAD, batches, empty_batch, legacy, stamp,
 };
-use vltava_replica::partition::marker_batch;
 use vltava_replication::ActiveProducer;
 use vltava_types::{EndTxnMarker, LeaderEpoch, Offset, ProducerId, ProducerIdAndEpoch, mutation};
+
+use crate::partition::marker_batch;
 
 /// Added to every producer id. No cluster allocates this many ids, so a producer here never shares one with a copied
 /// batch. Each mirror in a chain adds it again, which keeps the ids of all its clusters apart.

@@ -1,0 +1,150 @@
+//! Decides what a restore takes, and names what it leaves behind.
+
+use std::collections::BTreeSet;
+
+use anyhow::{bail, ensure};
+
+use super::{Request, time};
+use crate::Monitor;
+use crate::inventory::{Carrier, Kind, LeftBehind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
+use crate::mirrors::TopicPattern;
+use crate::tiering::restore::{Point, RestoreAdmin, Schemas, Source};
+
+pub struct Scope {
+    pub source: Source,
+    pub point: Point,
+    /// Otherwise only `_schemas` comes from the point.
+    pub is_from_backup: bool,
+    pub has_settings: bool,
+    /// `_schemas` is first.
+    pub topics: Vec<String>,
+    /// In a dry run, why the real one would refuse.
+    pub refusal: Option<String>,
+}
+
+impl Scope {
+    pub async fn choose(
+        admin: &mut RestoreAdmin,
+        request: &Request,
+        monitor: &mut dyn Monitor,
+    ) -> anyhow::Result<Self> {
+        let pattern = TopicPattern::new(request.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
+        let (source, point) = source(admin, request).await?;
+        let is_from_backup = point.is_whole && !request.is_tiered_only;
+        let saved = BTreeSet::from_iter(if is_from_backup {
+            Vec::from_iter(point.topics.keys())
+        } else {
+            source.topics.keys().collect()
+        });
+        if request.topics.is_some() || !is_from_backup {
+            if let Some(unmatched) = pattern.unmatched(saved.iter().copied()) {
+                bail!("no topic in {} matches {unmatched}; `vltava restore --dry-run` shows all", source.directory);
+            }
+            ensure!(saved.iter().any(|topic| pattern.matches(topic)), "--topics names no topic");
+        }
+        // Without its positions, a redrive would send the dead letters again.
+        let is_chosen = |topic: &str| {
+            pattern.matches(topic) || topic.strip_suffix(REDRIVE_SUFFIX).is_some_and(|it| pattern.matches(it))
+        };
+        let schemas = (point.schemas == Schemas::Restorable).then(|| SCHEMAS_TOPIC.to_owned());
+        let topics = schemas.into_iter().chain(saved.into_iter().filter(|topic| is_chosen(topic)).cloned()).collect();
+        let has_settings = is_from_backup && request.topics.is_none();
+        let mut scope = Self { source, point, is_from_backup, has_settings, topics, refusal: None };
+        scope.announce(monitor)?;
+        if let Err(refusal) = scope.check(request, monitor)? {
+            ensure!(request.options.is_dry_run, refusal);
+            scope.refusal = Some(refusal);
+        }
+        Ok(scope)
+    }
+
+    fn announce(&self, monitor: &mut dyn Monitor) -> anyhow::Result<()> {
+        let count = if self.is_from_backup { self.point.topics.len() } else { self.source.topics.len() };
+        monitor.notice(format!("source: {}", describe(&self.source, Some(count))))?;
+        if self.is_from_backup {
+            let note = if self.point.has_newer { ", as in an earlier run; --at chooses a newer one" } else { "" };
+            monitor.notice(format!("backup point: {}{note}", time(self.point.time).unwrap_or_default()))?;
+        } else if self.point.time == 0 {
+            monitor.notice(
+                "warning: the source has saved only tiered topics and their groups. Its schemas, other topics, ACLs, quotas and \
+                 users are left behind. Import the schemas under their old ids before applications start"
+                    .to_owned(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Names what is left behind. With `--topics`, the operator has chosen to leave all but the schemas.
+    fn check(&self, request: &Request, monitor: &mut dyn Monitor) -> anyhow::Result<Result<(), String>> {
+        let is_whole = self.has_settings;
+        let carrier = if is_whole { Carrier::Backup } else { Carrier::TieredTopics };
+        let mut left: LeftBehind =
+            if is_whole { self.point.left_behind.clone() } else { self.point.left_without_backup.clone() };
+        if request.topics.is_some() {
+            left.retain(|kind| !matches!(kind, Kind::Topics | Kind::RedrivePositions | Kind::BrokerConfigs));
+            if !left.kinds().is_empty() {
+                monitor.notice(format!(
+                    "left behind, because --topics restores only topics and their groups: {}",
+                    left.kinds()
+                ))?;
+            }
+            left = LeftBehind::default();
+        }
+        for line in left.describe(carrier) {
+            monitor.notice(format!("left behind: {line}"))?;
+        }
+        if self.point.schemas == Schemas::Conflicting {
+            left.add(Kind::Schemas, None);
+            monitor.notice(
+                "left behind: schemas, because this cluster's registry is not empty. It may decode the restored records with the \
+                 wrong schemas"
+                    .to_owned(),
+            )?;
+        }
+        Ok(left.check(carrier, &request.leave_behind))
+    }
+}
+
+async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(Source, Point)> {
+    let (mut sources, from) = (admin.sources().await?, request.from.as_deref());
+    let Some(backups) = admin.backups().await? else {
+        ensure!(request.at.is_none(), "the brokers run a release without backups");
+        return Ok((choose_source(sources, from)?, Point::default()));
+    };
+    let is_own = from == Some(backups.own_directory.as_str())
+        || (request.at.is_some()
+            && from.is_none()
+            && sources.is_empty()
+            && backups.sources.iter().all(|it| it.directory == backups.own_directory));
+    ensure!(!is_own || request.topics.is_some(), "a restore from this cluster's own backup needs --topics");
+    for source in backups.sources {
+        if is_own == (source.directory == backups.own_directory)
+            && sources.iter().all(|it| it.directory != source.directory)
+        {
+            sources.push(source);
+        }
+    }
+    let source = choose_source(sources, from)?;
+    let point = admin.point(&source, request.at).await?;
+    Ok((source, point))
+}
+
+fn choose_source(mut sources: Vec<Source>, from: Option<&str>) -> anyhow::Result<Source> {
+    ensure!(
+        !sources.is_empty(),
+        "the object store holds no topic of another cluster; vltava.remote.storage.url must be the old cluster's"
+    );
+    sources.sort_by_key(|source| source.created_at);
+    let all = Vec::from_iter(sources.iter().map(|it| describe(it, Some(it.topics.len()).filter(|count| *count > 0))))
+        .join("\n  ");
+    sources.retain(|source| from.is_none_or(|name| source.directory == name || source.cluster_id.as_deref() == from));
+    ensure!(sources.len() == 1, "--from must name one of these directories:\n  {all}");
+    Ok(sources.remove(0))
+}
+
+fn describe(source: &Source, topics: Option<usize>) -> String {
+    let created = source.created_at.and_then(time);
+    let [id, created] = [&source.cluster_id, &created].map(|text| text.as_deref().unwrap_or("unknown"));
+    let topics = topics.map_or_else(|| "a backup".to_owned(), |count| format!("{count} topic(s)"));
+    format!("{} (cluster id {id}, created {created}, {topics})", source.directory)
+}

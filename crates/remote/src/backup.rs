@@ -1,0 +1,78 @@
+//! Keeps a backup of the whole cluster in the object store, or else of its schemas alone (ADR 25).
+//!
+//! The broker on duty (`coordinator`) leads every broker (`participant`) through the `steps` of a backup point. Each
+//! leader uploads what its partitions have gained (`copy`, as `plan` decides). `point` is the stored format, and `expiry`
+//! deletes what no point within the grace period needs.
+
+pub(crate) mod coordinator;
+mod copy;
+mod expiry;
+pub(crate) mod participant;
+mod plan;
+pub(crate) mod point;
+mod steps;
+
+use std::any::Any;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use vltava_admin::tiering::BackupStatus;
+use vltava_metadata::configs::ConfigValue;
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex};
+
+use crate::RemoteStorage;
+use crate::node::Node;
+use crate::status::Job;
+
+const ENABLE: &str = "vltava.backup.enable";
+const INTERVAL: &str = "vltava.backup.interval.ms";
+
+/// The time that a point may take beyond two intervals.
+const OVERDUE_MARGIN: Duration = Duration::from_secs(60);
+
+/// What a backup needs of its broker.
+pub trait Host: Send + Sync {
+    /// Has [`RemoteStorage::backup_step`] of another broker answer.
+    fn call(&self, broker: BrokerId, step: Bytes, timeout: Duration) -> BoxFuture<'_, Result<Bytes, String>>;
+
+    /// Makes new commits of transactions wait until the result is dropped.
+    fn hold_commits(&self) -> BoxFuture<'_, Box<dyn Any + Send + Sync>>;
+
+    /// Whether a commit lacks markers, in a partition of `__transaction_state` that is served here in this epoch.
+    fn is_committing(&self, partition: PartitionIndex, epoch: LeaderEpoch) -> BoxFuture<'_, Result<bool, ErrorCode>>;
+}
+
+impl RemoteStorage {
+    /// Takes one step of another broker's backup point.
+    pub async fn backup_step(&self, step: &[u8]) -> Bytes {
+        let reply = async {
+            let inbox = &self.running.as_ref().map_err(String::clone)?.backup_inbox;
+            inbox.ask(vltava_json::from_slice(step).map_err(|_| "the step is from a newer release")?).await
+        };
+        vltava_admin::rpc::to_json(&reply.await)
+    }
+
+    pub(crate) fn backup_status(&self) -> BackupStatus {
+        let (node, image) = (&self.node, self.node.image());
+        let point = image.remote.backup.filter(|it| it.is_whole && image.remote.store_id == Some(it.store_id));
+        let age_ms = point.map(|it| (node.replicas.clock().read().now.0 - it.time.0).max(0).unsigned_abs());
+        let (is_enabled, limit) = (is_true(node, ENABLE), node.duration(INTERVAL).saturating_mul(2));
+        BackupStatus {
+            is_enabled,
+            age_ms,
+            is_overdue: is_enabled
+                && age_ms.is_none_or(|age| Duration::from_millis(age).saturating_sub(OVERDUE_MARGIN) > limit),
+            problem: match &self.running {
+                Ok(_) => node.problems.get(Job::Backup),
+                Err(reason) => is_enabled.then(|| reason.clone()),
+            },
+            expiry_problem: node.problems.get(Job::BackupExpiry),
+            restore_problem: crate::restore::refill::problem(node),
+        }
+    }
+}
+
+fn is_true(node: &Node, setting: &str) -> bool {
+    matches!(node.config.with_image(&node.image()).broker_parsed(setting), Some(ConfigValue::Boolean(true)))
+}

@@ -1,0 +1,121 @@
+//! Uploads the records of one partition that its backup lacks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vltava_host::{random, task};
+use vltava_metadata::remote::StoreId;
+use vltava_replica::partition::{Cut, Partition, Tier};
+use vltava_types::{Offset, TimestampMs};
+
+use super::plan::{self, Log};
+use super::point::{Entry, OpenTransaction, Segment};
+use crate::manifest::Manifest;
+use crate::uploader::{self, Uploader};
+
+/// A larger backlog is uploaded before the cut, whose snapshots keep deleted segments on the disk.
+const MAX_BACKLOG_BYTES: u64 = 64 << 20;
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy)]
+pub struct Copier<'a> {
+    pub uploader: &'a Uploader<'a>,
+    pub store_id: StoreId,
+    /// The time of the previous point, or 0.
+    pub after: TimestampMs,
+}
+
+impl Copier<'_> {
+    /// Uploads a large backlog. The entry keeps the progress, also after an error.
+    pub async fn catch_up(self, partition: &Arc<Partition>, entry: &mut Entry) -> Result<(), String> {
+        let cut = cut(partition).await?;
+        let saved = plan::size(plan::kept(entry, &log(partition, &cut, entry, cut.high_watermark)));
+        if cut.local_bytes <= saved + MAX_BACKLOG_BYTES {
+            return Ok(());
+        }
+        self.extend(partition, &cut, cut.high_watermark, entry).await
+    }
+
+    /// Makes the entry describe the cut, once the cut's records are committed.
+    pub async fn save(self, partition: &Arc<Partition>, taken: &Cut, entry: &mut Entry) -> Result<(), String> {
+        let (end, deadline) = (taken.reader.log_end_offset(), Instant::now() + REPLICATION_TIMEOUT);
+        let mut high_watermark = taken.high_watermark;
+        while high_watermark < end {
+            let now = cut(partition).await?;
+            if now.leader_epoch != taken.leader_epoch || deadline < Instant::now() {
+                return Err("its last records were not replicated".to_owned());
+            }
+            high_watermark = now.high_watermark;
+            sleep(POLL_INTERVAL).await;
+        }
+        let tiered_end = taken.tier.as_ref().map_or(Offset(0), Tier::end_offset);
+        if end < tiered_end {
+            return Err("it has a new leader".to_owned());
+        }
+        self.extend(partition, taken, end, entry).await?;
+        (entry.start_offset, entry.tiered_end) = (taken.log_start_offset.0, tiered_end.0);
+        entry.open_transactions = Vec::from_iter(taken.open_transactions.iter().filter_map(|open| {
+            let first_offset = open.current_txn_first_offset?.0;
+            Some(OpenTransaction {
+                producer_id: open.producer_id.0,
+                producer_epoch: open.producer_epoch.0,
+                first_offset,
+            })
+        }));
+        Ok(())
+    }
+
+    async fn extend(self, partition: &Arc<Partition>, cut: &Cut, end: Offset, entry: &mut Entry) -> Result<(), String> {
+        let log = log(partition, cut, entry, end);
+        entry.segments = plan::kept(entry, &log).to_vec();
+        let mut next = Offset(entry.segments.last().map_or(log.first_offset, |last| last.end));
+        loop {
+            (entry.end_offset, entry.last_epoch, entry.taken_at) = (next.0, epoch_before(cut, next.0), log.now);
+            if end <= next {
+                return Ok(());
+            }
+            let (source, reader, nonce) = (Arc::clone(partition), cut.reader.clone(), random::u64());
+            let read = move |max_bytes| {
+                uploader::read(&reader, next..end, max_bytes).map_err(|error| {
+                    source.on_read_error(&error);
+                    error.to_string()
+                })
+            };
+            let segment = |manifest: &Manifest| Segment {
+                base: manifest.base_offset,
+                end: manifest.end_offset().0,
+                bytes: manifest.size_bytes(),
+                max_timestamp: manifest.blocks.iter().map(|block| block.max_timestamp).max().unwrap_or(-1),
+                after: self.after.0,
+                nonce,
+            };
+            let stored = self.uploader.copy(read, |manifest| entry.keys(self.store_id, &segment(manifest))).await?;
+            next = stored.as_ref().map_or(end, Manifest::end_offset);
+            entry.segments.extend(stored.as_ref().map(segment));
+        }
+    }
+}
+
+async fn cut(partition: &Arc<Partition>) -> Result<Cut, String> {
+    let partition = Arc::clone(partition);
+    task::blocking(move || partition.cut()).await.map_err(|code| format!("it serves no client here ({code})"))
+}
+
+fn log(partition: &Partition, cut: &Cut, previous: &Entry, end: Offset) -> Log {
+    let tiered_end = cut.tier.as_ref().map_or(Offset(0), Tier::end_offset);
+    Log {
+        first_offset: cut.reader.log_start_offset().max(tiered_end).0,
+        end_offset: end.0,
+        epoch_at_previous_end: epoch_before(cut, previous.end_offset),
+        bytes: cut.local_bytes,
+        cleaned_up_to: cut.cleaned_up_to.0,
+        delete_retention_ms: cut.delete_retention_ms,
+        now: partition.clock().read().now.0,
+    }
+}
+
+fn epoch_before(cut: &Cut, offset: i64) -> i32 {
+    cut.reader.epochs().epoch_of(Offset(offset - 1)).map_or(-1, |epoch| epoch.0)
+}

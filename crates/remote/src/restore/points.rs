@@ -1,0 +1,162 @@
+//! Chooses a backup point, and begins the restores of its topics.
+
+use std::sync::Arc;
+
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use vltava_admin::inventory::SCHEMAS_TOPIC;
+use vltava_admin::tiering::Failure;
+use vltava_admin::tiering::restore::{Backups, Options, PartitionReport, Plan, Point, Schemas, State};
+use vltava_metadata::ClusterImage;
+use vltava_metadata::features::REMOTE_STORAGE_VERSION;
+use vltava_metadata::remote::{BackupPoint, BackupSource, Generation, RestoreSource, StoreId};
+use vltava_storage::PartitionName;
+use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+
+use super::contents::{self, UNTIERED};
+use super::planning::Survey;
+use super::{CONCURRENT_REQUESTS, Restorer};
+use crate::backup::point::{self, Entry, Saved, UNSAVED};
+use crate::store::StoreError;
+use crate::{layout, ownership};
+
+/// The registry needs its other configs as they were.
+const SCHEMAS_OVERRIDE: &str = "min.insync.replicas";
+
+impl Restorer<'_> {
+    pub async fn backups(&self) -> Result<Backups, Failure> {
+        let mut backups = Backups { own_directory: layout::cluster_directory(self.own), sources: vec![] };
+        for store_id in ownership::clusters(self.store).await? {
+            if point::list(self.store, store_id).await?.iter().any(|point| point.is_whole) {
+                backups.sources.push(self.describe(store_id).await);
+            }
+        }
+        Ok(backups)
+    }
+
+    /// The last whole point up to `at`. Without `at`, the point of an earlier run, or else the newest one.
+    pub async fn point(&self, from: &str, at: Option<i64>) -> Result<Point, Failure> {
+        let (store_id, image) = (directory(from)?, self.node.image());
+        let points = point::list(self.store, store_id).await?;
+        let used = image.remote.backup_sources.values().filter(|it| it.store_id == store_id).map(|it| it.time).max();
+        let mut whole = points.iter().filter(|point| point.is_whole);
+        let chosen = match at {
+            Some(at) => Some(
+                whole
+                    .rfind(|point| point.time.0 <= at)
+                    .ok_or_else(|| Failure::new(format!("{from} has no backup point from that time or earlier")))?,
+            ),
+            None => whole.find(|point| Some(point.time) == used && store_id != self.own).or(points.last()),
+        };
+        let chosen = chosen.copied().unwrap_or(BackupPoint { store_id, time: UNSAVED, is_whole: false });
+        let saved = self.saved(store_id, chosen.time.0).await?;
+        let topics = saved.head.topics.iter().filter(|(name, _)| *name != SCHEMAS_TOPIC);
+        Ok(Point {
+            time: chosen.time.0,
+            is_whole: chosen.is_whole,
+            has_newer: at.is_none() && points.last().is_some_and(|last| chosen.time < last.time),
+            topics: topics.map(|(name, topic)| (name.clone(), topic.id.clone())).collect(),
+            schemas: self.schemas(&image, chosen, &saved),
+            left_behind: saved.head.left_behind.clone(),
+            left_without_backup: saved.head.left_without_backup.clone(),
+        })
+    }
+
+    /// Resumes the restore if it has already begun.
+    pub async fn begin_from_backup(
+        &self,
+        from: &str,
+        time: i64,
+        name: &str,
+        mut options: Options,
+    ) -> Result<Plan, Failure> {
+        let (store_id, image) = (directory(from)?, self.node.image());
+        if REMOTE_STORAGE_VERSION.level(&image) < 2 {
+            return Err(Failure::new("backups need remote.storage.version 2; run `vltava features upgrade`"));
+        }
+        let saved = self.saved(store_id, time).await?;
+        let topic = saved.head.topics.get(name).ok_or_else(|| Failure::new("the backup point lacks the topic"))?;
+        let topic_id =
+            topic.id.parse().map(TopicId).map_err(|_| Failure::new("the backup point has an invalid topic id"))?;
+        let backup = BackupSource { store_id, time: TimestampMs(time), topic_id };
+        options.configs.retain(|config, _| name != SCHEMAS_TOPIC || config == SCHEMAS_OVERRIDE);
+        let plan = if let Some(existing) = image.topic_id(name) {
+            let is_same = |it: &BackupSource| *it == backup || (name == SCHEMAS_TOPIC && it.store_id == store_id);
+            self.resume(&image, existing, image.remote.backup_sources.get(&existing).is_some_and(is_same), &options)
+                .await?
+        } else {
+            let source = RestoreSource { store_id, generation: topic.generation.map_or(UNTIERED, Generation) };
+            let mut surveys = vec![];
+            for index in (0..).take(topic.document.start_offsets.len()) {
+                let entry = saved.partitions.get(&(topic.id.clone(), index));
+                let entry = entry.ok_or_else(|| Failure::new(format!("the backup point lacks partition {index}")))?;
+                let name = PartitionName { topic: name.to_owned(), partition: PartitionIndex(index) };
+                surveys.push(self.survey_entry(source, name, entry).boxed());
+            }
+            let surveys = stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+            self.create_surveyed(source, Some(backup), &topic.document, surveys, options).await?
+        };
+        Ok(Plan { metadata_offset: self.node.image().offset.0, ..plan })
+    }
+
+    pub(super) async fn saved(&self, store_id: StoreId, time: i64) -> Result<Arc<Saved>, Failure> {
+        self.points.load(self.store, store_id, TimestampMs(time)).await.map_err(|error| match error {
+            StoreError::Failed(_) => error.into(),
+            _ => Failure::new(format!("{error}; put it back, or choose an earlier backup point with --at")),
+        })
+    }
+
+    fn schemas(&self, image: &ClusterImage, point: BackupPoint, saved: &Saved) -> Schemas {
+        let existing = image.topic_id(SCHEMAS_TOPIC);
+        let restored = existing.and_then(|id| image.remote.backup_sources.get(&id));
+        let is_ours =
+            restored.is_some_and(|it| it.store_id == point.store_id && (point.time <= it.time || !point.is_whole));
+        let can_reserve =
+            matches!(self.node.config.schema_registry(), Ok(Some(_))) && REMOTE_STORAGE_VERSION.level(image) >= 2;
+        match existing {
+            _ if !saved.head.topics.contains_key(SCHEMAS_TOPIC) => Schemas::None,
+            Some(_) if is_ours => Schemas::Restorable,
+            Some(_) if point.store_id == self.own || point.time == UNSAVED => Schemas::None,
+            Some(_) => Schemas::Conflicting,
+            None if point.time == UNSAVED && !can_reserve => Schemas::None,
+            None => Schemas::Restorable,
+        }
+    }
+
+    async fn survey_entry(
+        &self,
+        source: RestoreSource,
+        name: PartitionName,
+        entry: &Entry,
+    ) -> Result<Survey, StoreError> {
+        let offsets = Offset(entry.start_offset)..Offset(entry.end_offset);
+        let pieces = contents::pieces(self.store, (source, &name, Some(entry)), offsets, LeaderEpoch(i32::MAX)).await?;
+        let (mut next, mut missing) = (entry.start_offset, vec![]);
+        let ranges = pieces.iter().map(|piece| (piece.offsets.start.0, piece.offsets.end.0));
+        for (base, end) in ranges.chain([(entry.tiered_end, entry.tiered_end)]) {
+            missing.extend((next < base).then_some((next, base)));
+            next = next.max(end);
+        }
+        let first_timestamp = match pieces.first() {
+            Some(first) => self.timestamp(&first.keys).await?,
+            None => -1,
+        };
+        // The markers that abort the open transactions, and the registry's record, follow the saved records.
+        let added = entry.open_transactions.len() as i64 + i64::from(name.topic == SCHEMAS_TOPIC);
+        let report = PartitionReport {
+            topic: name.topic,
+            partition: name.partition.0,
+            start_offset: entry.start_offset,
+            end_offset: entry.end_offset + added,
+            max_timestamp: entry.segments.last().map_or(-1, |last| last.max_timestamp),
+            missing,
+            state: State::Planned,
+        };
+        Ok(Survey { report, leader_epoch: entry.last_epoch, first_timestamp })
+    }
+}
+
+/// A cluster may restore its own backup.
+pub(super) fn directory(name: &str) -> Result<StoreId, Failure> {
+    layout::parse_cluster_directory(name)
+        .ok_or_else(|| Failure::new(format!("{name:.100} is not a cluster's directory")))
+}

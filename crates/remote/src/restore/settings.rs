@@ -1,0 +1,123 @@
+//! Restores a backup point's configs, ACLs, quotas and credentials, with the requests that an administrator would send.
+//!
+//! What this cluster already has is kept.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tokio::time::Instant;
+use vltava_admin::inventory::Kind;
+use vltava_admin::tiering::Failure;
+use vltava_admin::tiering::restore::SettingsReport;
+use vltava_metadata::controller::security::{QuotaAlteration, ScramAlteration};
+use vltava_metadata::controller::{
+    AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse,
+};
+use vltava_metadata::{ClusterImage, MetadataRecord, codec};
+
+use super::{Restorer, points};
+
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+const CHANGES_PER_REQUEST: usize = 10_000;
+
+impl Restorer<'_> {
+    pub async fn settings(
+        &self,
+        from: &str,
+        time: i64,
+        kind: Kind,
+        is_dry_run: bool,
+    ) -> Result<SettingsReport, Failure> {
+        let saved = self.saved(points::directory(from)?, time).await?;
+        let records =
+            STANDARD.decode(&saved.head.settings).ok().and_then(|it| codec::decode_records_strictly(&it).ok());
+        let mut records = records.ok_or_else(|| Failure::new("the backup point is from a newer release"))?;
+        records.retain(|record| Kind::of_metadata(record) == kind);
+        let (image, saved_count) = (self.node.image(), records.len());
+        records.retain(|record| !is_set(&image, record));
+        let has_authorizer =
+            self.node.config.properties.get("authorizer.class.name").is_some_and(|it| !it.trim().is_empty());
+        let mut report = SettingsReport {
+            restored: records.len(),
+            kept: saved_count - records.len(),
+            is_ignored: kind == Kind::Acls && saved_count > 0 && !has_authorizer,
+            problems: vec![],
+        };
+        let requests = Vec::from_iter(records.chunks(CHANGES_PER_REQUEST).filter(|_| !is_dry_run).flat_map(requests));
+        for request in requests {
+            let response = self.node.controller.call(request, Instant::now() + CONTROLLER_TIMEOUT).await;
+            let response = response.map_err(|_| Failure::retriable("the controller did not answer in time"))?;
+            report.problems.extend(errors(response).into_iter().map(|error| error.message));
+        }
+        report.problems.dedup();
+        Ok(report)
+    }
+}
+
+fn is_set(image: &ClusterImage, record: &MetadataRecord) -> bool {
+    match record {
+        MetadataRecord::Config { resource, name, .. } => {
+            image.configs.get(resource).is_some_and(|it| it.contains_key(name))
+        }
+        MetadataRecord::Acl(acl) => image.acls.contains(acl),
+        MetadataRecord::ScramCredential { user, .. } => image.scram_credentials.of_user(user).next().is_some(),
+        MetadataRecord::ClientQuotas { entity, .. } => image.client_quotas.get(entity).is_some(),
+        MetadataRecord::IpQuota(quota) => image.client_quotas.ip_rate(&quota.address).is_some(),
+        _ => false,
+    }
+}
+
+fn requests(records: &[MetadataRecord]) -> Vec<ControllerRequest> {
+    let (mut configs, mut users) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let (mut acls, mut alterations, mut quotas) = (vec![], vec![], vec![]);
+    for record in records.iter().cloned() {
+        match record {
+            MetadataRecord::Config { resource, name, value: Some(value) } => {
+                configs.entry(resource).or_default().push(ConfigOperation::Set { name, value });
+            }
+            MetadataRecord::Acl(acl) => acls.push(acl),
+            // One request may name a user only once.
+            MetadataRecord::ScramCredential { user, mechanism, credential } => {
+                users.entry(mechanism.code()).or_default().push(ScramAlteration {
+                    user,
+                    mechanism: Some(mechanism),
+                    credential,
+                });
+            }
+            MetadataRecord::ClientQuotas { entity, values } => {
+                let changes = values.into_iter().map(|(key, value)| (key, Some(value))).collect();
+                alterations.push(QuotaAlteration { entity, changes });
+            }
+            MetadataRecord::IpQuota(quota) => quotas.push(quota),
+            _ => {}
+        }
+    }
+    let (resources, validate_only) = (Vec::from_iter(configs), false);
+    let requests = [
+        (!resources.is_empty()).then_some(ControllerRequest::AlterConfigs(AlterConfigs {
+            resources,
+            replace_all: false,
+            validate_only,
+        })),
+        (!acls.is_empty()).then_some(ControllerRequest::CreateAcls(acls)),
+        (!alterations.is_empty()).then_some(ControllerRequest::AlterClientQuotas { alterations, validate_only }),
+        (!quotas.is_empty()).then_some(ControllerRequest::AlterIpQuotas { quotas, validate_only }),
+    ];
+    requests.into_iter().flatten().chain(users.into_values().map(ControllerRequest::AlterScramCredentials)).collect()
+}
+
+fn errors(response: ControllerResponse) -> Vec<ControllerError> {
+    let results = match response {
+        ControllerResponse::AlterConfigs(results) => Ok(results.into_iter().map(|(_, result)| result).collect()),
+        ControllerResponse::CreateAcls(decided)
+        | ControllerResponse::AlterClientQuotas(decided)
+        | ControllerResponse::AlterIpQuotas(decided) => decided.map(|(_, results)| results),
+        ControllerResponse::AlterScramCredentials(decided) => {
+            decided.map(|(_, results)| results.into_iter().map(|(_, result)| result).collect())
+        }
+        other => unreachable!("the controller answered another request: {other:?}"),
+    };
+    results.map_or_else(|error| vec![error], |results: Vec<_>| results.into_iter().filter_map(Result::err).collect())
+}

@@ -1,0 +1,361 @@
+"""`vltava.backup.enable` keeps the whole cluster in the object store, and `vltava restore` rebuilds it."""
+
+import json
+import re
+import subprocess
+import threading
+import time
+from collections import Counter
+from contextlib import closing, contextmanager
+from datetime import UTC, datetime
+
+import pytest
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from test_restore import commit, committed, lose, moved, own_configs, restore
+from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, vltava, wait_finding
+
+from harness.processes import binary, free_ports, wait_for
+from harness.secure import SecureCluster, password
+
+BACKUP = {"vltava_backup_enable": "true", "vltava_backup_interval_ms": "300", "vltava_backup_max_pause_ms": "10000",
+          "vltava_remote_storage_deletion_grace_ms": "3600000"}
+UNTIERED = {"remote_storage_enable": "false", "local_retention_bytes": -2}
+
+
+def points(store, kind="whole"):
+    return sorted(int(time) for key in store.objects() for time in re.findall(rf"/points/(\d+)-{kind}\.json$", key))
+
+
+def wait_point(store):
+    """Until a point has everything that happened before the call. Returns its time."""
+    now = time.time() * 1000
+    return wait_for("a backup point", lambda: max((it for it in points(store) if it > now), default=None), 90)
+
+
+def registry():
+    return {"vltava_schema_registry_listener": f"127.0.0.1:{free_ports(1)[0]}"}
+
+
+def register(cluster, directory, *fields):
+    schema = {"type": "record", "name": "Payment", "fields": [{"name": name, "type": "long"} for name in fields]}
+    (directory / "payment.avsc").write_text(json.dumps(schema))
+    vltava(cluster, "schemas", "register", "payments-value", str(directory / "payment.avsc"))
+
+
+def consume(cluster, topic, *arguments):
+    return [json.loads(line) for line in vltava(cluster, "consume", topic, "-o", "json", *arguments).splitlines()]
+
+
+def values(cluster, topic, *arguments):
+    return [record["value"] for record in consume(cluster, topic, *arguments)]
+
+
+def reject(cluster, count):
+    vltava(cluster, "kafka-console-share-consumer", "--topic", "jobs", "--group", "workers", "--reject", "--max-messages", count)
+
+
+def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
+    old = start(files, **BACKUP, **registry())
+    plain, tiered = Topic(old, "plain", 2, **UNTIERED), Topic(old, "tiered", local_retention_bytes=0)
+    emptied = Topic(old, "emptied", **UNTIERED)
+    for topic in (plain, tiered, emptied):
+        topic.write(20, 100)
+    tiered.wait_offloaded(0)
+    tiered.alter(remote_log_copy_disable="true", local_retention_bytes=-2)
+    tiered.write(5, 100)
+    for topic, offset in ((plain, 7), (emptied, 20)):
+        (deleted,) = topic.admin.delete_records([TopicPartition(topic.name, 0, offset)]).values()
+        deleted.result(30)
+        topic.written = {at: value for at, value in topic.written.items() if at[0] or at[1] >= offset}
+    commit(plain, "billing", 9, 20)
+    vltava(old, "topics", "create", "payments")
+    register(old, tmp_path, "account", "cents")
+    vltava(old, "produce", "payments", '{"account":7,"cents":125000}', "--schema")
+    vltava(old, "topics", "create", "jobs")
+    vltava(old, "queues", "create", "workers", "--topic", "jobs")
+    vltava(old, "produce", "jobs", "failed")
+    reject(old, "1")
+    wait_for("the dead letter", lambda: values(old, "dlq.workers"))
+    vltava(old, "queues", "redrive", "workers")
+    vltava(old, "produce", "jobs", "waiting")
+    wait_point(files)
+    wait_for("the age", lambda: metric(old.brokers[0], "vltava_backup_overdue") == 0)
+    assert metric(old.brokers[0], "vltava_backup_age_seconds") < 60 and not findings(old)
+    configs = own_configs(plain)
+    lose(old)
+
+    new = start(files, **registry())
+    for _ in range(2):
+        assert {row["result"] for row in restore(new)[0]} == {"restored"}
+    plain, tiered, emptied = (moved(topic, new) for topic in (plain, tiered, emptied))
+    assert [(topic.offset(EARLIEST), topic.offset(LATEST)) for topic in (plain, tiered, emptied)] == [(7, 20), (0, 25), (20, 20)]
+    for topic in (plain, tiered, emptied):
+        topic.write(1, 100)
+        topic.assert_readable()
+    assert own_configs(plain) == configs and committed(plain, "billing") == [(9, "é"), (20, "é")]
+    register(new, tmp_path, "cents", "account")
+    vltava(new, "produce", "payments", '{"account":1,"cents":2}', "--schema")
+    assert values(new, "payments") == [{"account": 7, "cents": 125000}, {"account": 1, "cents": 2}]
+    assert [row["id"] for row in rows(new, "schemas list")] == [10_002]
+    vltava(new, "queues", "redrive", "workers")
+    assert values(new, "jobs", "--read-committed") == ["failed", "failed", "waiting"]
+    assert sorted(values(new, "jobs", "--queue", "workers", "--max", "2")) == ["failed", "waiting"]
+
+
+@contextmanager
+def pipeline(cluster, name):
+    """Each transaction copies the next record of `input` to all partitions of two topics. Every fourth one aborts."""
+    stop, settings = threading.Event(), {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+    producer, consumer = Producer(settings | {"transactional.id": name}), Consumer(settings | {"group.id": name})
+    producer.init_transactions(60)
+    done = []
+
+    def run():
+        attempt = 0
+        while not stop.is_set():
+            attempt += 1
+            producer.begin_transaction()
+            for topic in ("plain", "tiered"):
+                for partition in range(3):
+                    producer.produce(topic, f"{name} {len(done)}".encode(), partition=partition)
+            position = [TopicPartition("input", 0, len(done) + 1)]
+            producer.send_offsets_to_transaction(position, consumer.consumer_group_metadata(), 60)
+            producer.flush(60)
+            if attempt % 4:
+                producer.commit_transaction(60)
+                done.append(attempt)
+            else:
+                producer.abort_transaction(60)
+
+    def run_until_the_cluster_ends():
+        try:
+            run()
+        except KafkaException:
+            assert stop.is_set()
+
+    thread = threading.Thread(target=run_until_the_cluster_ends)
+    thread.start()
+    try:
+        yield done
+    finally:
+        stop.set()
+        thread.join()
+        consumer.close()
+
+
+@pytest.mark.parametrize("brokers, checked", [(1, 1), pytest.param(3, 6, marks=pytest.mark.long)])
+def test_each_point_has_whole_transactions_and_their_offsets(start, files, brokers, checked):
+    old, names = start(files, brokers, **BACKUP), ["a", "b", "c"]
+    source, topics = Topic(old, "input", **UNTIERED), [Topic(old, "plain", 3, **UNTIERED), Topic(old, "tiered", 3)]
+    source.write(20_000, 1)
+    with pipeline(old, "a") as a, pipeline(old, "b") as b, pipeline(old, "c") as c:
+        wait_for("transactions", lambda: min(map(len, (a, b, c))) > 5, 60)
+        times = [wait_point(files) for _ in range(checked)]
+    lose(old)
+    (directory,) = {key.split("/")[0] for key in files.objects()}
+    for at in times:
+        new = start(files)
+        restore(new, "--from", directory, "--replication-factor=1", "--at", datetime.fromtimestamp((at + 0.5) / 1000, UTC).isoformat())
+        expected = [f"{name} {index}".encode() for name in names for index in range(committed(moved(source, new), name)[0][0])]
+        assert len(expected) > 15
+        for topic in (moved(topic, new) for topic in topics):
+            found = topic.read(isolation_level="read_committed")
+            assert Counter(found.values()) == dict.fromkeys(expected, 3)
+            added = topic.write(1, 10)
+            assert topic.read(isolation_level="read_committed") == found | added, "a transaction is still open"
+        lose(new)
+
+
+@pytest.mark.long
+def test_compacted_table_returns_without_its_deleted_keys(start, files):
+    old = start(files, **BACKUP, log_cleaner_backoff_ms="100")
+    table = Topic(old, "table", cleanup_policy="compact", segment_ms=100, delete_retention_ms=100,
+                  min_cleanable_dirty_ratio=0, **UNTIERED)
+    producer = table.producer()
+
+    def put(key, value):
+        producer.produce("table", value, key)
+        assert producer.flush(30) == 0
+
+    put("deleted", "1")
+    put("kept", "1")
+    wait_point(files)
+    vltava(old, "kafka-configs", "--entity-type=brokers", "--entity-default", "--alter", "--add-config=vltava.backup.interval.ms=3600000")
+    put("deleted", None)
+    put("kept", "2")
+    wait_for("compaction", lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consume(old, "table")}, 60, 0.2)
+    vltava(old, "kafka-configs", "--entity-type=brokers", "--entity-default", "--alter", "--add-config=vltava.backup.interval.ms=300")
+    wait_point(files)
+    kept = [it for it in consume(old, "table") if it["key"] == "kept"]
+    lose(old)
+    new = start(files)
+    assert "cluster-configs: 1 restored" in restore(new)[1]
+    assert [it for it in consume(new, "table") if it["key"] != "filler"] == kept
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_users", [True, False])
+def test_rights_and_quotas_return_and_users_on_request(start, files, tmp_path, has_users):
+    def secure(**settings):
+        cluster = start(files, kind=SecureCluster, protocol="SASL_PLAINTEXT", authorizer=True, **settings)
+        return cluster, ("--command-config", str(cluster.access("admin").write(tmp_path / "admin")))
+
+    def state(cluster):
+        return {kind: vltava(cluster, kind, "list", "-o", "json", *admin) for kind in ("acls", "quotas", "users")}
+
+    old, admin = secure(**BACKUP, vltava_backup_users_enable=str(has_users))
+    subprocess.run([binary(), "users", "set", "carol", "-b", old.bootstrap, *admin], input=password("carol"), text=True, check=True)
+    vltava(old, "produce", "orders", "one", *admin)
+    vltava(old, "acls", "allow", "carol", "read", "--topic", "orders", *admin)
+    vltava(old, "quotas", "set", "--user", "carol", "consumer_byte_rate=123456", *admin)
+    wait_point(files)
+    before = state(old)
+    lose(old)
+    new, admin = secure()
+    if has_users:
+        restore(new, *admin)
+        wait_for("the same rights", lambda: state(new) == before)
+        carol = new.access("carol", "SCRAM-SHA-512").write(tmp_path / "carol")
+        assert values(new, "orders", "--command-config", str(carol)) == ["one"]
+    else:
+        assert re.search(r"users \(carol.*vltava.backup.users.enable(?s:.*)--leave-behind users", restore(new, *admin, code=1)[1])
+        assert "orders" not in vltava(new, "topics", "list", *admin)
+        restore(new, "--leave-behind", "users", *admin)
+        wait_for("the same rights", lambda: state(new)["acls"] == before["acls"])
+        assert "carol" not in state(new)["users"]
+
+
+def test_tiered_topics_keep_their_schemas_and_the_rest_is_named(start, files, tmp_path):
+    old = start(files, **registry())
+    payments = Topic(old, "payments")
+    vltava(old, "topics", "create", "accounts", "-c", "cleanup.policy=compact")
+    register(old, tmp_path, "account", "cents")
+    vltava(old, "produce", "payments", '{"account":7,"cents":125000}', "--schema")
+    payments.wait_uploaded()
+    wait_for("the schemas", lambda: any(b"Payment" in files.get(key) for key in files.objects() if "/backup/logs/" in key))
+    saved = max(key for key in files.objects() if "/backup/logs/" in key)
+    wait_for("their point", lambda: points(files, "schemas")[-1] > int(saved.split("-")[-2]))
+    lose(old)
+
+    new = start(files, **registry())
+    assert re.search(r"topics \(accounts\)(?s:.*)--leave-behind topics", restore(new, code=1)[1])
+    restore(new, "--leave-behind", "topics")
+    register(new, tmp_path, "cents", "account")
+    assert values(new, "payments") == [{"account": 7, "cents": 125000}]
+
+
+@pytest.mark.long
+def test_registry_with_its_own_schemas_refuses_a_restore(start, files, tmp_path):
+    old = start(files, **BACKUP, **registry())
+    register(old, tmp_path, "account", "cents")
+    vltava(old, "produce", "payments", '{"account":7,"cents":125000}', "--schema")
+    wait_point(files)
+    new = start(files, **registry())
+    register(new, tmp_path, "cents", "account")
+    for arguments in ([], ["--topics", "payments"]):
+        assert "--leave-behind schemas" in restore(new, *arguments, code=1)[1]
+    assert "payments" not in vltava(new, "topics", "list")
+
+
+@pytest.mark.long
+def test_bucket_without_schemas_gives_their_ids_to_no_other(start, files, tmp_path):
+    old = start(files, **registry())
+    payments = Topic(old, "payments")
+    register(old, tmp_path, "account", "cents")
+    vltava(old, "produce", "payments", '{"account":7,"cents":125000}', "--schema")
+    payments.wait_uploaded()
+    lose(old)
+    for key in files.objects():
+        if "/backup/" in key:
+            files.delete(key)
+    new = start(files, **registry())
+    assert "Its schemas" in restore(new)[1]
+    register(new, tmp_path, "cents", "account")
+    assert [row["id"] for row in rows(new, "schemas list")] == [10_001]
+
+
+@pytest.mark.long
+def test_deleted_topic_returns_from_the_clusters_own_backup(start, files):
+    cluster = start(files, **BACKUP)
+    topic = Topic(cluster, **UNTIERED)
+    topic.write(50, 100)
+    at = datetime.fromtimestamp((wait_point(files) + 0.5) / 1000, UTC).isoformat()
+    vltava(cluster, "topics", "delete", topic.name)
+    wait_point(files)
+    restore(cluster, "--topics", topic.name, "--at", at)
+    topic.assert_readable()
+
+
+@pytest.mark.long
+def test_old_points_expire_and_lost_objects_are_uploaded_again(start, files):
+    old = start(files, **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "2000"}, vltava_remote_storage_sweep_interval_ms="300")
+    topic, gone = Topic(old, **UNTIERED), Topic(old, "gone", **UNTIERED)
+    gone.write(1, 10)
+    for _ in range(12):
+        topic.write(5, 100)
+        first = wait_point(files)
+    vltava(old, "topics", "delete", "gone")
+
+    def logs():
+        return [key for key in files.objects() if "/backup/logs/" in key and key.endswith(".log")]
+
+    wait_for("expiry", lambda: points(files)[0] > first and len({key.split("/")[-2] for key in logs()}) == 1 and len(logs()) < 8, 60)
+    lost = min(logs())
+    files.delete(lost)
+    wait_for("a new upload", lambda: any(f"/{0:020}.{60:020}-" in key for key in logs()), 60)
+    wait_point(files)
+    lose(old)
+    new = start(files)
+    restore(new)
+    moved(topic, new).assert_readable()
+
+
+@pytest.mark.long
+def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, files):
+    old = start(files, 3, **BACKUP)
+    topic = Topic(old, **UNTIERED)
+    for _ in range(3):
+        topic.write(300)
+        wait_point(files)
+        leader = old.leader(topic.name)
+        leader.kill()
+        old.wait_replaced(leader, topic.name)
+        leader.start()
+        old.wait_in_sync(topic.name)
+    wait_point(files)
+    lose(old)
+    key = max(key for key in files.objects() if "/backup/logs/" in key and key.endswith(".log"))
+    content = files.get(key)
+    files.put(key, content[:-1] + bytes([content[-1] ^ 1]))
+
+    new = start(files, 3)
+    assert "corrupt" in restore(new, code=1)[0][0]["result"]
+    wait_finding(new, r"(?s).*the restore of events-0 has stopped: .*")
+    with closing(Consumer(moved(topic, new).client_settings(group_id="early"))) as consumer:
+        consumer.assign([TopicPartition(topic.name, 0, 0)])
+        assert consumer.poll(2) is None
+    leader = new.leader(topic.name)
+    leader.kill()
+    new.wait_replaced(leader, topic.name)
+    files.put(key, content)
+    restore(new)
+    leader.start()
+    new.wait_in_sync(topic.name)
+    new.leader(topic.name).kill()
+    assert_same(moved(topic, new).read(), topic.written)
+
+
+@pytest.mark.long
+def test_paused_broker_holds_no_commit_for_long_and_an_overdue_backup_is_reported(start, files):
+    assert "no backup point yet: remote.log.storage.system.enable" in "".join(findings(start(None, **BACKUP)))
+    cluster = start(files, 3, **BACKUP | {"vltava_backup_max_pause_ms": "1000"})
+    topics = [Topic(cluster, "input", **UNTIERED), Topic(cluster, "plain", 3, **UNTIERED), Topic(cluster, "tiered", 3)]
+    with pipeline(cluster, "a") as done:
+        for broker in cluster.brokers:
+            wait_point(files)
+            broker.pause()
+            before = len(done)
+            wait_for("commits", lambda before=before: len(done) > before + 5, 120)
+            broker.resume()
+            cluster.wait_in_sync(*(topic.name for topic in topics))
+    wait_point(files)
