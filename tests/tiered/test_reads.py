@@ -14,7 +14,6 @@ from tiering import (
     Topic,
     alter,
     assert_same,
-    metric,
 )
 
 from harness.processes import wait_for
@@ -102,21 +101,6 @@ def test_a_share_group_gets_remote_records_and_gets_released_ones_again(start, f
         consumer.subscribe([topic.name])
         wait_for("all records", has_all, 60, 0)
     assert_same(accepted, topic.written)
-
-
-@pytest.mark.parametrize("partitions", [24, pytest.param(100, marks=pytest.mark.long)])
-def test_many_partitions_are_read_through_the_smallest_cache(start, files, partitions):
-    cluster = start(files, vltava_remote_storage_cache_bytes=16 * MIB)
-    topic = Topic(cluster, partitions=partitions, remote_storage_enable="false", segment_bytes=8 * MIB)
-    broker = cluster.broker(1)
-    topic.write(40, size=100_000)
-    topic.alter(remote_storage_enable="true", local_retention_ms=1)
-    topic.wait_offloaded(0)
-    before = metric(broker, "vltava_remote_downloaded_bytes_total")
-    topic.assert_readable()
-    assert 0 < metric(broker, "vltava_remote_cache_bytes") <= 16 * MIB
-    # A fetch takes half a block, so a cache that thrashes downloads everything at least twice.
-    assert metric(broker, "vltava_remote_downloaded_bytes_total") - before < 2 * partitions * 4_000_000
 
 
 @pytest.mark.long

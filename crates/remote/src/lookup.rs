@@ -82,7 +82,7 @@ impl RemoteStorage {
         let offsets = position.log_start_offset()..position.reader.log_start_offset();
         let segment =
             Segment { partition: Arc::clone(partition), generation: position.tier.generation, id: segment.id };
-        let manifest = wait(partition, || reader.manifest(&segment, Need::Now)).await?;
+        let manifest = wait(partition, || reader.manifest(&segment, Need::Urgent)).await?;
         let mut blocks = manifest.blocks_from(offsets.start).to_vec();
         blocks.retain(|block| since.value() <= block.max_timestamp);
         if wanted == Wanted::Newest {
@@ -94,7 +94,7 @@ impl RemoteStorage {
                 break;
             }
             let (bytes, offsets) =
-                (wait(partition, || reader.block(&segment, block, Need::Now)).await?, offsets.clone());
+                (wait(partition, || reader.block(&segment, block, Need::Urgent)).await?, offsets.clone());
             reader.on_read(&segment, Some(block), true);
             let found = task::blocking(move || search_block(&bytes, &offsets, since, wanted)).await;
             best = best.into_iter().chain(found).max_by_key(|found| rank_of(*found));

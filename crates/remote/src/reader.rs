@@ -23,7 +23,7 @@ use crate::manifest::{Block, Manifest};
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError, first_intact, retry_if_corrupt};
-use crate::{document, sweeper};
+use crate::{RemoteStorage, document, sweeper};
 
 const MAX_READ_AHEAD_BLOCKS: usize = 8;
 
@@ -59,6 +59,21 @@ enum Content {
 
 /// `None` until the download has ended.
 pub type Cached<T> = Result<Option<T>, ErrorCode>;
+
+impl RemoteStorage {
+    /// Gives priority to the download for a fetch that has no records at all.
+    pub fn expedite(&self, partition: &Arc<Partition>, offset: Offset) {
+        // The fetch reports any error when it reads again.
+        if let Ok(running) = &self.running
+            && let Some(tier) = Tier::of(&self.node.image(), partition.id())
+            && let Some(segment) = segments_from(partition, &tier, offset).next()
+            && let Ok(Some(manifest)) = running.reader.manifest(&segment, Need::Urgent)
+            && let Some(block) = manifest.blocks_from(offset).first()
+        {
+            running.reader.request(&segment, Some(*block), Need::Urgent);
+        }
+    }
+}
 
 impl RemoteReader for Reader {
     fn read(&self, partition: &Arc<Partition>, tier: &Tier, offset: Offset, limits: ReadLimits) -> Cached<RemoteRead> {
@@ -133,20 +148,20 @@ impl Reader {
     ) -> Cached<RemoteRead> {
         let mut segments = segments_from(partition, tier, offset);
         let segment = segments.next().expect("the offset is below the end of the remote log");
-        let Some(manifest) = self.manifest(&segment, Need::Now)? else { return Ok(None) };
+        // A manifest is small, and its partition cannot even wait for a block without it.
+        let Some(manifest) = self.manifest(&segment, Need::Urgent)? else { return Ok(None) };
         let (block, later) = manifest.blocks_from(offset).split_first().ok_or(ErrorCode::CorruptMessage)?;
         let Some(bytes) = self.block(&segment, *block, Need::Now)? else { return Ok(None) };
         let (records, next_offset) = select(&bytes, offset, limits);
         if !records.is_empty() {
-            let is_finished = next_offset.value() == block.end_offset;
-            self.on_read(&segment, Some(*block), is_finished);
+            // The consumer reads the rest from the local log.
             let local_start = partition.local_log_start_offset();
-            self.read_ahead(
-                &segment,
-                later,
-                segments.take_while(|next| next.id.base_offset < local_start),
-                is_finished,
-            );
+            let is_finished = next_offset.value() == block.end_offset || local_start <= next_offset;
+            self.on_read(&segment, Some(*block), is_finished);
+            if block.end_offset < local_start.value() {
+                let segments = segments.take_while(|next| next.id.base_offset < local_start);
+                self.read_ahead(&segment, later, segments, is_finished);
+            }
         }
         Ok(Some(RemoteRead { records, aborted: manifest.aborted_within(offset..next_offset) }))
     }
@@ -170,8 +185,11 @@ impl Reader {
 
     /// A finished block is replaced by one more download. An error is reported when a fetch needs the block.
     fn read_ahead(&self, current: &Segment, blocks: &[Block], later: impl Iterator<Item = Segment>, is_finished: bool) {
+        let local_start = current.partition.local_log_start_offset();
         let first = |segment: &Segment, blocks: &[Block]| {
-            Vec::from_iter(blocks.iter().take(MAX_READ_AHEAD_BLOCKS).map(|block| Some((segment.clone(), *block))))
+            let only_remote = blocks.partition_point(|block| block.end_offset < local_start.value()) + 1;
+            let blocks = blocks.iter().take(only_remote.min(MAX_READ_AHEAD_BLOCKS));
+            Vec::from_iter(blocks.map(|block| Some((segment.clone(), *block))))
         };
         // A segment counts as one block until its manifest has arrived.
         let later = later.flat_map(|segment| match self.manifest(&segment, Need::Soon) {

@@ -45,6 +45,9 @@ const WAITING_PARTITION_BYTES: usize = 512;
 /// A request that found no memory for its records ends after this long, so that its client asks again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(250);
 
+/// A fetch without any records gets this many downloads ahead of those of other fetches. They fill one response.
+const URGENT_DOWNLOADS: usize = 4;
+
 /// A list that needs no allocation for a request with few partitions.
 type PerPartition<T> = SmallVec<[T; 8]>;
 
@@ -459,7 +462,7 @@ fn waiting_bytes(plan: &Plan) -> usize {
 async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, needs_reading: impl Fn(&Target) -> bool) {
     let mut left = BytesLeft { records: limits.max_bytes, copied: broker.unsent_records.share() };
     let mut is_empty = true;
-    for target in targets {
+    for target in &mut *targets {
         if let Some(partition) = &target.partition {
             partition.wait_for_short_queue().await;
         }
@@ -472,6 +475,13 @@ async fn read_all(broker: &Broker, targets: &mut [Target], limits: &Limits, need
         left.records = left.records.saturating_sub(found);
         left.copied = left.copied.saturating_sub(target.copied_bytes());
         is_empty &= found == 0;
+    }
+    if is_empty {
+        for target in targets.iter().filter(|target| target.is_pending).take(URGENT_DOWNLOADS) {
+            if let Some(partition) = &target.partition {
+                broker.remote.expedite(partition, Offset(target.position.fetch_offset));
+            }
+        }
     }
 }
 

@@ -9,44 +9,112 @@ const SIZE: usize = MIN_ENTRY_BYTES;
 fn cache(keys: &[u8]) -> (Cache<u8, u8, ()>, Instant) {
     let (mut cache, now) = (Cache::new(4 * SIZE), Instant::now());
     for &key in keys {
-        assert_eq!(cache.find(key, SIZE, Need::Now, now), Found::Reserved);
+        assert_eq!(cache.find(key, SIZE, Need::Urgent, now), Found::Reserved);
         cache.complete(key, Ok(key), SIZE, now);
     }
     (cache, now)
 }
 
 #[test]
-fn an_entry_is_protected_until_it_is_read_or_abandoned() {
+fn an_entry_is_protected_until_it_is_finished_or_not_asked_for() {
     let (mut cache, now) = cache(&[1, 2, 3, 4]);
-    cache.on_read(2, false, now);
     cache.on_read(3, true, now);
-    for (key, at) in [(5, now), (6, now + PARTLY_READ_PROTECTION)] {
-        assert_eq!(cache.find(key, SIZE, Need::Now, at), Found::Reserved);
-        assert_eq!(cache.find(7, SIZE, Need::Now, at), Found::NoSpace);
-        assert_eq!(cache.find(1, SIZE, Need::Now, at), Found::Ready(Ok(1)));
-    }
-    assert_eq!(cache.find(7, SIZE, Need::Now, now + UNREAD_PROTECTION), Found::Reserved);
+    assert_eq!(cache.find(5, SIZE, Need::Urgent, now), Found::Reserved);
+    assert_eq!(cache.find(6, SIZE, Need::Urgent, now), Found::NoSpace);
+    assert_eq!(cache.find(1, SIZE, Need::Now, now + PROTECTION / 2), Found::Ready(Ok(1)));
+    assert_eq!(cache.find(6, SIZE, Need::Urgent, now + PROTECTION), Found::Reserved);
+    assert_eq!(Vec::from_iter(cache.entries.keys().copied()), [1, 4, 5, 6]);
 }
 
 #[test]
 fn a_fast_reader_evicts_its_own_blocks_before_those_of_a_slow_one() {
-    for (pause, is_kept) in [(UNREAD_PROTECTION, true), (UNREAD_PROTECTION + ABANDONED_AFTER, false)] {
-        let (mut cache, start) = cache(&[1]);
-        for key in 2..20 {
-            assert_eq!(cache.find(key, SIZE, Need::Now, start + pause), Found::Reserved);
-            cache.complete(key, Ok(key), SIZE, start + pause);
-            cache.on_read(key, true, start + pause);
-        }
-        assert_eq!(cache.entries.contains_key(&1), is_kept);
+    let (mut cache, start) = cache(&[1]);
+    let now = start + ABANDONED_AFTER;
+    for key in 2..20 {
+        assert_eq!(cache.find(key, SIZE, Need::Now, now), Found::Reserved);
+        cache.complete(key, Ok(key), SIZE, now);
+        cache.on_read(key, true, now);
+    }
+    assert!(cache.entries.contains_key(&1));
+}
+
+#[test]
+fn each_need_leaves_space_for_the_more_urgent_ones() {
+    let (mut cache, now) = cache(&[1]);
+    for (key, need) in [(2, Need::Soon), (3, Need::Now), (4, Need::Urgent)] {
+        assert_eq!(cache.find(key, SIZE, need, now), Found::Reserved);
+        assert_eq!(cache.find(key + 1, SIZE, need, now), Found::NoSpace);
     }
 }
 
 #[test]
-fn read_ahead_leaves_half_of_the_cache_to_fetches() {
-    let (mut cache, now) = cache(&[1]);
-    assert_eq!(cache.find(2, SIZE, Need::Soon, now), Found::Reserved);
-    assert_eq!(cache.find(3, SIZE, Need::Soon, now), Found::NoSpace);
-    assert_eq!(cache.find(3, 100 * SIZE, Need::Now, now), Found::Reserved);
+fn read_ahead_replaces_abandoned_entries() {
+    let (mut cache, now) = cache(&[1, 2, 3]);
+    assert_eq!(cache.find(4, SIZE, Need::Soon, now + PROTECTION), Found::NoSpace);
+    assert_eq!(cache.find(4, SIZE, Need::Soon, now + PROTECTION + ABANDONED_AFTER), Found::Reserved);
+}
+
+#[test]
+fn space_goes_to_the_first_waiter_that_still_asks() {
+    for (need, keys, patience) in
+        [(Need::Now, &[1, 2, 3][..], ABANDONED_AFTER), (Need::Urgent, &[1, 2, 3, 4], PROTECTION)]
+    {
+        let (mut cache, now) = cache(keys);
+        assert_eq!(cache.find(5, SIZE, need, now), Found::NoSpace);
+        cache.on_read(1, true, now);
+        assert_eq!(cache.find(6, SIZE, need, now), Found::NoSpace);
+        assert_eq!(cache.find(7, SIZE, need, now + patience), Found::Reserved);
+    }
+}
+
+#[test]
+fn urgent_requests_do_not_starve_an_ordinary_one() {
+    let (mut cache, start) = cache(&[1, 2, 3, 4]);
+    let is_admitted = (5..10).any(|key| {
+        let now = start + Duration::from_secs(u64::from(key - 5));
+        cache.on_read(key - 4, true, now);
+        if cache.find(100, SIZE, Need::Now, now) == Found::Reserved {
+            return true;
+        }
+        assert_eq!(cache.find(key, SIZE, Need::Urgent, now), Found::Reserved);
+        cache.complete(key, Ok(key), SIZE, now);
+        false
+    });
+    assert!(is_admitted);
+}
+
+/// Each fetch asks for all partitions, and has room for four half blocks. A served partition moves to the end.
+#[test]
+fn a_consumer_of_any_speed_downloads_each_block_once_and_reads_all_partitions_in_turn() {
+    const HALVES: usize = 8;
+    for (partitions, pause_ms) in [(150, 10), (150, 5000), (150, 60_000), (400, 500)] {
+        let (mut cache, mut now) = (Cache::<_, (), ()>::new(64 * SIZE), Instant::now());
+        let (mut positions, mut downloads) = (Vec::from_iter((0..partitions).map(|partition| (partition, 0))), 0);
+        while !positions.is_empty() {
+            let mut served = vec![];
+            positions.retain(|&(partition, half)| {
+                let key = (partition, half / 2);
+                match cache.find(key, SIZE, Need::Now, now) {
+                    Found::Ready(_) if served.len() < 4 => {
+                        cache.on_read(key, half % 2 == 1, now);
+                        served.push((partition, half + 1));
+                        return false;
+                    }
+                    Found::Reserved => {
+                        downloads += 1;
+                        cache.complete(key, Ok(()), SIZE, now);
+                    }
+                    _ => {}
+                }
+                true
+            });
+            let slowest = positions.iter().map(|(_, half)| *half).min().unwrap_or(HALVES);
+            assert!(served.iter().all(|(_, half)| *half <= slowest + 4));
+            positions.extend(served.into_iter().filter(|(_, half)| *half < HALVES));
+            now += Duration::from_millis(pause_ms);
+        }
+        assert_eq!(downloads, partitions * HALVES / 2, "with pauses of {pause_ms} ms");
+    }
 }
 
 #[test]
@@ -75,14 +143,15 @@ proptest! {
 
     #[test]
     fn the_cache_is_bounded_and_never_forgets_a_download(
-        steps in prop::collection::vec((0..3, 0..8_u8, any::<bool>(), 0..1500_u64), 0..100),
+        steps in prop::collection::vec((0..4, 0..8_u8, any::<bool>(), 0..1500_u64), 0..100),
     ) {
         let ((mut cache, mut now), mut downloads) = (cache(&[]), BTreeSet::new());
         for (kind, key, flag, pause_ms) in steps {
             now += Duration::from_millis(pause_ms);
             let size = usize::from(key) * SIZE / 3;
+            let need = if kind == 3 { Need::Urgent } else if flag { Need::Now } else { Need::Soon };
             match kind {
-                0 => match cache.find(key, size, if flag { Need::Now } else { Need::Soon }, now) {
+                0 | 3 => match cache.find(key, size, need, now) {
                     Found::Reserved => prop_assert!(downloads.insert(key)),
                     Found::Ready(Ok(value)) => prop_assert_eq!(value, key),
                     found => prop_assert_eq!(found == Found::Downloading, downloads.contains(&key)),
@@ -96,7 +165,8 @@ proptest! {
         for key in downloads {
             cache.complete(key, Err(()), 0, now);
         }
-        cache.drop_idle(now + UNREAD_PROTECTION + MAX_IDLE);
-        prop_assert_eq!((cache.used_bytes(), cache.unread_bytes, cache.entries.len()), (0, 0, 0));
+        cache.drop_idle(now + PROTECTION + MAX_IDLE);
+        prop_assert_eq!((cache.used_bytes(), cache.unfinished_bytes + cache.urgent_bytes, cache.entries.len()), (0, 0, 0));
+        prop_assert!(cache.queue.is_empty());
     }
 }
