@@ -31,6 +31,10 @@ def test_lint():
     ({"tieredStorage": {"url": "file:///data"}}, "/tieredStorage/url"),
     ({"tieredStorage": {"url": "s3://logs"}}, "needs tieredStorage.secretName"),
     ({"tieredStorage": {"secretName": "keys"}}, "needs tieredStorage.url"),
+    ({"tieredStorage": {"url": "az://logs", "secretName": "keys"}}, "azureAccount"),
+    ({"tieredStorage": {"url": "gs://logs", "secretName": "keys", "instanceCredentials": True}}, "cannot be combined"),
+    ({"serviceAccountName": "a: b"}, "/serviceAccountName"),
+    ({"podLabels": {"app.kubernetes.io/name": "other"}}, "is set by the chart"),
     ({"external": {"type": "Ingress"}}, "/external/type"),
     ({"external": {"host": "$(POD_NAME),X://a"}}, "/external/host"),
     ({"external": {"enabled": True, "type": "LoadBalancer"}}, "needs external.domain"),
@@ -86,6 +90,26 @@ def test_the_keys_of_tiered_storage_come_from_a_secret():
     ]
     # An upgrade with --reuse-values has no defaults for new values.
     assert render({"tieredStorage": None}) == render({})
+
+
+@pytest.mark.parametrize(("tiered", "expected"), [
+    ({"url": "gs://logs", "secretName": "keys"},
+     ["gcs.service.account.key=${directory:/etc/vltava/tiered-storage:serviceAccountKey}"]),
+    ({"url": "az://logs", "azureAccount": "company", "secretName": "keys"},
+     ["azure.account.key=${directory:/etc/vltava/tiered-storage:accountKey}", "azure.account.name=company"]),
+    ({"url": "s3://logs", "instanceCredentials": True}, ["instance.credentials.enable=true"]),
+])
+def test_each_store_gets_its_own_credentials(tiered, expected):
+    lines = render({"tieredStorage": tiered})["ConfigMap/vltava"]["data"]["server.properties"].splitlines()
+    settings = [line.removeprefix("vltava.remote.storage.") for line in lines if line.startswith("vltava.remote.")]
+    assert settings == [*expected, "region=us-east-1", f"url={tiered['url']}"]
+
+
+def test_pods_can_have_a_cloud_identity():
+    template = pod(render({"serviceAccountName": "brokers", "podLabels": {"azure.workload.identity/use": "true"}}))
+    assert template["spec"]["serviceAccountName"] == "brokers"
+    assert template["metadata"]["labels"]["azure.workload.identity/use"] == "true"
+    assert "serviceAccountName" not in pod(render({}))["spec"]
 
 
 def test_only_a_change_that_brokers_read_at_start_restarts_them():

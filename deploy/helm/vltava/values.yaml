@@ -59,15 +59,23 @@ schemaRegistry:
   # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image of 0.1.2 or later.
   enabled: true
 
-# See docs/operate/tiered-storage.md. Needs an image of 0.1.2 or later.
+# See docs/operate/buckets.md. Needs an image of 0.1.2 or later, and one after 0.1.3 for gs:// and az://.
 tieredStorage:
-  # s3://BUCKET/PREFIX. It lets topics set remote.storage.enable=true.
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It lets topics set remote.storage.enable=true.
   url: ""
-  # The URL of an S3 server other than Amazon's.
+  # The URL of a server other than the cloud's public one.
   endpoint: ""
   region: us-east-1
-  # A Secret with accessKeyId and secretAccessKey. New keys need `kubectl rollout restart`.
+  # The storage account of an az:// URL.
+  azureAccount: ""
+  # A Secret with accessKeyId and secretAccessKey (s3), serviceAccountKey (gs) or accountKey (az).
+  # New keys need `kubectl rollout restart`.
   secretName: ""
+  # Uses the cloud identity of serviceAccountName, or of the node, instead of a Secret.
+  instanceCredentials: false
+
+# An existing ServiceAccount for the brokers. They get no token for the Kubernetes API.
+serviceAccountName: ""
 
 resources:
   requests:
@@ -77,6 +85,7 @@ resources:
     memory: 2Gi
 
 podAnnotations: {}
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 # Replaces the default, which prefers a different node for each broker.

@@ -14,12 +14,23 @@
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}
 {{- with .Values.tieredStorage }}
-{{- if and (or .secretName .endpoint) (not .url) }}
+{{- if and (or .secretName .endpoint .azureAccount .instanceCredentials) (not .url) }}
 {{- fail "tiered storage needs tieredStorage.url" }}
 {{- end }}
 {{- $instance := "vltava.remote.storage.instance.credentials.enable" }}
-{{- if and .url (not .secretName) (ne (get ($.Values.config | default dict) $instance | toString) "true") }}
-{{- fail (printf "tieredStorage.url needs tieredStorage.secretName, or %s in config" $instance) }}
+{{- if and .url (not .secretName) (not .instanceCredentials) (ne (get ($.Values.config | default dict) $instance | toString) "true") }}
+{{- fail "tieredStorage.url needs tieredStorage.secretName or tieredStorage.instanceCredentials" }}
+{{- end }}
+{{- if and .secretName .instanceCredentials }}
+{{- fail "tieredStorage.instanceCredentials cannot be combined with tieredStorage.secretName" }}
+{{- end }}
+{{- if ne (hasPrefix "az://" (.url | default "")) (not (empty .azureAccount)) }}
+{{- fail "an az:// URL and tieredStorage.azureAccount need each other" }}
+{{- end }}
+{{- end }}
+{{- range $key, $_ := include "vltava.selector" . | fromYaml }}
+{{- if hasKey ($.Values.podLabels | default dict) $key }}
+{{- fail (printf "podLabels: %s is set by the chart" $key) }}
 {{- end }}
 {{- end }}
 {{- with .Values.external }}

@@ -19,8 +19,14 @@
 metadata:
   labels:
     {{- include "vltava.selector" . | nindent 4 }}
+    {{- with .Values.podLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   annotations: {{ toJson $annotations }}
 spec:
+  {{- with .Values.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
   terminationGracePeriodSeconds: 120
   automountServiceAccountToken: false
   # A Service named kafka would otherwise add KAFKA_* variables, which are broker settings.

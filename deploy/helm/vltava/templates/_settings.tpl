@@ -35,10 +35,22 @@ remote.log.storage.system.enable: true
 vltava.remote.storage.{{ $key }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- with $tiered.azureAccount }}
+vltava.remote.storage.azure.account.name: {{ toJson . }}
+{{- end }}
+{{- if $tiered.instanceCredentials }}
+vltava.remote.storage.instance.credentials.enable: true
+{{- end }}
 {{- end }}
 {{- if $tiered.secretName }}
+{{- if hasPrefix "gs://" ($tiered.url | default "") }}
+vltava.remote.storage.gcs.service.account.key: ${directory:/etc/vltava/tiered-storage:serviceAccountKey}
+{{- else if hasPrefix "az://" ($tiered.url | default "") }}
+vltava.remote.storage.azure.account.key: ${directory:/etc/vltava/tiered-storage:accountKey}
+{{- else }}
 vltava.remote.storage.access.key.id: ${directory:/etc/vltava/tiered-storage:accessKeyId}
 vltava.remote.storage.secret.access.key: ${directory:/etc/vltava/tiered-storage:secretAccessKey}
+{{- end }}
 {{- end }}
 {{- if $tls.secretName }}
 listener.name.controller.ssl.client.auth: required
