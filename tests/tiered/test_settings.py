@@ -27,7 +27,7 @@ def assert_logged(broker, message):
     ({URL: "s3://127.0.0.1:{port}/history"}, f"belongs in {ENDPOINT}"),
     ({URL: "s3://history/a/../b"}, "invalid part"),
     ({URL: "file://history"}, "absolute path"),
-    ({URL: "gs://history"}, "must be s3://"),
+    ({URL: "ftp://history"}, "must be s3://"),
     ({ENDPOINT: "127.0.0.1:{port}"}, f"{ENDPOINT} must be"),
     ({ENDPOINT: "http://127.0.0.1:99999"}, f"{ENDPOINT} must be"),
     ({ENDPOINT: f"http://{KEY_ID}:{SECRET}@127.0.0.1:{{port}}"}, "without keys"),

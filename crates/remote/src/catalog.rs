@@ -28,7 +28,7 @@ pub async fn read<T: DeserializeOwned>(store: &dyn Store, directory: &str) -> Re
 pub async fn prune(store: &dyn Store, directory: &str, objects: &[String]) -> Result<(), StoreError> {
     let mut older = keys(directory, objects);
     match older.pop().filter(|_| !older.is_empty()) {
-        Some(newest) if document::read::<IgnoredAny>(store, &newest).await.is_ok() => store.delete(older).await,
+        Some(newest) if document::read::<IgnoredAny>(store, &newest).await.is_ok() => discard(store, older).await,
         _ => Ok(()),
     }
 }
@@ -54,7 +54,15 @@ async fn replace(
     }
     let mut older = versions(store, directory).await?;
     older.retain(|other| *other < key);
-    store.delete(older).await
+    discard(store, older).await
+}
+
+/// An old version that is locked does no harm. The next sweep tries again.
+pub async fn discard(store: &dyn Store, older: Vec<String>) -> Result<(), StoreError> {
+    match store.delete(older).await {
+        Err(StoreError::Refused(_)) => Ok(()),
+        result => result,
+    }
 }
 
 async fn versions(store: &dyn Store, directory: &str) -> Result<Vec<String>, StoreError> {

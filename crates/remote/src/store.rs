@@ -37,7 +37,7 @@ pub trait Store: Send + Sync {
     /// Some servers still list a directory after its last object was deleted.
     fn list<'a>(&'a self, directory: &'a str) -> Response<'a, Listing>;
 
-    /// A missing object is not an error.
+    /// A missing object is not an error. [`StoreError::Refused`] means that all other objects are deleted.
     fn delete(&self, keys: Vec<String>) -> Response<'_, ()>;
 }
 
@@ -58,6 +58,9 @@ pub enum StoreError {
     /// The message names the cause, and holds no secret.
     #[error("{0}")]
     Failed(String),
+    /// The store works, but a lock or a policy prevents a deletion.
+    #[error("{0}")]
+    Refused(String),
 }
 
 /// Checks the settings and creates the client, without any request. `None` if tiered storage is off.

@@ -1,7 +1,12 @@
 //! Chooses the object store by its URL. No error repeats an invalid setting, because it may hold a secret.
 
+mod azure;
+mod bucket;
 mod directory;
+mod gcs;
+mod proxy;
 mod s3;
+mod settings;
 mod transport;
 
 use std::sync::Arc;
@@ -10,9 +15,9 @@ use std::time::Duration;
 use vltava_config::BrokerConfig;
 
 use super::Store;
+use settings::{Location, URL};
 
-const URL: &str = "vltava.remote.storage.url";
-const FORMS: &str = "s3://BUCKET/PREFIX or file:///PATH";
+const FORMS: &str = "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
 
 /// An object that is read whole counts as corrupt above this size.
 const MAX_OBJECT_BYTES: u64 = 256 << 20;
@@ -21,20 +26,23 @@ const MAX_OBJECT_BYTES: u64 = 256 << 20;
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn connect(config: &BrokerConfig) -> Result<Arc<dyn Store>, String> {
-    let Some(url) = config.values().text(URL) else {
+    let values = config.values();
+    let Some(url) = values.text(URL) else {
         return Err(format!("remote.log.storage.system.enable=true needs {URL}, which is {FORMS}"));
     };
-    match url.split_once("://") {
-        Some(("s3", location)) if location.contains(['@', '?', '#']) => {
-            Err(format!("{URL} must not hold keys or options; they have their own vltava.remote.storage.* settings"))
-        }
-        Some(("s3", location)) => Ok(Arc::new(s3::Bucket::new(location, config)?)),
-        Some(("file", path)) if path.starts_with('/') => {
-            let path = percent_encoding::percent_decode_str(path).decode_utf8();
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    settings::refuse_those_of_other_stores(scheme, values)?;
+    let location = || Location::parse(scheme, rest, values);
+    match scheme {
+        "s3" => Ok(Arc::new(s3::connect(location()?, values)?)),
+        "gs" => Ok(Arc::new(gcs::connect(location()?, values)?)),
+        "az" => Ok(Arc::new(azure::connect(location()?, values)?)),
+        "file" if rest.starts_with('/') => {
+            let path = percent_encoding::percent_decode_str(rest).decode_utf8();
             let path = path.map_err(|_| format!("the path in {URL} is not UTF-8"))?;
             Ok(Arc::new(directory::Directory::new(path.into_owned().into())))
         }
-        Some(("file", _)) => Err(format!("{URL} needs an absolute path, as in file:///mnt/history")),
+        "file" => Err(format!("{URL} needs an absolute path, as in file:///mnt/history")),
         _ => Err(format!("{URL} must be {FORMS}")),
     }
 }
@@ -48,15 +56,4 @@ fn is_identifier(text: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Not tested with a running broker, which would ask the cloud for credentials if this check were missing.
-    #[test]
-    fn a_bucket_without_keys_is_refused() {
-        let settings = [(URL, "s3://history"), ("vltava.remote.storage.endpoint", "http://127.0.0.1:9000")];
-        let properties = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let config = BrokerConfig::from_properties(&properties, "localhost").unwrap().config;
-        assert!(connect(&config).err().unwrap().contains("needs vltava.remote.storage.access.key.id"));
-    }
-}
+mod tests;

@@ -1,7 +1,7 @@
 //! The broker configs of tiered storage (KIP-405).
 
 use crate::configs::define::Importance::{Low, Medium};
-use crate::configs::define::{ConfigDef, boolean, int, long, password, string, unset_string};
+use crate::configs::define::{ConfigDef, boolean, int, list, long, password, string, unset_string};
 
 pub(super) const TABLE: &[ConfigDef] = &[
     boolean("follower.fetch.last.tiered.offset.enable", "false", Medium).honoured().doc(
@@ -55,20 +55,58 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("Whether topics may use tiered storage. Set it on brokers and controllers."),
     password("vltava.remote.storage.access.key.id", Medium).honoured().doc("The access key id for an s3:// URL."),
+    password("vltava.remote.storage.azure.account.key", Medium)
+        .honoured()
+        .doc("The storage account's key for an az:// URL."),
+    unset_string("vltava.remote.storage.azure.account.name", Medium)
+        .honoured()
+        .doc("The storage account for an az:// URL."),
+    password("vltava.remote.storage.azure.sas.token", Medium)
+        .honoured()
+        .doc("A shared access signature for an az:// URL, instead of the account's key."),
+    boolean("vltava.remote.storage.bulk.delete.enable", "true", Low)
+        .honoured()
+        .doc("Whether the S3 server has DeleteObjects. Otherwise each object is deleted by its own request."),
     long("vltava.remote.storage.cache.bytes", "134217728", Medium)
         .at_least(16 << 20)
         .honoured()
         .doc("The memory for downloaded records."),
+    string("vltava.remote.storage.checksum.algorithm", "none", Low)
+        .one_of(&["none", "SHA256", "CRC64NVME"])
+        .honoured()
+        .doc("The checksum that is sent with each upload to S3. Object Lock requires one."),
     unset_string("vltava.remote.storage.endpoint", Medium)
         .honoured()
-        .doc("The URL of an S3 server other than Amazon's."),
+        .doc("The URL of a server other than the cloud's public one."),
+    password("vltava.remote.storage.gcs.service.account.key", Medium)
+        .honoured()
+        .doc("The JSON key of a service account for a gs:// URL."),
     boolean("vltava.remote.storage.instance.credentials.enable", "false", Medium)
         .honoured()
-        .doc("Whether to use the credentials of the machine or pod instead of an access key."),
-    string("vltava.remote.storage.region", "us-east-1", Medium).honoured().doc("The bucket's region."),
+        .doc("Whether to use the credentials of the machine or pod instead of a key."),
+    list("vltava.remote.storage.proxy.excludes", "", Low)
+        .honoured()
+        .doc("The hosts and domains that are reached without the proxy."),
+    password("vltava.remote.storage.proxy.url", Low)
+        .honoured()
+        .doc("The HTTP proxy for the object store: `http://[USER:PASSWORD@]HOST:PORT`."),
+    string("vltava.remote.storage.region", "us-east-1", Medium).honoured().doc("The S3 bucket's region."),
     password("vltava.remote.storage.secret.access.key", Medium)
         .honoured()
         .doc("The secret access key for an s3:// URL."),
+    password("vltava.remote.storage.session.token", Low)
+        .honoured()
+        .doc("The session token of a temporary access key for an s3:// URL."),
+    string("vltava.remote.storage.sse.algorithm", "none", Medium)
+        .one_of(&["none", "AES256", "aws:kms", "aws:kms:dsse"])
+        .honoured()
+        .doc("The server-side encryption that each upload to S3 asks for. With none, the bucket's default applies."),
+    boolean("vltava.remote.storage.sse.bucket.key.enable", "false", Low)
+        .honoured()
+        .doc("Whether uploads with aws:kms ask for an S3 Bucket Key."),
+    unset_string("vltava.remote.storage.sse.kms.key.id", Medium)
+        .honoured()
+        .doc("The id or ARN of the KMS key for uploads to S3."),
     long("vltava.remote.storage.sweep.interval.ms", "21600000", Low)
         .at_least(1)
         .honoured()
@@ -78,7 +116,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("Records are uploaded after this time, even if their segment is not full."),
-    unset_string("vltava.remote.storage.url", Medium)
-        .honoured()
-        .doc("The object store: s3://BUCKET/PREFIX, or file:///PATH of a directory that all brokers share."),
+    unset_string("vltava.remote.storage.url", Medium).honoured().doc(
+        "The object store: s3://, gs:// or az://BUCKET/PREFIX, or file:///PATH of a directory that all brokers share.",
+    ),
 ];

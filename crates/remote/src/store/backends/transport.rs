@@ -13,6 +13,7 @@ use http_body_util::BodyExt;
 use http_body_util::combinators::BoxBody;
 use hyper::body::{Body, Incoming};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::ClientOptions;
@@ -21,7 +22,9 @@ use object_store::client::{
 };
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
+use vltava_config::Values;
 
+use super::proxy::Proxy;
 use super::{MAX_OBJECT_BYTES, STALL_TIMEOUT};
 
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
@@ -38,9 +41,12 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// A connection's buffer stays in the processor's cache until it is copied.
 const BUFFER_BYTES: usize = 128 << 10;
 
+type Pool<C> = Client<HttpsConnector<C>, BoxBody<Bytes, HttpError>>;
+
 #[derive(Clone, Debug)]
 pub struct Transport {
-    client: Client<HttpsConnector<connect::HttpConnector>, BoxBody<Bytes, HttpError>>,
+    direct: Pool<connect::HttpConnector>,
+    tunneled: Option<(Proxy, Pool<Tunnel<connect::HttpConnector>>)>,
     /// What the sockets of all requests in progress may hold.
     buffered_bytes: Arc<AtomicUsize>,
 }
@@ -58,6 +64,8 @@ pub enum Failure {
     Rejected { status: StatusCode, code: Option<String>, region: Option<String> },
     #[error("{0}")]
     Connection(String),
+    #[error("through the proxy: {0}")]
+    Proxy(String),
     #[error("no response for {} s", .0.as_secs())]
     Stalled(Duration),
     #[error("the response is too large")]
@@ -66,7 +74,8 @@ pub enum Failure {
 
 impl Transport {
     /// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`.
-    pub fn new() -> Self {
+    pub fn new(values: Values<'_>) -> Result<Self, String> {
+        let proxy = Proxy::from_settings(values)?;
         let mut authorities = rustls::RootCertStore::empty();
         authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         #[expect(deprecated, reason = "all cryptography on the wire is ring's")]
@@ -79,14 +88,15 @@ impl Transport {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(STALL_TIMEOUT));
-        let https =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
-        let client = Client::builder(TokioExecutor::new())
-            .http1_max_buf_size(BUFFER_BYTES)
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(https);
-        Self { client, buffered_bytes: Arc::default() }
+        let https = || HttpsConnectorBuilder::new().with_tls_config(tls.clone()).https_or_http().enable_http1();
+        let mut pool = Client::builder(TokioExecutor::new());
+        pool.http1_max_buf_size(BUFFER_BYTES).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+        let tunneled = proxy.map(|proxy| {
+            let tunnel = Tunnel::new(proxy.address.clone(), tcp.clone());
+            let tunnel = proxy.authorization.iter().cloned().fold(tunnel, Tunnel::with_auth);
+            (proxy, pool.build(https().wrap_connector(tunnel)))
+        });
+        Ok(Self { direct: pool.build(https().wrap_connector(tcp)), tunneled, buffered_bytes: Arc::default() })
     }
 
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
@@ -131,11 +141,21 @@ impl Transport {
             }
             limit
         };
+        let route = self.tunneled.as_ref().and_then(|(proxy, pool)| Some((proxy.route(&head.uri)?, pool)));
+        let is_tunneled = route.is_some();
+        let response = match route {
+            Some((uri, pool)) => {
+                head.uri = uri;
+                pool.request(http::Request::from_parts(head, body.boxed()))
+            }
+            None => self.direct.request(http::Request::from_parts(head, body.boxed())),
+        };
         tokio::select! {
             biased;
-            response = self.client.request(http::Request::from_parts(head, body.boxed())) => {
-                response.map_err(|error| Failure::connection(&error))
-            }
+            response = response => response.map_err(|error| match Failure::connection(&error) {
+                Failure::Connection(cause) if is_tunneled => Failure::Proxy(cause),
+                failure => failure,
+            }),
             limit = stalled => Err(Failure::Stalled(limit)),
         }
     }
@@ -195,7 +215,7 @@ impl Failure {
     fn is_transient(&self) -> bool {
         match self {
             Self::Rejected { status, .. } => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
-            Self::Connection(_) => true,
+            Self::Connection(_) | Self::Proxy(_) => true,
             Self::Stalled(_) | Self::TooLarge => false,
         }
     }
