@@ -12,6 +12,9 @@ from harness.processes import Cluster
 QUICK = {
     "remote.log.manager.task.interval.ms": "200",
     "vltava.remote.storage.upload.interval.ms": "500",
+    "vltava.remote.storage.sweep.interval.ms": "500",
+    "vltava.remote.storage.deletion.grace.ms": "200",
+    "vltava.remote.storage.merge.interval.ms": "0",
     "log.retention.check.interval.ms": "200",
     "log.segment.delete.delay.ms": "0",
     "offsets.topic.num.partitions": "2",

@@ -7,13 +7,14 @@ import time
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
-from tiering import Topic, alter, metric, offloaded, spawn, vltava, wait_finding, wait_renewed
+from tiering import Topic, alter, metric, offloaded, set_grace, spawn, vltava, wait_finding, wait_renewed
 
 from harness import log_files
 from harness.processes import Cluster, wait_for
 from harness.recovery import offline
 
 MOVED = "no longer needs its former directories"
+STOPPED = "critical: uploads have stopped, because a cluster from the same disks has written to cluster-.*"
 
 
 def directories(store):
@@ -51,12 +52,32 @@ def delete_records(topic, offset):
         deletion.result(60)
 
 
-def test_a_clone_becomes_independent_of_the_running_original(start, store):
+def fork(topic):
+    wait_finding(topic.cluster, STOPPED)
+    vltava(topic.cluster, "store", "fork")
+    return topic
+
+
+def refusal(topic, line):
+    process = spawn(topic.cluster, line)
+    _, messages = process.communicate(timeout=60)
+    assert process.returncode == 1
+    return messages
+
+
+def test_a_clone_stops_until_it_forks_from_the_running_original(start, store):
     original = offloaded(start(store))
     start_clone = back_up(original, start)
     wait_renewed(store)
-    clone = start_clone(store, remote_log_manager_copy_max_bytes_per_second=1)
-    wait_finding(clone.cluster, "warning: history is still in cluster-.* has claimed")
+    uploaded = original.objects(store)
+    clone = start_clone(store)
+    wait_finding(clone.cluster, STOPPED)
+    assert [metric(it.cluster.broker(1), "vltava_remote_second_writer") for it in (original, clone)] == [0, 1]
+    clone.write(10)
+    wait_renewed(store, 5)
+    assert original.objects(store) == uploaded and clone.local_bytes(clone.cluster.broker(1)) > 0
+    alter(clone.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1)
+    wait_finding(fork(clone).cluster, "warning: history is still in cluster-.* has forked")
     assert metric(clone.cluster.broker(1), "vltava_remote_former_directories") == 1
     wait_finding(original.cluster, "warning: no objects are deleted while .*")
     clone.assert_readable()
@@ -82,9 +103,9 @@ def test_a_clone_waits_for_an_original_that_has_not_renewed_its_claim_yet(start,
     clone = start_clone(files, remote_log_manager_task_interval_ms=10_000)
     clone.admin.delete_topics([clone.name])[clone.name].result(60)
     original.cluster.broker(1).resume()
-    wait_logged(clone, "has a newer claim")
+    wait_finding(clone.cluster, STOPPED)
     assert original.objects(files) == uploaded
-    assert "has a newer claim" not in original.cluster.broker(1).log_text()
+    assert metric(original.cluster.broker(1), "vltava_remote_second_writer") == 0
 
 
 def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
@@ -97,7 +118,8 @@ def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
     before = {key: files.get(key) for key in files.objects()}
 
     topic = start_backup(files)
-    wait_logged(topic, MOVED)
+    assert "--discard-uploads" in refusal(topic, "store adopt")
+    wait_logged(fork(topic), MOVED)
     topic.assert_readable()
     vltava(topic.cluster, "topics", "delete", topic.name)
     vltava(topic.cluster, "restore", "--timeout", "60")
@@ -107,7 +129,7 @@ def test_a_cluster_from_a_backup_can_restore_the_later_uploads(start, files):
 
 
 def test_a_recovered_quorum_deletes_no_upload_that_its_log_lacks(start, files):
-    """The surviving log has the newest claim in the store, so only the recovery can make the cluster move."""
+    """The surviving log has the newest claim in the store, so only the recovery can make the cluster stop."""
     topic = offloaded(start(files))
     broker = topic.cluster.broker(1)
     broker.pause()
@@ -124,28 +146,40 @@ def test_a_recovered_quorum_deletes_no_upload_that_its_log_lacks(start, files):
 
     offline(broker, "recover", "--from", str(surviving))
     topic.cluster.start()
-    wait_logged(topic, MOVED)
+    wait_logged(fork(topic), MOVED)
     vltava(topic.cluster, "topics", "delete", topic.name)
     vltava(topic.cluster, "restore", "--timeout", "60")
     topic.assert_readable()
 
 
-def test_an_original_that_loses_the_directory_keeps_its_history(start, files):
-    """The clone deletes the topic while the original is still copying it."""
+def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start, files):
+    """The clone uploads other records at the next offsets, and then deletes the topic."""
     original = offloaded(start(files))
-    alter(original.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1)
     start_clone = back_up(original, start, resumes=False)
     original.cluster.destroy()
-    clone = start_clone(files)
-    wait_logged(clone, "using the object store")
-    original.cluster.start()
-    wait_finding(clone.cluster, "warning: no objects are deleted while .*")
+    clone = start_clone(files, vltava_remote_storage_deletion_grace_ms=3_600_000)
+    clone.write(20)
+    clone.wait_uploaded()
     vltava(clone.cluster, "topics", "delete", clone.name)
+    wait_for("the notice", lambda: any(key.endswith("-0/deletion.json") for key in files.objects()), 60)
+    original.cluster.start()
+    wait_finding(original.cluster, STOPPED)
+    wait_finding(clone.cluster, "warning: no objects are deleted while .*")
+    set_grace(clone.cluster, 0)
     wait_renewed(files, 6)
-    wait_for("the deletion of its document", lambda: sum("/topic-" in key for key in files.objects()) == 1, 60)
-    alter(original.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
-    wait_logged(original, MOVED)
-    wait_for("the sweep", lambda: len({key.split("/")[0] for key in clone.objects(files)}) == 1, 60)
+    original.assert_readable()
+
+    clone.cluster.destroy()
+    assert "--discard-uploads" in refusal(original, "store adopt")
+    set_grace(original.cluster, 3_600_000)
+    vltava(original.cluster, "store", "adopt", "--discard-uploads")
+    wait_finding(original.cluster, "")
+    original.write(1)
+    original.wait_offloaded(0)
+    restored = copy.copy(original)
+    restored.cluster = start(files)
+    vltava(restored.cluster, "restore", "--timeout", "60")
+    restored.assert_readable()
     original.assert_readable()
 
 
@@ -161,15 +195,17 @@ def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, file
     wait_renewed(files)
 
     topic = start_backup(files, remote_log_manager_copy_max_bytes_per_second=1)
+    assert "is missing" in refusal(topic, "store adopt --discard-uploads")
+    fork(topic)
     topic.alter(local_retention_bytes=0)
     time.sleep(1)
     alter(topic.cluster, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1 << 40)
     wait_finding(topic.cluster, "warning: history is still in .*\nwarning: cannot copy events-0 below offset 300: .*")
     topic.wait_offloaded(0)
-    wait_for("the release", lambda: not any("/hold-" in key for key in files.objects()), 60)
     topic.assert_readable(300)
     delete_records(topic, 300)
     wait_finding(topic.cluster, "")
+    wait_for("the release", lambda: not any("/hold-" in key for key in files.objects()), 60)
 
 
 @pytest.mark.long
@@ -177,7 +213,7 @@ def test_a_restore_from_an_unfinished_move_names_the_former_directory(start, fil
     original = offloaded(start(files))
     start_backup, (former,) = back_up(original, start), directories(files)
     wait_renewed(files)
-    start_backup(files, remote_log_manager_copy_max_bytes_per_second=1)
+    fork(start_backup(files, remote_log_manager_copy_max_bytes_per_second=1))
     document = wait_for("the catalog", lambda: [it for it in files.objects() if "/topic-" in it and former not in it])
     _, messages = spawn(start(files), f"restore --dry-run --from {document[0].split('/')[0]}").communicate()
     assert f"--from {former}" in messages
@@ -196,6 +232,7 @@ def test_the_gap_in_a_backup_with_older_metadata_is_named(start, files):
     shutil.rmtree(saved)
     log.rename(saved)
     topic = start_backup(files)
+    vltava(topic.cluster, "store", "fork")
     for _ in range(2):
         wait_finding(topic.cluster, "critical: consumers skip records of events-0: offsets 300-399 are in neither tier")
         topic.write(1)
@@ -214,7 +251,7 @@ def test_a_new_replica_does_not_skip_unmoved_records(start, files):
     for broker in cluster.brokers:
         broker.settings["remote.log.manager.copy.max.bytes.per.second"] = "1"
     cluster.start().wait_in_sync(topic.name)
-    wait_finding(cluster, "warning: history is still in .*")
+    wait_finding(fork(topic).cluster, "warning: history is still in .*")
     follower = cluster.others(cluster.leader(topic.name))[0]
     follower.kill()
     follower.wipe()

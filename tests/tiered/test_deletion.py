@@ -88,7 +88,7 @@ def test_tiering_is_frozen_resumed_disabled_and_enabled_again(start, files):
 
 
 def test_only_the_leftovers_of_failed_uploads_are_swept(start, files):
-    topic = Topic(start(files, vltava_remote_storage_sweep_interval_ms=200))
+    topic = Topic(start(files))
     topic.write(1)
     topic.wait_uploaded()
     (key,) = topic.objects(files, ".log")

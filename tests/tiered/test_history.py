@@ -52,7 +52,7 @@ def killed(server):
 
 @pytest.mark.parametrize(("kills", "outage"), [(2, S3Server.hung), pytest.param(12, killed, marks=pytest.mark.long)])
 def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills, outage):
-    cluster = start(s3, 3, separate_controller=True, vltava_remote_storage_sweep_interval_ms="1000")
+    cluster = start(s3, 3, separate_controller=True)
     topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1)
     topic.written = topic.java("1100")
     assert len(topic.written) == 1100

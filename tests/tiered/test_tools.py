@@ -124,11 +124,10 @@ def test_failing_uploads_and_deletions(topic, files):
     with replaced_by_a_file(next(files.directory.glob("*/topics"))):
         topic.write(1)
         topic.alter(retention_ms=-1)
-        wait_finding(cluster, "warning: uploads fail in events-0: .*\nwarning: a restore would get stale .*")
+        wait_finding(cluster, "warning: uploads fail in events-0: .*\nwarning: obsolete objects are not deleted: .*\n"
+                              "warning: a restore would get stale .*")
         assert metric(broker, "vltava_remote_catalog_failing") == metric(broker, "vltava_remote_store_available") == 1
         assert metric(broker, "vltava_remote_failing_upload_partitions") == 1
-        vltava(cluster, "topics", "delete", "events")
-        wait_finding(cluster, "warning: obsolete objects are not deleted: .*")
         assert metric(broker, "vltava_remote_deletions_failing") == 1
     doctor.wait_cleared(cluster)
 

@@ -62,6 +62,10 @@ def alter(cluster: Cluster, kind: str, name: str, **settings: object) -> None:
     admin.incremental_alter_configs([resource])[resource].result(60)
 
 
+def set_grace(cluster: Cluster, milliseconds: int) -> None:
+    vltava(cluster, "configs", "set", "broker", "default", f"vltava.remote.storage.deletion.grace.ms={milliseconds}")
+
+
 def set_aside(broker: Broker) -> bytes:
     return b"".join(path.read_bytes() for path in broker.data.glob("*-stray/*.log"))
 
@@ -191,7 +195,7 @@ class Topic:
         return sum(file.stat().st_size for file in self.local_files(broker, partition))
 
     def objects(self, store: S3Store | FileStore, suffix: str = "", partition: int | str = r"\d+") -> list[str]:
-        pattern = re.compile(rf"/topics/{self.name}-\d+/{partition}/")
+        pattern = re.compile(rf"/topics/{self.name}-\d+/{partition}/\d")
         return [key for key in store.objects() if pattern.search(key) and key.endswith(suffix)]
 
     def wait_no_orphans(self, store: S3Store | FileStore) -> None:

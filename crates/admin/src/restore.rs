@@ -33,7 +33,12 @@ pub async fn run(
     monitor: &mut dyn Monitor,
 ) -> anyhow::Result<Restored> {
     let mut admin = RestoreAdmin::new(admin);
-    let source = choose_source(admin.sources().await?, from)?;
+    let sources = match options.deleted {
+        Some(deleted) => admin.deleted_sources(deleted.generation).await?,
+        None => admin.sources().await?,
+    };
+    ensure!(options.deleted.is_none() || !sources.is_empty(), "the object store holds no such deleted topic");
+    let source = choose_source(sources, from)?;
     if let Some(unmatched) = pattern.unmatched(source.topics.keys()) {
         bail!("no topic in {} matches {unmatched}; `vltava restore --dry-run` shows all", source.directory);
     }

@@ -20,6 +20,12 @@ pub enum Request {
     Status { topics: Option<BTreeSet<String>> },
     /// Returns a [`restore::Source`] for each other cluster that has topics under the prefix.
     Sources,
+    /// The same for deleted topics, this cluster's too: those of one generation, or the newest of each name.
+    DeletedSources { generation: Option<u64> },
+    /// Leaves the directory `from`, and returns the new one.
+    Fork { from: String },
+    /// Makes the cluster the writer of its directory again, and returns that.
+    Adopt { discards_uploads: bool },
     /// Begins or resumes a topic's restore, and returns a [`restore::Plan`].
     RestoreTopic { from: String, topic: String, generation: u64, options: restore::Options },
     /// Returns the topics' [`restore::Plan`], from an image that has reached the offset.
@@ -40,4 +46,17 @@ pub async fn status(admin: Admin, topics: Option<BTreeSet<String>>) -> Result<Ve
             (_, failure) => channel.back_off(failure.unwrap_or_else(|| ClientError::NoBroker.into())).await?,
         }
     }
+}
+
+/// Gives the cluster a new directory in the object store, and returns it. Needs Alter on the cluster.
+pub async fn fork(admin: Admin) -> Result<String, Failure> {
+    let statuses = status(admin.fork(), Some(BTreeSet::new())).await?;
+    let from = statuses.into_iter().find_map(|status| status.directory);
+    let from = from.ok_or_else(|| Failure::new("no broker reports a directory in the object store"))?;
+    Channel::new(admin, TIERED_STORAGE).call(&Request::Fork { from }).await
+}
+
+/// Takes the cluster's directory back from another cluster, and returns it. Needs Alter on the cluster.
+pub async fn adopt(admin: Admin, discards_uploads: bool) -> Result<String, Failure> {
+    Channel::new(admin, TIERED_STORAGE).call(&Request::Adopt { discards_uploads }).await
 }

@@ -37,8 +37,8 @@ pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0
 /// Level 1 enables mirrors of other clusters.
 pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level: 0, max_level: 1 };
 
-/// Level 1 enables tiered storage (KIP-405).
-pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 1 };
+/// Level 1 enables tiered storage (KIP-405). Level 2 adds merges of remote segments, and the adoption of a directory.
+pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables the schema registry's connections between brokers, and the topic configs that validate schema ids.
 pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 1 };

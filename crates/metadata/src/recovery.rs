@@ -76,7 +76,7 @@ impl Recovery {
                 }
                 MetadataRecord::Partition(partition) => self.require_election(partition, margins)?,
                 // The sweeper would take later uploads for failed ones. With a claim that loses to the stored ones, the
-                // cluster moves to a new directory and deletes nothing in the old one (ADR 19). The newest claim may not
+                // cluster stops as a second writer until the operator forks it (ADR 19). The newest claim may not
                 // have been stored, but its predecessor was.
                 MetadataRecord::Remote(RemoteRecord::Claim { claim, .. }) => {
                     *claim = Claim { sequence: claim.sequence.saturating_sub(1), nonce: self.nonce };

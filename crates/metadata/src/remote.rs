@@ -43,7 +43,7 @@ pub struct RemoteImage {
     pub store_id: Option<StoreId>,
     pub claim: Claim,
     pub holder: Option<Holder>,
-    /// Directories that were lost to another cluster, newest first. They hold the segments that have not moved yet.
+    /// Directories that the cluster has forked from, newest first. They hold the segments that have not moved yet.
     pub former_stores: Vec<StoreId>,
     pub next_generation: Generation,
     /// The topics with `remote.storage.enable=true`.
@@ -134,7 +134,7 @@ pub enum RemoteRecord {
     Store {
         store_id: StoreId,
     },
-    /// Only in snapshots, where a deleted topic leaves no other trace.
+    /// For adoptions, and for snapshots, where a deleted topic leaves no other trace.
     Generations {
         next: Generation,
     },
@@ -172,6 +172,11 @@ pub enum RemoteRecord {
         partition: TopicPartition,
         segment: RemoteSegment,
     },
+    /// Replaces the segments with these offsets. Needs `remote.storage.version` 2.
+    Merge {
+        partition: TopicPartition,
+        segment: RemoteSegment,
+    },
 }
 
 impl RemoteImage {
@@ -186,6 +191,10 @@ impl RemoteImage {
             }
             RemoteRecord::Move { partition, segment } => {
                 Arc::make_mut(self.logs.get_or_default(*partition)).replace_unmoved(*segment);
+            }
+            RemoteRecord::Merge { partition, segment } => {
+                self.segment_count += 1;
+                self.segment_count -= Arc::make_mut(self.logs.get_or_default(*partition)).merge(*segment);
             }
             RemoteRecord::Generations { next } => self.next_generation = *next,
             RemoteRecord::Topic { topic_id, generation: None } => self.remove_topic(*topic_id),
@@ -320,6 +329,23 @@ impl RemoteLog {
         self.segment_from(id.base_offset).is_some_and(|segment| segment.id == id)
     }
 
+    /// Whether `id` has the offsets of several adjacent segments, and the leader epoch of the last one.
+    #[must_use]
+    pub fn can_merge(&self, id: SegmentId) -> bool {
+        let (first, mut next_offset) = (self.index_from(id.base_offset), id.base_offset);
+        for index in first..self.segments.len() {
+            let part = self.segments[index].id;
+            if part.base_offset != next_offset || id.end_offset < part.end_offset {
+                return false;
+            }
+            if part.end_offset == id.end_offset {
+                return first < index && part.leader_epoch == id.leader_epoch;
+            }
+            next_offset = part.end_offset;
+        }
+        false
+    }
+
     #[must_use]
     pub fn epochs(&self) -> &[(LeaderEpoch, Offset)] {
         &self.epochs
@@ -345,6 +371,24 @@ impl RemoteLog {
         let replaced = self.segments.set(self.index_from(copy.id.base_offset), copy);
         self.size_bytes = self.size_bytes - replaced.size_bytes + copy.size_bytes;
         self.unmoved_end = replaced.id.base_offset;
+    }
+
+    /// Returns the number of replaced segments. It works from the end, which most merges are close to.
+    fn merge(&mut self, merged: RemoteSegment) -> usize {
+        let (first, mut later, mut count) = (self.index_from(merged.id.base_offset), vec![], 0);
+        while first < self.segments.len()
+            && let Some(segment) = self.segments.pop_back()
+        {
+            if merged.id.end_offset < segment.id.end_offset {
+                later.push(segment);
+            } else {
+                self.size_bytes -= segment.size_bytes;
+                count += 1;
+            }
+        }
+        self.size_bytes += merged.size_bytes;
+        self.segments.extend([merged].into_iter().chain(later.into_iter().rev()));
+        count
     }
 
     fn append(&mut self, segments: &[RemoteSegment], epochs: &Epochs) {

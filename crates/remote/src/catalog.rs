@@ -7,6 +7,7 @@ pub mod topics;
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use vltava_types::MetadataOffset;
 
 use crate::store::{Store, StoreError};
 use crate::{document, layout};
@@ -31,6 +32,13 @@ pub async fn prune(store: &dyn Store, directory: &str, objects: &[String]) -> Re
         Some(newest) if document::read::<IgnoredAny>(store, &newest).await.is_ok() => store.delete(older).await,
         _ => Ok(()),
     }
+}
+
+/// Deletes the versions that another cluster wrote from later images than `offset`.
+pub async fn delete_above(store: &dyn Store, directory: &str, offset: MetadataOffset) -> Result<(), StoreError> {
+    let mut objects = store.list(directory).await?.objects;
+    objects.retain(|name| Some(offset) < layout::document_offset(name));
+    store.delete(keys(directory, &objects)).await
 }
 
 /// The versions among a directory's objects, oldest first.

@@ -18,11 +18,15 @@ pub async fn segment<'a>(
     let attempt = || async {
         let manifest: Manifest = document::read(store, &keys.manifest).await?;
         let memory = uploader.reserve(manifest.size_bytes()).await;
-        let records = store.get(&keys.records, None).await?;
-        let blocks = verified_blocks(&manifest, records).ok_or_else(|| StoreError::Corrupt(keys.records.clone()))?;
-        Ok((Upload { manifest, blocks }, memory))
+        Ok((records(store, keys, manifest).await?, memory))
     };
     retry_if_corrupt(attempt).await
+}
+
+pub async fn records(store: &dyn Store, keys: &SegmentKeys, manifest: Manifest) -> Result<Upload, StoreError> {
+    let records = store.get(&keys.records, None).await?;
+    let blocks = verified_blocks(&manifest, records).ok_or_else(|| StoreError::Corrupt(keys.records.clone()))?;
+    Ok(Upload { manifest, blocks })
 }
 
 fn verified_blocks(manifest: &Manifest, mut records: Bytes) -> Option<Vec<Bytes>> {

@@ -6,6 +6,8 @@
 //! cluster-<store id>/claims/hold-cluster-<store id>
 //! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json
 //! cluster-<store id>/topics/<topic>-<generation>/topic-<metadata offset>-<time>.json
+//! cluster-<store id>/topics/<topic>-<generation>/deletion.json
+//! cluster-<store id>/topics/<topic>-<generation>/<partition>/deletion.json
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.log
 //! cluster-<store id>/topics/<topic>-<generation>/<partition>/<base offset>.<end offset>-<leader epoch>-<nonce>.json
 //! ```
@@ -18,6 +20,8 @@ use vltava_types::{LeaderEpoch, MetadataOffset, Offset, TimestampMs};
 
 /// A file name has at most 255 bytes. The generation alone identifies a topic's directory.
 pub(crate) const MAX_TOPIC_CHARS: usize = 200;
+
+pub(crate) const NOTICE: &str = "deletion.json";
 
 #[must_use]
 pub fn cluster_directory(store_id: StoreId) -> String {
@@ -52,7 +56,7 @@ pub fn parse_claim(name: &str) -> Option<Claim> {
     (claim_name(claim) == name).then_some(claim)
 }
 
-/// Suspends the deletions in `store_id` while segments move from there to `target`.
+/// Vetoes the deletions in `store_id`. `target` stands for the cluster that lists segments there.
 #[must_use]
 pub fn hold(store_id: StoreId, target: StoreId) -> String {
     format!("{}/hold-{}", claims_directory(store_id), cluster_directory(target))
@@ -84,6 +88,11 @@ pub fn partition_directory(store_id: StoreId, partition: &PartitionName, generat
     format!("{}/{}", topic_directory(store_id, &partition.topic, generation), partition.partition)
 }
 
+/// The deletion notice of a topic's or a partition's directory.
+pub(crate) fn notice(directory: &str) -> String {
+    format!("{directory}/{NOTICE}")
+}
+
 #[must_use]
 pub fn groups_directory(store_id: StoreId) -> String {
     format!("{}/groups", cluster_directory(store_id))
@@ -106,6 +115,11 @@ pub fn is_catalog_document(name: &str) -> bool {
     let numbers = name.strip_prefix("topic-").or_else(|| name.strip_prefix("groups-"));
     let is_number = |digits: &str| digits.len() == 20 && digits.bytes().all(|digit| digit.is_ascii_digit());
     numbers.and_then(|rest| rest.strip_suffix(".json")).is_some_and(|numbers| numbers.split('-').all(is_number))
+}
+
+/// The metadata offset in the name of such a version.
+pub(crate) fn document_offset(name: &str) -> Option<MetadataOffset> {
+    name.split('-').nth(1).filter(|_| is_catalog_document(name))?.parse().ok().map(MetadataOffset)
 }
 
 /// The keys of one segment's objects.

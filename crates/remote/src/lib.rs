@@ -5,8 +5,8 @@
 //! - [`store`] is the object store. [`layout`] names its objects, and [`manifest`] describes a segment.
 //! - `plan` decides what to upload and what retention deletes; `uploader` and `retention` do it on the leaders.
 //! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
-//! - `ownership` checks that the store is this cluster's, and `sweeper` deletes the objects that no image can list.
-//! - `mover` gives a cluster that was started from a backup or a clone its own copies of the segments.
+//! - `merger` joins small segments. `sweeper` deletes the objects that no image can list, after a grace period.
+//! - `ownership` checks that the store is this cluster's, and `mover` copies the segments of a forked cluster.
 //! - `catalog` saves topics' settings and groups' positions, and [`restore`] copies from another cluster's directory.
 
 mod cache;
@@ -16,6 +16,7 @@ mod download;
 pub mod layout;
 mod lookup;
 pub mod manifest;
+mod merger;
 mod mover;
 mod node;
 mod ownership;
@@ -92,6 +93,7 @@ fn run(node: &Arc<Node>, store: Arc<dyn Store>, coordinators: Arc<dyn Coordinato
                 uploader::run(node, &uploader).boxed(),
                 restore::copier::run(node, store, &uploader).boxed(),
                 mover::run(node, store, &uploader).boxed(),
+                merger::run(node, store, &uploader).boxed(),
                 catalog::groups::run(node, store, &*coordinators).boxed(),
                 retention::run(node).boxed(),
                 sweeper::run(node, store).boxed()

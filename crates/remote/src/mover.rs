@@ -1,9 +1,7 @@
-//! Copies the cluster's segments from the directories that it has lost to another cluster (ADR 19).
+//! Copies the cluster's segments from its former directories after a fork (ADR 19).
 //!
 //! Each leader copies its partitions from the end to the start, and records each copy like an upload. The newest segments
 //! are first because local retention waits for them.
-
-mod holds;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +37,7 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
     while images.wait_for(|image| !image.remote.former_stores.is_empty()).await.is_ok() {
         let image = node.image();
         let store_id = image.remote.store_id.expect("a cluster with former directories has a current one");
-        futures::join!(mover.hold(store_id), mover.copy_all(store_id));
+        mover.copy_all(store_id).await;
     }
 }
 

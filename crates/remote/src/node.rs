@@ -42,15 +42,15 @@ pub struct Access {
     pub store_id: StoreId,
     /// Whether it does the jobs that a cluster needs once. It is harmless if two brokers do.
     pub is_on_duty: bool,
-    /// Whether a cluster that has lost the directory has had the time to place its hold.
-    pub is_settled: bool,
-    /// The directory of a cluster that is copying from this one.
+    /// Names a cluster that lists segments of this directory, and vetoes all deletions.
     pub hold: Option<StoreId>,
+    /// How often the directory has been adopted.
+    pub adoptions: u64,
 }
 
 impl Access {
     pub const fn may_delete(&self) -> bool {
-        self.is_settled && self.hold.is_none()
+        self.hold.is_none()
     }
 }
 

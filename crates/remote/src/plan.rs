@@ -1,5 +1,7 @@
 //! Decides what a leader uploads, and what retention deletes from both tiers.
 
+pub mod merges;
+
 use vltava_metadata::configs::{TieringConfig, TopicConfig};
 use vltava_metadata::remote::RemoteLog;
 use vltava_replica::partition::TierPosition;

@@ -23,6 +23,7 @@ use crate::node::Node;
 use crate::ownership::{self, Marker};
 use crate::status::Job;
 use crate::store::{Store, StoreError};
+use crate::sweeper::{self, notice};
 use crate::{Coordinators, RemoteStorage, catalog, document, layout};
 
 const CONCURRENT_REQUESTS: usize = 32;
@@ -35,14 +36,23 @@ pub struct Restorer<'a> {
     own: StoreId,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Live,
+    Deleted(Option<u64>),
+}
+
 impl RemoteStorage {
     /// Fails unless this broker can use the object store.
     pub fn restorer(&self) -> Result<Restorer<'_>, Failure> {
         let running = self.running.as_ref().map_err(Failure::new)?;
         let own = self.node.store_id().ok_or_else(|| {
+            if let Some(problem) = self.node.problems.get(Job::Write) {
+                return Failure::new(problem);
+            }
             let pending = match self.node.image().remote.store_id {
                 Some(_) => {
-                    "this broker waits for a new claim to the object store, for up to 90 s after a start; try again"
+                    "this broker waits for a new claim to the object store, for about 30 s after a start; try again"
                 }
                 None => "this cluster has no directory in the object store yet; it needs remote.storage.version 1",
             };
@@ -54,9 +64,22 @@ impl RemoteStorage {
 
 impl Restorer<'_> {
     pub async fn sources(&self) -> Result<Vec<Source>, Failure> {
+        self.sources_of(Wanted::Live).await
+    }
+
+    /// The deleted topics that are still in the store, this cluster's too: of one generation, or the newest of each name.
+    pub async fn deleted_sources(&self, generation: Option<u64>) -> Result<Vec<Source>, Failure> {
+        self.sources_of(Wanted::Deleted(generation)).await
+    }
+
+    async fn sources_of(&self, wanted: Wanted) -> Result<Vec<Source>, Failure> {
         let mut sources = vec![];
         for store_id in ownership::clusters(self.store).await? {
-            let topics = if store_id == self.own { continue } else { self.topics(store_id).await? };
+            let topics = if store_id == self.own && wanted == Wanted::Live {
+                continue;
+            } else {
+                self.topics(store_id, wanted).await?
+            };
             if !topics.is_empty() {
                 let marker = document::read::<Marker>(self.store, &layout::marker(store_id)).await;
                 let (cluster_id, created_at) = marker.ok().map(|it| (it.cluster_id, it.created_at)).unzip();
@@ -78,10 +101,10 @@ impl Restorer<'_> {
         Ok(plan)
     }
 
-    async fn topics(&self, store_id: StoreId) -> Result<BTreeMap<String, u64>, StoreError> {
+    async fn topics(&self, store_id: StoreId, wanted: Wanted) -> Result<BTreeMap<String, u64>, StoreError> {
         let (parent, mut topics) = (layout::topics_directory(store_id), BTreeMap::new());
         let names = stream::iter(self.store.list(&parent).await?.directories);
-        let mut found = names.map(|name| self.topic(&parent, name)).buffered(CONCURRENT_REQUESTS);
+        let mut found = names.map(|name| self.topic(store_id, name, wanted)).buffered(CONCURRENT_REQUESTS);
         while let Some(topic) = found.next().await {
             if let Some((name, generation)) = topic? {
                 let newest = topics.entry(name).or_default();
@@ -91,12 +114,28 @@ impl Restorer<'_> {
         Ok(topics)
     }
 
-    /// The full name and the generation, if the directory holds a topic.
-    async fn topic(&self, parent: &str, name: String) -> Result<Option<(String, u64)>, StoreError> {
+    /// The full name and the generation, if the directory holds a wanted topic.
+    async fn topic(
+        &self,
+        store_id: StoreId,
+        name: String,
+        wanted: Wanted,
+    ) -> Result<Option<(String, u64)>, StoreError> {
         let (Some(generation), Some((topic, _))) = (layout::parse_topic_directory(&name), name.rsplit_once('-')) else {
             return Ok(None);
         };
-        let directory = format!("{parent}/{name}");
+        let directory = format!("{}/{name}", layout::topics_directory(store_id));
+        let listing = self.store.list(&directory).await?;
+        // The cluster's own notice may not be written yet.
+        let is_deleted = notice::is_among(&listing.objects)
+            || (store_id == self.own && sweeper::has_ended(&self.node.image(), generation));
+        let is_wanted = match wanted {
+            Wanted::Live => !is_deleted,
+            Wanted::Deleted(only) => is_deleted && only.is_none_or(|only| only == generation.0),
+        };
+        if !is_wanted {
+            return Ok(None);
+        }
         if topic.len() == layout::MAX_TOPIC_CHARS {
             match catalog::read::<TopicDocument>(self.store, &directory).await {
                 Ok(Some(document)) => return Ok(Some((document.name, generation.0))),
@@ -105,23 +144,14 @@ impl Restorer<'_> {
                 _ => {}
             }
         }
-        Ok(self.has_objects(&directory).await?.then(|| (topic.to_owned(), generation.0)))
-    }
-
-    /// Some servers, such as SeaweedFS, still list a directory after its objects were deleted.
-    async fn has_objects(&self, topic_directory: &str) -> Result<bool, StoreError> {
-        let mut listing = self.store.list(topic_directory).await?;
-        while listing.objects.is_empty()
-            && let Some(partition) = listing.directories.pop()
-        {
-            listing.objects = self.store.list(&format!("{topic_directory}/{partition}")).await?.objects;
-        }
-        Ok(!listing.objects.is_empty())
+        Ok(catalog::topics::has_objects(self.store, &directory, listing)
+            .await?
+            .then(|| (topic.to_owned(), generation.0)))
     }
 
     fn source(&self, directory: &str) -> Result<StoreId, Failure> {
-        let store_id = layout::parse_cluster_directory(directory).filter(|id| *id != self.own);
-        store_id.ok_or_else(|| Failure::new(format!("{directory:.100} is not another cluster's directory")))
+        let store_id = layout::parse_cluster_directory(directory);
+        store_id.ok_or_else(|| Failure::new(format!("{directory:.100} is not a cluster's directory")))
     }
 
     fn image_from(&self, metadata_offset: i64) -> Result<Arc<ClusterImage>, Failure> {

@@ -72,6 +72,8 @@ impl RemoteStorage {
             catalog_problem: problems.get(Job::Catalog).or_else(|| problems.get(Job::Groups)),
             deletion_problem: problems.get(Job::Sweep),
             claim_problem: problems.get(Job::Claim).or_else(|| problems.get(Job::Hold)),
+            directory: self.node.image().remote.store_id.map(layout::cluster_directory),
+            is_second_writer: problems.get(Job::Write).is_some(),
             former_directories: self
                 .node
                 .image()
@@ -137,7 +139,7 @@ fn partition_status(partition: &Partition, position: &TierPosition, node: &Node)
         remote_segments: remote.segments().len(),
         lag_segments: lagging.len(),
         lag_bytes: lagging.iter().map(|range| range.size_bytes).sum(),
-        upload_problem: problems.get(Job::Upload(partition.id())),
+        upload_problem: problems.get(Job::Upload(partition.id())).or_else(|| problems.get(Job::Merge(partition.id()))),
         read_problem: problems.get(Job::Read(partition.id())),
         move_problem: remote.last_unmoved().and_then(|_| problems.get(Job::Move(partition.id()))),
         gap_problem: gap(node, position)
@@ -160,9 +162,12 @@ pub(crate) enum Job {
     Sweep,
     Claim,
     Hold,
+    /// Fails while the cluster is a second writer.
+    Write,
     Catalog,
     Groups,
     Move(TopicPartition),
+    Merge(TopicPartition),
     Restore(TopicPartition),
     Upload(TopicPartition),
     Read(TopicPartition),
@@ -186,9 +191,9 @@ impl Problems {
     /// Forgets old reads, and the uploads of partitions that have nothing to upload.
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
-            Job::Check | Job::Sweep | Job::Claim | Job::Hold | Job::Catalog | Job::Groups => true,
+            Job::Check | Job::Sweep | Job::Claim | Job::Hold | Job::Write | Job::Catalog | Job::Groups => true,
             Job::Upload(partition) => is_uploading(*partition),
-            Job::Read(_) | Job::Move(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
+            Job::Read(_) | Job::Move(_) | Job::Merge(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });
     }
 

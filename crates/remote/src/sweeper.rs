@@ -1,23 +1,25 @@
-//! Deletes the objects of trimmed segments, deleted topics and failed uploads.
+//! Deletes the objects of trimmed and merged segments, deleted topics and failed uploads, after a grace period (ADR 19).
 //!
-//! An object is deleted only if an image shows that no later image can list it. Generations, leader epochs and the ends of
-//! remote logs only grow, so any image is safe to use, however old, and no grace period is needed. The sweeper keeps no
-//! durable state: it follows the images, and lists the whole store when it starts and after each sweep interval.
+//! An object is obsolete if an image shows that no later image can list it. Generations, leader epochs and the ends of
+//! remote logs only grow, so any image is safe to use, however old. Each sweep lists the topics' directories and keeps a
+//! [`notice`] of what is obsolete. It deletes what has been so for the whole period, unless another cluster has a hold.
+
+pub mod notice;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::remote::{Generation, RemoteLog, SegmentId, StoreId};
+use vltava_metadata::remote::{Generation, RemoteLog, RestoreSource, RestoreState, SegmentId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
 
 use crate::catalog::{self, topics::TopicCatalog};
-use crate::layout::{self, SegmentKeys};
-use crate::node::Node;
+use crate::node::{Access, Node};
 use crate::status::Job;
 use crate::store::{Listing, Store, StoreError};
+use crate::{document, layout};
+use notice::{Notice, TopicNotice};
 
 const CONCURRENT_LISTINGS: usize = 8;
 
@@ -37,152 +39,200 @@ pub fn is_obsolete(image: &ClusterImage, partition: TopicPartition, generation: 
     let is_deposed = image
         .partition(partition.topic_id, partition.partition)
         .is_some_and(|state| id.leader_epoch < state.leader_epoch);
+    // It may be a merge that is about to be recorded, also of segments that this image does not have yet.
+    let is_merge = |log: &RemoteLog| {
+        let begins = log.segment_from(id.base_offset).is_some_and(|first| first.id.base_offset == id.base_offset);
+        log.can_merge(id) || (begins && log.end_offset() < id.end_offset && !is_deposed)
+    };
+    if log.is_some_and(|log| is_merge(log)) && !mutation::is_off("remote-merge-proof") {
+        return false;
+    }
     let is_passed = log.is_some_and(|log| id.base_offset < log.end_offset());
     !log.is_some_and(|log| log.contains(id)) && (is_deposed || is_passed || mutation::is_off("remote-sweep-proof"))
 }
 
+/// Whether the generation's topic was deleted, or is no longer tiered.
+pub fn has_ended(image: &ClusterImage, generation: Generation) -> bool {
+    generation < image.remote.next_generation && image.remote.topics.values().all(|live| *live != generation)
+}
+
 pub async fn run(node: &Node, store: &dyn Store) {
-    // The image that was last swept, and the time of the last full listing.
-    let mut last: Option<(Arc<ClusterImage>, Instant)> = None;
-    let mut topics = TopicCatalog::default();
+    let (mut topics, mut tenure, mut noticed, mut swept_at) = (TopicCatalog::default(), None, None, None);
     loop {
         sleep(node.task_interval()).await;
         let image = node.image();
         let Some(access) = node.access().filter(|it| image.remote.store_id == Some(it.store_id)) else { continue };
-        let interval = node.duration("vltava.remote.storage.sweep.interval.ms");
-        last.take_if(|(before, listed_at)| {
-            before.remote.store_id != image.remote.store_id || interval <= listed_at.elapsed()
-        });
+        let current = Some((access.store_id, access.adoptions));
+        if std::mem::replace(&mut tenure, current) != current {
+            (topics, noticed, swept_at) = (TopicCatalog::default(), None, None);
+        }
         if !access.is_on_duty || mutation::is_off("remote-sweep") {
             node.problems.clear(Job::Sweep);
             node.problems.clear(Job::Catalog);
             topics = TopicCatalog::default();
             continue;
         }
-        let store_id = access.store_id;
-        let sweep = Sweep { node, store, store_id, image };
+        let interval = node.duration("vltava.remote.storage.sweep.interval.ms");
+        let is_due = swept_at.is_none_or(|at: Instant| interval <= at.elapsed());
+        let (sweep, generations) =
+            (Sweep { node, store, access }, (image.remote.next_generation, image.remote.topics.len()));
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
         // deletions, because a full store needs them.
-        let failure = topics.update(node, store, store_id, &sweep.image).await.err();
-        node.problems.report(Job::Catalog, failure.map(|error| format!("cannot save the settings of topics: {error}")));
-        if !access.may_delete() {
-            continue;
+        let mut saved = topics.update(node, store, access.store_id, &image).await;
+        if is_due || noticed != Some(generations) {
+            let result = sweep.notice_ended_topics().await;
+            noticed = result.is_ok().then_some(generations);
+            saved = saved.and(result);
         }
-        let swept = match &last {
-            Some((before, listed_at)) => sweep.changes_since(before).await.map(|()| *listed_at),
-            None => sweep.everything().await.map(|()| Instant::now()),
-        };
-        match swept {
-            Ok(listed_at) => {
-                node.problems.clear(Job::Sweep);
-                last = Some((sweep.image, listed_at));
+        node.problems
+            .report(Job::Catalog, saved.err().map(|error| format!("cannot save the settings of topics: {error}")));
+        if is_due {
+            match sweep.everything().await {
+                Ok(()) => {
+                    node.problems.clear(Job::Sweep);
+                    swept_at = Some(Instant::now());
+                }
+                Err(error) if sweep.access().is_ok() && node.problems.set(Job::Sweep, &error) => {
+                    tracing::warn!(%error, "cannot delete obsolete objects; retrying")
+                }
+                Err(_) => {}
             }
-            Err(_) if !sweep.may_delete() => {}
-            Err(error) if node.problems.set(Job::Sweep, &error) => {
-                tracing::warn!(%error, "cannot delete obsolete objects; retrying")
-            }
-            Err(_) => {}
         }
     }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
-    All,
-    /// The topics that were deleted or are no longer tiered.
-    Ended,
 }
 
 struct Sweep<'a> {
     node: &'a Node,
     store: &'a dyn Store,
-    store_id: StoreId,
-    image: Arc<ClusterImage>,
+    access: Access,
+}
+
+struct TopicDirectory {
+    path: String,
+    generation: Generation,
+    /// `None` if the generation has ended.
+    topic_id: Option<TopicId>,
 }
 
 impl Sweep<'_> {
-    fn may_delete(&self) -> bool {
-        self.node.access().is_some_and(|access| access.store_id == self.store_id && access.may_delete())
-    }
-
     /// A long sweep must notice a hold or a rival.
-    async fn delete(&self, keys: Vec<String>) -> Result<(), StoreError> {
-        if !self.may_delete() {
-            return Err(StoreError::Failed("deletions are suspended".to_owned()));
-        }
-        self.store.delete(keys).await
+    fn access(&self) -> Result<Access, StoreError> {
+        let is_same = |it: &Access| (it.store_id, it.adoptions) == (self.access.store_id, self.access.adoptions);
+        self.node.access().filter(is_same).ok_or_else(|| StoreError::Failed("the claim is not confirmed".to_owned()))
     }
 
-    async fn changes_since(&self, before: &ClusterImage) -> Result<(), StoreError> {
-        let (old, new) = (&before.remote, &self.image.remote);
-        if old.next_generation != new.next_generation || old.topics.len() != new.topics.len() {
-            self.topics(Scope::Ended).await?;
+    /// The time for new notices, and the latest one of those that are due. Read it after the image.
+    fn times(&self) -> Result<(i64, i64), StoreError> {
+        let (access, time) = (self.access()?, self.node.replicas.clock().read());
+        if time.awaits_reading {
+            return Err(StoreError::Failed("no other node's clock has been read yet".to_owned()));
         }
-        let mut keys = vec![];
-        let changed = Vec::from_iter(
-            new.logs.changes_since(&old.logs).filter_map(|it| Some((*it.key, it.after?.start_offset()))),
-        );
-        for (id, start_offset) in changed {
-            let (generation, topic) = (new.topics[&id.topic_id], &self.image.topics[&id.topic_id].name);
-            let directory = format!("{}/{}", layout::topic_directory(self.store_id, topic, generation), id.partition);
-            let known = old
-                .logs
-                .get(&id)
-                .filter(|_| old.topics.get(&id.topic_id) == Some(&generation))
-                .cloned()
-                .unwrap_or_default();
-            let is_trimmed = known.start_offset() < start_offset;
-            if known.end_offset() < start_offset || (is_trimmed && known.last_unmoved().is_some()) {
-                // Segments or their copies may have come and gone between the two images.
-                self.partition(&directory, id, generation).await?;
-            } else {
-                let trimmed = known.segments().take_while(|segment| segment.id.end_offset <= start_offset);
-                keys.extend(trimmed.flat_map(|segment| SegmentKeys::new(&directory, segment.id).for_deletion()));
+        let grace_ms = self.node.number("vltava.remote.storage.deletion.grace.ms") as i64;
+        let due = time.deletion_time.0.saturating_sub(if mutation::is_off("remote-grace") { 0 } else { grace_ms });
+        Ok((time.latest.0, if access.may_delete() { due } else { i64::MIN }))
+    }
+
+    /// Without those of generations that the image does not have yet.
+    async fn topic_directories(&self) -> Result<Vec<TopicDirectory>, StoreError> {
+        let (store_id, parent) = (self.access.store_id, layout::topics_directory(self.access.store_id));
+        let (names, image) = (self.store.list(&parent).await?.directories, self.node.image());
+        // After an adoption, a topic of the other cluster may have the generation of one of these.
+        let live =
+            BTreeMap::from_iter(
+                image.remote.topics.iter().map(|(id, generation)| {
+                    (layout::topic_directory(store_id, &image.topics[id].name, *generation), *id)
+                }),
+            );
+        let directories = names.iter().filter_map(|name| {
+            let generation = layout::parse_topic_directory(name).filter(|it| *it < image.remote.next_generation)?;
+            let path = format!("{parent}/{name}");
+            Some(TopicDirectory { topic_id: live.get(&path).copied(), path, generation })
+        });
+        Ok(directories.collect())
+    }
+
+    /// This does not wait for a sweep, because a restore brings back every topic without a notice.
+    async fn notice_ended_topics(&self) -> Result<(), StoreError> {
+        for TopicDirectory { path, topic_id, .. } in self.topic_directories().await? {
+            let listing = if topic_id.is_none() { self.store.list(&path).await? } else { continue };
+            if self.topic_notice(&path, &listing).await?.is_none()
+                && catalog::topics::has_objects(self.store, &path, listing).await?
+            {
+                let notice = TopicNotice { adoptions: self.access.adoptions, since: self.times()?.0 };
+                document::write(self.store, &layout::notice(&path), &notice).await?;
             }
         }
-        self.delete(keys).await
+        Ok(())
+    }
+
+    async fn topic_notice(&self, path: &str, listing: &Listing) -> Result<Option<TopicNotice>, StoreError> {
+        let notice = notice::read::<TopicNotice>(self.store, path, &listing.objects).await?;
+        Ok(notice.filter(|notice| notice.adoptions == self.access.adoptions))
     }
 
     async fn everything(&self) -> Result<(), StoreError> {
-        self.topics(Scope::All).await?;
-        let parent = layout::groups_directory(self.store_id);
-        for name in self.store.list(&parent).await?.directories {
-            let directory = format!("{parent}/{name}");
-            catalog::prune(self.store, &directory, &self.store.list(&directory).await?.objects).await?;
-        }
-        Ok(())
-    }
-
-    async fn topics(&self, scope: Scope) -> Result<(), StoreError> {
-        let live: BTreeMap<Generation, TopicId> =
-            self.image.remote.topics.iter().map(|(id, generation)| (*generation, *id)).collect();
-        let parent = layout::topics_directory(self.store_id);
-        for name in self.store.list(&parent).await?.directories {
-            if let Some(generation) = layout::parse_topic_directory(&name)
-                && (scope == Scope::All || !live.contains_key(&generation))
-            {
-                let topic_id = live.get(&generation).copied().unwrap_or(TopicId::ZERO);
-                self.topic(&format!("{parent}/{name}"), topic_id, generation).await?;
+        // A full store refuses new notices, and needs the deletions in the later directories.
+        let mut written = Ok(());
+        for TopicDirectory { path, generation, topic_id } in self.topic_directories().await? {
+            let listing = self.store.list(&path).await?;
+            match topic_id {
+                Some(topic_id) => written = written.and(self.live_topic(&path, listing, topic_id, generation).await?),
+                None => self.ended_topic(&path, listing, generation).await?,
             }
         }
+        let parent = layout::groups_directory(self.access.store_id);
+        for name in self.store.list(&parent).await?.directories {
+            let directory = format!("{parent}/{name}");
+            self.access()?;
+            catalog::prune(self.store, &directory, &self.store.list(&directory).await?.objects).await?;
+        }
+        written
+    }
+
+    async fn ended_topic(&self, path: &str, listing: Listing, generation: Generation) -> Result<(), StoreError> {
+        let Some(TopicNotice { since, .. }) = self.topic_notice(path, &listing).await? else { return Ok(()) };
+        let source = RestoreSource { store_id: self.access.store_id, generation };
+        let is_due = || {
+            let is_restoring = (self.node.image().remote.restores.values())
+                .any(|restore| restore.source == source && !matches!(restore.state, RestoreState::Finished { .. }));
+            Ok::<_, StoreError>(since <= self.times()?.1 && !is_restoring)
+        };
+        for partition in partitions(&listing) {
+            if !is_due()? {
+                return Ok(());
+            }
+            let directory = format!("{path}/{partition}");
+            let mut names = self.store.list(&directory).await?.objects;
+            names.retain(|name| layout::parse_segment_object(name).is_some() || name == layout::NOTICE);
+            self.delete(&directory, &names).await?;
+        }
+        if is_due()? {
+            // The notice is last, or a restore would take the rest for a damaged topic.
+            self.store.delete(catalog::keys(path, &listing.objects)).await?;
+            self.store.delete(vec![layout::notice(path)]).await?;
+        }
         Ok(())
     }
 
-    /// `topic_id` is zero if no topic has the generation.
-    async fn topic(&self, directory: &str, topic_id: TopicId, generation: Generation) -> Result<(), StoreError> {
-        let Listing { objects, directories: names } = self.store.list(directory).await?;
-        if topic_id.is_zero() && generation < self.image.remote.next_generation {
-            self.delete(catalog::keys(directory, &objects)).await?;
-        } else {
-            catalog::prune(self.store, directory, &objects).await?;
+    /// The inner result is that of writing the notices.
+    async fn live_topic(
+        &self,
+        path: &str,
+        listing: Listing,
+        topic_id: TopicId,
+        generation: Generation,
+    ) -> Result<Result<(), StoreError>, StoreError> {
+        self.access()?;
+        if notice::is_among(&listing.objects) {
+            // A clone deleted the topic before this cluster adopted the directory.
+            self.store.delete(vec![layout::notice(path)]).await?;
         }
-        let indexes = Vec::from_iter(names.iter().filter_map(|name| name.parse().ok().map(PartitionIndex)));
-        let swept =
-            stream::iter(indexes).map(Ok).try_for_each_concurrent(CONCURRENT_LISTINGS, |partition| async move {
-                self.partition(&format!("{directory}/{partition}"), TopicPartition { topic_id, partition }, generation)
-                    .await
-            });
-        swept.await
+        catalog::prune(self.store, path, &listing.objects).await?;
+        let swept = stream::iter(partitions(&listing)).map(|partition| async move {
+            self.partition(&format!("{path}/{partition}"), TopicPartition { topic_id, partition }, generation).await
+        });
+        let written: Vec<_> = swept.buffer_unordered(CONCURRENT_LISTINGS).try_collect().await?;
+        Ok(written.into_iter().collect())
     }
 
     async fn partition(
@@ -190,14 +240,38 @@ impl Sweep<'_> {
         directory: &str,
         partition: TopicPartition,
         generation: Generation,
-    ) -> Result<(), StoreError> {
-        let mut names = self.store.list(directory).await?.objects;
-        names.retain(|name| {
-            layout::parse_segment_object(name).is_some_and(|id| is_obsolete(&self.image, partition, generation, id))
+    ) -> Result<Result<(), StoreError>, StoreError> {
+        let objects = self.store.list(directory).await?.objects;
+        let before: Notice = notice::read(self.store, directory, &objects).await?.unwrap_or_default();
+        let (image, (now, due)) = (self.node.image(), self.times()?);
+        if image.remote.topics.get(&partition.topic_id) != Some(&generation) {
+            return Ok(Ok(()));
+        }
+        let log = image.remote.logs.get(&partition).cloned().unwrap_or_default();
+        let unlisted = objects.iter().filter_map(|name| {
+            let id = layout::parse_segment_object(name).filter(|id| !log.contains(*id))?;
+            Some((name.clone(), is_obsolete(&image, partition, generation, id)))
         });
-        let keys = names.iter().map(|name| format!("{directory}/{name}")).collect();
-        self.delete(keys).await
+        let mut next = before.review(unlisted, self.access.adoptions, now);
+        let mut names = next.take_due(due);
+        names.extend((next.since.is_empty() && notice::is_among(&objects)).then(|| layout::NOTICE.to_owned()));
+        self.delete(directory, &names).await?;
+        if next.since.is_empty() || next == before {
+            return Ok(Ok(()));
+        }
+        Ok(document::write(self.store, &layout::notice(directory), &next).await)
     }
+
+    async fn delete(&self, directory: &str, names: &[String]) -> Result<(), StoreError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.store.delete(names.iter().map(|name| format!("{directory}/{name}")).collect()).await
+    }
+}
+
+fn partitions(listing: &Listing) -> Vec<PartitionIndex> {
+    listing.directories.iter().filter_map(|name| name.parse().ok().map(PartitionIndex)).collect()
 }
 
 #[cfg(test)]

@@ -29,13 +29,13 @@ use crate::manifest::Manifest;
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
-use crate::{catalog, document, plan, sweeper};
+use crate::{catalog, document, plan};
 
 /// A larger local segment becomes several remote ones. Each is a single PUT, so no multipart upload can be abandoned.
-const MAX_SEGMENT_BYTES: u32 = if cfg!(vltava_sim) { 2 << 10 } else { 64 << 20 };
+pub const MAX_SEGMENT_BYTES: u32 = if cfg!(vltava_sim) { 2 << 10 } else { 64 << 20 };
 
 /// A larger batch is a block of its own.
-const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 2 << 20 };
+pub const BLOCK_BYTES: usize = if cfg!(vltava_sim) { 512 } else { 2 << 20 };
 
 /// The memory of all uploads in progress.
 const MAX_BUFFERED_BYTES: u32 = 2 * MAX_SEGMENT_BYTES;
@@ -195,13 +195,7 @@ impl<'a> Uploader<'a> {
                 Err(_) => sleep(CONTROLLER_RETRY_PAUSE).await,
             }
         };
-        // An earlier attempt may have been recorded, so only an image can tell.
-        let image = self.node.image();
-        if image.remote.store_id == Some(store_id)
-            && sweeper::is_obsolete(&image, leader.partition, leader.generation, id)
-        {
-            self.discard(keys).await;
-        }
+        // An earlier attempt may have been recorded, so the objects are left to the sweeper.
         match error.code {
             ErrorCode::NotLeaderOrFollower | ErrorCode::InvalidUpdateVersion => Ok(false),
             _ => Err(error.message),

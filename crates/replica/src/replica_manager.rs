@@ -270,6 +270,11 @@ impl ReplicaManager {
         self.context.is_store_claimed.store(true, Ordering::Release);
     }
 
+    /// Keeps uploaded records on disk again, because another cluster may delete their objects.
+    pub fn on_store_lost(&self) {
+        self.context.is_store_claimed.store(false, Ordering::Release);
+    }
+
     /// The partition, if this broker hosts it.
     #[must_use]
     pub fn partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {

@@ -215,6 +215,18 @@ tests:
             exp_annotations:
               summary: "a cannot renew the claim to the object store; see vltava doctor"
 
+  - name: a second writer is reported at once
+    interval: 1m
+    input_series:
+      - series: vltava_remote_second_writer{instance="a"}
+        values: "1"
+    alert_rule_test:
+      - alertname: RemoteSecondWriter
+        eval_time: 0m
+        exp_alerts:
+          - exp_annotations:
+              summary: "Uploads have stopped, because a cluster from the same disks uses the object store; see vltava doctor"
+
   - name: history in another cluster's directory is reported until it is copied
     interval: 1m
     input_series:
@@ -225,7 +237,7 @@ tests:
         eval_time: 0m
         exp_alerts:
           - exp_annotations:
-              summary: "Tiered history is in a directory that another cluster has claimed; see vltava doctor"
+              summary: "Tiered history is in a directory that the cluster has forked from; see vltava doctor"
       - alertname: RemoteHistoryShared
         eval_time: 1m
 

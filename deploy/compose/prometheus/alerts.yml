@@ -174,10 +174,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot renew the claim to the object store; see vltava doctor"
 
+      - alert: RemoteSecondWriter
+        expr: max without (instance, pod) (vltava_remote_second_writer) > 0
+        annotations:
+          summary: "Uploads have stopped, because a cluster from the same disks uses the object store; see vltava doctor"
+
       - alert: RemoteHistoryShared
         expr: max without (instance, pod) (vltava_remote_former_directories) > 0
         annotations:
-          summary: "Tiered history is in a directory that another cluster has claimed; see vltava doctor"
+          summary: "Tiered history is in a directory that the cluster has forked from; see vltava doctor"
 
       - alert: RemoteSegmentsNearLimit
         expr: max without (instance, pod) (vltava_remote_cluster_segments / vltava_remote_cluster_segments_limit) > 0.75

@@ -28,6 +28,14 @@ pub struct Options {
     pub configs: BTreeMap<String, String>,
     pub skips_damaged: bool,
     pub is_dry_run: bool,
+    /// Chooses deleted topics instead of the others, of one generation or the newest. Brokers do not need it.
+    #[serde(skip)]
+    pub deleted: Option<Deleted>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Deleted {
+    pub generation: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -80,6 +88,10 @@ impl RestoreAdmin {
 
     pub async fn sources(&mut self) -> Result<Vec<Source>, Failure> {
         self.channel.call(&Request::Sources).await
+    }
+
+    pub async fn deleted_sources(&mut self, generation: Option<u64>) -> Result<Vec<Source>, Failure> {
+        self.channel.call(&Request::DeletedSources { generation }).await
     }
 
     /// `topic` must be one of the source's.

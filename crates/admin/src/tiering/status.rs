@@ -16,9 +16,13 @@ pub struct Status {
     pub deletion_problem: Option<String>,
     /// Why the cluster's claim to its directory could not be replaced.
     pub claim_problem: Option<String>,
+    /// The cluster's directory in the store.
+    pub directory: Option<String>,
+    /// Whether the cluster has stopped writing, because another one from the same disks writes to that directory.
+    pub is_second_writer: bool,
     /// Another cluster's directories, from which this one still has to copy segments.
     pub former_directories: Vec<String>,
-    /// The object with which a backup or clone suspends this cluster's deletions.
+    /// The object with which a backup or clone vetoes this cluster's deletions.
     pub hold: Option<String>,
     pub cached_bytes: usize,
     /// The tiered partitions that this broker leads.

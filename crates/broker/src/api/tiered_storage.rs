@@ -1,7 +1,7 @@
 //! The requests about tiered storage, which arrive in a tagged field of IncrementalAlterConfigs.
 //!
 //! The status needs DescribeConfigs on the cluster. A restore needs Alter on the cluster, because it creates topics and
-//! offsets from any directory that the brokers can read.
+//! offsets from any directory that the brokers can read. So do a fork and an adoption.
 
 use vltava_acl::{Operation, Resource};
 use vltava_admin::tiering::{Failure, Request, TIERED_STORAGE};
@@ -29,6 +29,19 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
     Ok(match TIERED_STORAGE.decode(fields)? {
         Request::Status { topics } => TIERED_STORAGE.encode(&Ok::<_, Failure>(remote.describe(topics).await)),
         Request::Sources => TIERED_STORAGE.encode(&restorer()?.sources().await),
+        Request::DeletedSources { generation } => TIERED_STORAGE.encode(&restorer()?.deleted_sources(generation).await),
+        Request::Fork { from } => {
+            authorize(context, Operation::Alter)?;
+            let result = remote.fork(&from).await;
+            audit_result(context, format!("fork from {from:.100} in the object store"), &result);
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::Adopt { discards_uploads } => {
+            authorize(context, Operation::Alter)?;
+            let result = remote.adopt(discards_uploads).await;
+            audit_result(context, "adopt the directory in the object store".to_owned(), &result);
+            TIERED_STORAGE.encode(&result)
+        }
         Request::Progress { topics, metadata_offset } => {
             TIERED_STORAGE.encode(&restorer()?.progress(&topics, metadata_offset))
         }

@@ -24,6 +24,7 @@ pub mod republish;
 mod restore;
 mod schemas;
 mod stall;
+mod store;
 mod streams;
 mod topics;
 mod transactions;
@@ -81,6 +82,9 @@ pub enum Command {
     Mirror(mirror::Command),
     /// Bring another cluster's tiered topics and their groups' positions back from the object store.
     Restore(restore::Arguments),
+    /// Let a backup or clone write to the object store again: in a new directory, or in the original's.
+    #[command(subcommand)]
+    Store(store::Command),
     /// Move partitions to other brokers.
     #[command(subcommand)]
     Reassign(partitions::ReassignCommand),
@@ -125,6 +129,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Quotas(command) => quotas::run(command, console).await,
         Command::Mirror(command) => mirror::run(command, console).await,
         Command::Restore(arguments) => restore::run(arguments, console).await,
+        Command::Store(command) => store::run(command, console).await,
         Command::Reassign(command) => partitions::reassign(command, console).await,
         Command::Elect(arguments) => partitions::elect(arguments, console).await,
         Command::Features(arguments) => features::run(arguments, console).await,

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use vltava_admin::mirrors::TopicPattern;
 use vltava_admin::restore::{self, time};
-use vltava_admin::tiering::restore::{Options, PartitionReport, State};
+use vltava_admin::tiering::restore::{Deleted, Options, PartitionReport, State};
 
 use super::report::Report;
 use super::{Common, Outcome, pair};
@@ -19,6 +19,9 @@ pub struct Arguments {
     /// The old cluster's id or directory, if the object store holds several.
     #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
     from: Option<String>,
+    /// Restore deleted topics that are within their grace period, also this cluster's [default: the newest of each name].
+    #[arg(long, value_name = "GENERATION", require_equals = true)]
+    deleted: Option<Option<u64>>,
     /// The number of replicas [default: as in the old cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -36,12 +39,13 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { topics, from, replication_factor, config, skip_damaged, dry_run, common } = arguments;
+    let Arguments { topics, from, deleted, replication_factor, config, skip_damaged, dry_run, common } = arguments;
     let options = Options {
         replication_factor,
         configs: config.into_iter().collect(),
         skips_damaged: skip_damaged,
         is_dry_run: dry_run,
+        deleted: deleted.map(|generation| Deleted { generation }),
     };
     let (pattern, admin) = (TopicPattern::new(&topics)?, common.admin(console).await?);
     let mut monitor = ConsoleMonitor(Progress::new("offsets restored", 0), console);

@@ -16,6 +16,7 @@ wire_enum! {
         6 => Claim { claim, holder, former_stores },
         7 => Unmoved { partition, end_offset },
         8 => Move { partition, segment },
+        9 => Merge { partition, segment },
     }
 }
 wire_struct! { Claim { sequence, nonce } }
@@ -34,6 +35,8 @@ wire_enum! {
         6 => EndMove { store_id },
         7 => Move { leader, store_id, segment },
         8 => CheckApplied { partition, offset },
+        9 => Merge { leader, store_id, segment },
+        10 => AdoptStore { store_id, claim, holder, next_generation },
     }
 }
 wire_struct! { RemoteLeader { partition, generation, leader_epoch } }

@@ -25,6 +25,10 @@ pub const MAX_REMOTE_SEGMENTS: usize = 8_000_000;
 pub enum RemoteChange {
     /// Records the next claim. A cluster with segments can claim another directory only if it `moves_segments` there.
     ClaimStore { store_id: StoreId, claim: Claim, holder: Holder, moves_segments: bool },
+    /// Records a claim that outranks another cluster's, and skips that cluster's generations.
+    AdoptStore { store_id: StoreId, claim: Claim, holder: Holder, next_generation: Generation },
+    /// Replaces adjacent segments with a verified one that has their records.
+    Merge { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment },
     /// Records a verified copy of the partition's last unmoved segment.
     Move { leader: RemoteLeader, store_id: StoreId, segment: RemoteSegment },
     /// Forgets the former directories, because every segment is in this one.
@@ -93,10 +97,41 @@ fn decide(
             }
             RemoteRecord::Claim { claim, holder: Some(holder), former_stores }
         }
-        RemoteChange::Move { store_id, .. } | RemoteChange::EndMove { store_id }
+        RemoteChange::AdoptStore { .. } | RemoteChange::Merge { .. }
+            if REMOTE_STORAGE_VERSION.level(&draft.image) < 2 =>
+        {
+            return Err(error(
+                ErrorCode::InvalidConfig,
+                "This needs remote.storage.version 2. Run `vltava features upgrade`.",
+            ));
+        }
+        RemoteChange::Move { store_id, .. }
+        | RemoteChange::EndMove { store_id }
+        | RemoteChange::AdoptStore { store_id, .. }
+        | RemoteChange::Merge { store_id, .. }
             if remote.store_id != Some(store_id) =>
         {
             return conflict("The cluster has another directory in the object store.");
+        }
+        RemoteChange::AdoptStore { claim, .. } if claim == remote.claim => return Ok(()),
+        RemoteChange::AdoptStore { claim, .. } if claim.sequence <= remote.claim.sequence => {
+            return conflict("The cluster has a newer claim to the object store.");
+        }
+        RemoteChange::AdoptStore { claim, holder, next_generation, .. } => {
+            let (next, former_stores) = (next_generation.max(remote.next_generation), remote.former_stores.clone());
+            draft.push(MetadataRecord::Remote(RemoteRecord::Generations { next }));
+            RemoteRecord::Claim { claim, holder: Some(holder), former_stores }
+        }
+        RemoteChange::Merge { leader, segment, .. } => {
+            check_leader(&draft.image, leader)?;
+            let log = remote.logs.get(&leader.partition).cloned().unwrap_or_default();
+            if log.contains(segment.id) {
+                return Ok(());
+            }
+            if log.last_unmoved().is_some() || !log.can_merge(segment.id) {
+                return conflict("The remote log does not have the merged segments.");
+            }
+            RemoteRecord::Merge { partition: leader.partition, segment }
         }
         RemoteChange::Move { leader, segment, .. } => {
             check_leader(&draft.image, leader)?;

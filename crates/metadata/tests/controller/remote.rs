@@ -149,6 +149,30 @@ fn a_directory_with_segments_is_remembered_until_they_have_moved() {
 }
 
 #[test]
+fn a_merge_replaces_whole_adjacent_segments_of_the_current_leader() {
+    let mut world = world();
+    let leader = leader(&world);
+    let merge = |base, end| {
+        let RemoteChange::Move { segment, .. } = moved(leader, STORE, base, end) else { unreachable!() };
+        RemoteChange::Merge { leader, store_id: STORE, segment }
+    };
+    for (base, end) in [(0, 5), (5, 10), (10, 20), (20, 30), (31, 40)] {
+        assert_eq!(change(&mut world, append(leader, base, end)), Ok(()));
+    }
+    for (base, end) in [(5, 10), (4, 20), (5, 19), (20, 40), (31, 50)] {
+        assert_eq!(change(&mut world, merge(base, end)), Err(InvalidUpdateVersion));
+    }
+    assert_eq!([merge(5, 20), merge(5, 20)].map(|it| change(&mut world, it)), [Ok(()); 2]);
+    let log = &world.image.remote.logs[&leader.partition];
+    assert_eq!(Vec::from_iter(log.segments().map(|it| it.id.end_offset.0)), [5, 20, 30, 40]);
+    assert_eq!((log.size_bytes(), world.image.remote.segment_count), (37, 4));
+    run(&mut world, ELECT);
+    assert_eq!(change(&mut world, merge(0, 20)), Err(NotLeaderOrFollower));
+    world.commit(&[MetadataRecord::FeatureLevel { name: "remote.storage.version".to_owned(), level: 1 }]);
+    assert_eq!(change(&mut world, merge(0, 20)), Err(InvalidConfig));
+}
+
+#[test]
 fn tiered_storage_needs_its_setting_and_its_feature_level() {
     let mut plain = World::new(ControllerConfig::default());
     run(&mut plain, ["up 1", CREATE]);

@@ -69,8 +69,9 @@ pub async fn run(node: &Node, store: &dyn Store, coordinators: &dyn Coordinators
             continue;
         }
         time = clock::now().max(TimestampMs(time.0 + 1));
+        let adoptions = node.access().map(|access| access.adoptions);
         let led = topic.indexed_partitions().filter(|(_, state)| state.leader == Some(node.config.node_id));
-        let keys = Vec::from_iter(led.map(|(partition, state)| (store_id, partition, state.leader_epoch)));
+        let keys = Vec::from_iter(led.map(|(partition, state)| ((store_id, adoptions), partition, state.leader_epoch)));
         let (before, mut failure) = (std::mem::take(&mut saved), None);
         for key @ (_, partition, _) in keys {
             let Ok(groups) = coordinators.groups(partition).await else { continue };

@@ -12,7 +12,7 @@ use vltava_types::{TimestampMs, TopicId, TopicPartition};
 
 use crate::layout;
 use crate::node::Node;
-use crate::store::{Store, StoreError};
+use crate::store::{Listing, Store, StoreError};
 
 /// With other defaults for these, a new cluster would delete restored records.
 const RETENTION_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
@@ -69,13 +69,6 @@ impl TopicCatalog {
         while let Some((generation, document)) = writes.next().await.transpose()? {
             self.0.insert((store_id, generation), (document, Instant::now()));
         }
-        before.retain(|(of, _), _| *of == store_id);
-        // A hold may keep the segments of a deleted topic, which a restore must not bring back.
-        for ((_, generation), (ended, _)) in before {
-            store
-                .delete(super::versions(store, &layout::topic_directory(store_id, &ended.name, generation)).await?)
-                .await?;
-        }
         Ok(())
     }
 }
@@ -101,6 +94,16 @@ pub async fn announce(node: &Node, store: &dyn Store, store_id: StoreId, id: Top
         Err(StoreError::NotFound(_)) if !super::versions(store, &directory).await?.is_empty() => Ok(()),
         written => written,
     }
+}
+
+/// Some servers, such as SeaweedFS, still list a directory after its objects were deleted.
+pub async fn has_objects(store: &dyn Store, directory: &str, mut listing: Listing) -> Result<bool, StoreError> {
+    while listing.objects.is_empty()
+        && let Some(partition) = listing.directories.pop()
+    {
+        listing.objects = store.list(&format!("{directory}/{partition}")).await?.objects;
+    }
+    Ok(!listing.objects.is_empty())
 }
 
 /// The cluster's values of [`RETENTION_CONFIGS`].

@@ -1,20 +1,15 @@
-//! Decides which of the clusters that were started from the same disks keeps their directory (ADR 19).
+//! Decides which of the clusters that were started from the same disks writes to their directory.
 //!
 //! A cluster records a claim in its metadata, writes it to the store, and lists the claims. It records the next one only if
 //! the listing has no rival. Of two clusters that write different claims of one sequence number, at least one sees the
 //! other's, so at most one continues. No conditional write is needed.
 
-use std::time::Duration;
-
-use tokio::time::Instant;
-use vltava_metadata::remote::{Claim, Holder};
+use vltava_host::random;
+use vltava_metadata::remote::Claim;
 use vltava_types::mutation;
 
-/// After this many intervals, another running broker replaces the holder.
-const TAKEOVER_INTERVALS: u32 = 2;
-
-/// A starting broker waits this many for a running cluster to renew first, and again for the loser's hold.
-const STARTING_INTERVALS: u32 = 3;
+/// The sequence numbers above these bits count the adoptions.
+const RENEWAL_BITS: u32 = 32;
 
 /// What a listing says about a cluster's newest claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +22,7 @@ pub enum Standing {
 }
 
 pub fn standing(own: Claim, stored: &[Claim]) -> Standing {
-    let is_rival = |other: &Claim| *other != own && own.sequence <= other.sequence;
-    if stored.iter().any(is_rival) {
+    if stored.iter().any(|other| *other != own && own.sequence <= other.sequence) {
         if mutation::is_off("remote-claim") { Standing::Held } else { Standing::Lost }
     } else if stored.contains(&own) {
         Standing::Held
@@ -44,83 +38,41 @@ pub fn superseded(held: Claim, stored: &[Claim]) -> impl Iterator<Item = Claim> 
     stored.iter().copied().filter(move |other| other.sequence < held.sequence.saturating_sub(1))
 }
 
-/// When one broker acts on its cluster's claim.
-pub struct Schedule {
-    /// This broker as a holder.
-    own: Holder,
-    /// The claim when this process started. Another cluster may have it too.
-    initial: Observation,
-    newest: Observation,
-    no_renewal_before: Instant,
+pub const fn adoptions(claim: Claim) -> u64 {
+    claim.sequence >> RENEWAL_BITS
 }
 
-#[derive(Clone, Copy)]
-pub struct Observation {
-    pub claim: Claim,
-    pub holder: Option<Holder>,
-    pub at: Instant,
+pub fn successor(claim: Claim) -> Claim {
+    Claim { sequence: claim.sequence + 1, nonce: random::u64() }
 }
 
-impl Schedule {
-    pub const fn new(own: Holder, initial: Observation) -> Self {
-        Self { own, initial, newest: initial, no_renewal_before: initial.at }
-    }
-
-    pub fn observe(&mut self, observation: Observation) {
-        if self.newest.claim.sequence < observation.claim.sequence {
-            self.newest = observation;
-        }
-    }
-
-    /// Whether holding this claim allows changes.
-    pub const fn is_exclusive(&self, claim: Claim) -> bool {
-        self.initial.claim.sequence < claim.sequence
-    }
-
-    pub fn is_holder(&self) -> bool {
-        self.is_exclusive(self.newest.claim) && self.newest.holder == Some(self.own)
-    }
-
-    /// Whether the holder has missed its renewal.
-    pub fn is_abandoned(&self, now: Instant) -> bool {
-        let intervals = if self.is_exclusive(self.newest.claim) { TAKEOVER_INTERVALS } else { STARTING_INTERVALS };
-        self.newest.at + self.interval(self.newest) * intervals <= now
-    }
-
-    /// If every broker wrote the claims, two copies of the store would both stay current. The initial claim allows
-    /// nothing, and the wait for a running cluster starts again once it is stored.
-    pub fn is_write_due(&self, now: Instant) -> bool {
-        self.is_holder() || self.is_abandoned(now) || !self.is_exclusive(self.newest.claim)
-    }
-
-    pub fn is_renewal_due(&self, now: Instant) -> bool {
-        let is_own_turn = self.is_holder() && self.newest.at + self.interval(self.newest) <= now;
-        (is_own_turn || self.is_abandoned(now)) && self.no_renewal_before <= now
-    }
-
-    /// The time from this broker's first exclusive claim to its first deletion.
-    pub fn settling_time(&self) -> Duration {
-        self.interval(self.initial) * STARTING_INTERVALS
-    }
-
-    /// A running cluster may not have reached the store either, and must go first.
-    pub fn on_outage(&mut self, now: Instant) {
-        if !self.is_exclusive(self.newest.claim) {
-            self.no_renewal_before = self.no_renewal_before.max(now + self.interval(self.newest));
-        }
-    }
-
-    /// A broker that cannot write lets the others become the holder.
-    pub fn on_write(&mut self, is_stored: bool, now: Instant) {
-        let intervals = if is_stored && self.is_exclusive(self.newest.claim) { 0 } else { STARTING_INTERVALS };
-        self.no_renewal_before = now + self.interval(self.newest) * intervals;
-    }
-
-    /// A clone may have a shorter interval than the holder.
-    fn interval(&self, observation: Observation) -> Duration {
-        Duration::from_millis(observation.holder.unwrap_or(self.own).interval_ms.max(self.own.interval_ms))
-    }
+/// A claim that no renewal of `newest` reaches.
+pub fn adoption(newest: Claim) -> Claim {
+    Claim { sequence: (adoptions(newest) + 1) << RENEWAL_BITS, nonce: random::u64() }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_claim_that_is_not_older_is_a_rival() {
+        let claim = |(sequence, nonce)| Claim { sequence, nonce };
+        for (stored, expected) in [
+            (vec![(4, 9), (5, 1)], Standing::Held),
+            (vec![(4, 9)], Standing::Unwritten),
+            (vec![(3, 9)], Standing::Outdated),
+            (vec![(5, 1), (5, 2)], Standing::Lost),
+            (vec![(5, 1), (6, 2)], Standing::Lost),
+        ] {
+            assert_eq!(standing(claim((5, 1)), &Vec::from_iter(stored.into_iter().map(claim))), expected);
+        }
+    }
+
+    #[test]
+    fn an_adoption_wins_against_a_later_renewal() {
+        let (renewed, adopted) = (successor(Claim::default()), adoption(Claim::default()));
+        assert_eq!([renewed, adopted].map(|own| standing(own, &[renewed, adopted])), [Standing::Lost, Standing::Held]);
+        assert_eq!([renewed, adopted, successor(adopted)].map(adoptions), [0, 1, 1]);
+    }
+}

@@ -17,6 +17,7 @@ use crate::layout::{self, SegmentKeys};
 use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
+use crate::sweeper::notice;
 use crate::uploader::Uploader;
 use crate::{catalog, download};
 
@@ -96,8 +97,8 @@ impl Copier<'_> {
 
     /// Returns false if the store, the leader or the remote log has changed meanwhile.
     async fn copy(&self, task: &mut Task) -> Result<bool, String> {
-        let listing = self.store.list(&task.directory).await.map_err(|error| error.to_string())?;
-        let mut stored = selection::complete(&listing.objects);
+        let objects = notice::list_own(self.store, &task.directory).await.map_err(|error| error.to_string())?;
+        let mut stored = selection::complete(&objects);
         // The source may still be running.
         stored.retain(|id| id.leader_epoch < task.leader.leader_epoch);
         for id in selection::choose(stored, task.next_offset, task.end_offset) {

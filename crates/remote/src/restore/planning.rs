@@ -17,6 +17,7 @@ use crate::layout::{self, SegmentKeys};
 use crate::manifest::Manifest;
 use crate::ownership::Marker;
 use crate::store::StoreError;
+use crate::sweeper::notice;
 use crate::{catalog, document};
 
 /// Covers the producer ids that the source assigned after it wrote the topic's document.
@@ -114,7 +115,7 @@ impl Restorer<'_> {
         index: usize,
     ) -> Result<Survey, StoreError> {
         let directory = format!("{topic_directory}/{index}");
-        let stored = selection::complete(&self.store.list(&directory).await?.objects);
+        let stored = selection::complete(&notice::list_own(self.store, &directory).await?);
         let leader_epoch = stored.iter().map(|id| id.leader_epoch.0).max().unwrap_or(0);
         let start = document.start_offsets[index].map(Offset);
         let end = selection::end_offset(&stored, Offset(document.end_offsets.get(index).copied().unwrap_or(0)));

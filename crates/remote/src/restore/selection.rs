@@ -23,9 +23,10 @@ pub fn end_offset(segments: &[SegmentId], recorded_end: Offset) -> Offset {
 /// The segments from `start` to `end`, oldest first.
 ///
 /// It walks backwards, because every upload begins where a recorded one ends. Of the uploads that end there, the
-/// recorded one has the highest epoch: a later leader would have begun after it.
+/// recorded one has the highest epoch: a later leader would have begun after it. A merged segment has the end and the
+/// epoch of its last part, and is preferred because it outlives its parts.
 pub fn choose(mut segments: Vec<SegmentId>, start: Offset, mut end: Offset) -> Vec<SegmentId> {
-    segments.sort_by_key(|id| (id.end_offset, id.leader_epoch, id.nonce));
+    segments.sort_by_key(|id| (id.end_offset, id.leader_epoch, std::cmp::Reverse(id.base_offset), id.nonce));
     let mut chosen = vec![];
     for id in segments.into_iter().rev() {
         if start.max(id.base_offset) < id.end_offset && id.end_offset <= end {
@@ -72,6 +73,12 @@ mod tests {
     #[test]
     fn repeated_upload_of_the_last_leader_counts_once() {
         check("0-10@0 10-20@0 10-25@0", (0, 10), "0-10@0 10-25@0", &[]);
+    }
+
+    #[test]
+    fn merged_segment_replaces_its_parts_however_many_are_left() {
+        check("0-10@0 10-20@1 0-20@1 20-30@1", (0, 10), "0-20@1 20-30@1", &[]);
+        check("0-20@1 10-20@1 10-30@0 20-30@2", (5, 0), "0-20@1 20-30@2", &[]);
     }
 
     #[test]

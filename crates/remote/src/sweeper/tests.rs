@@ -3,6 +3,7 @@ use vltava_metadata::{ClusterImage, MetadataRecord, PartitionRecord};
 use vltava_types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId, TopicPartition};
 
 use super::is_obsolete;
+use super::notice::Notice;
 
 fn partition(index: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId::from_random([1; 16]), partition: PartitionIndex(index) }
@@ -80,4 +81,32 @@ fn a_snapshot_remembers_that_a_deleted_topic_is_obsolete() {
     image.replay(&MetadataRecord::RemoveTopic { topic_id: partition(0).topic_id });
     loaded.replay_all(&image.to_records());
     assert!(is_obsolete(&loaded, partition(0), Generation(3), segment(20, 4, 0)));
+}
+
+#[test]
+fn a_merge_is_obsolete_only_once_it_cannot_be_recorded() {
+    let check = |image: &ClusterImage, base, end, epoch| {
+        let id = SegmentId { end_offset: Offset(end), ..segment(base, epoch, 1) };
+        is_obsolete(image, partition(0), Generation(3), id)
+    };
+    let mut image = image();
+    let found = [(10, 30, 4), (10, 40, 5), (10, 40, 4), (10, 30, 3), (10, 25, 4), (0, 30, 4)];
+    assert_eq!(found.map(|(base, end, epoch)| check(&image, base, end, epoch)), [false, false, true, true, true, true]);
+    let first = *image.remote.logs[&partition(0)].segments().next().unwrap();
+    let segment = RemoteSegment { id: SegmentId { end_offset: Offset(30), ..first.id }, ..first };
+    image.replay(&MetadataRecord::Remote(RemoteRecord::Merge { partition: partition(0), segment }));
+    assert_eq!([check(&image, 10, 30, 4), check(&image, 20, 30, 4)], [true, true]);
+}
+
+#[test]
+fn the_period_runs_while_an_object_stays_obsolete_for_the_same_owner() {
+    let review = |notice: &Notice, unlisted: &[(&str, bool)], adoptions, now| {
+        notice.review(unlisted.iter().map(|(name, is_obsolete)| ((*name).to_owned(), *is_obsolete)), adoptions, now)
+    };
+    let all = [("a", true), ("b", true), ("c", false), ("foreign", false)];
+    let first = review(&Notice::of_foreign(["foreign".to_owned()].into()), &all, 1, 10);
+    let mut second = review(&review(&first, &all[1..], 1, 20), &all, 1, 30);
+    assert_eq!(second.take_due(9), [""; 0]);
+    assert_eq!(second.take_due(29), ["b", "foreign"]);
+    assert_eq!(review(&first, &all, 2, 40).take_due(39), [""; 0]);
 }

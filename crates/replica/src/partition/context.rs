@@ -30,7 +30,7 @@ pub struct PartitionContext {
     pub(crate) clock: Arc<ClusterClock>,
     pub(super) validator: Validator,
     pub(crate) remote_reader: OnceLock<Weak<dyn RemoteReader>>,
-    /// Until it is set, this may be a backup, whose image lists objects that have been deleted since.
+    /// While it is not set, this may be a backup, whose image lists objects that have been deleted since.
     pub(crate) is_store_claimed: AtomicBool,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,

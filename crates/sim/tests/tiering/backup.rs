@@ -1,4 +1,4 @@
-//! A cluster starts from a backup of its disks, and then from a backup that was taken while it moved its segments.
+//! A cluster starts from a backup of its disks and forks, and then from a backup that was taken while it moved its segments.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use tokio::join;
 use tokio::time::{sleep, timeout};
+use vltava_admin::tiering;
 use vltava_broker::remote::layout;
 use vltava_host::fs::{self, File};
 use vltava_sim::Cluster;
 
 use crate::bucket::MAX_DELAY;
-use crate::clients::{create, delete_records, eventually};
+use crate::clients::{admin, create, delete_records, eventually};
 use crate::ledger::Ledger;
 use crate::scenarios::{audit, random_faults, workload};
 use crate::{BROKERS, SECOND, World, check, up_to};
@@ -34,11 +35,21 @@ fn a_cluster_from_a_backup_leaves_the_old_directory_unchanged() {
             sleep(3 * MAX_DELAY).await;
             world.backup.set(Some(backup));
             sleep(SECOND / 10).await;
+            fork().await;
         }
         join!(random_faults(world), workload(world, "t"), delete_records(world, "t"));
         eventually("the move ends", async || world.image().remote.former_stores.is_empty()).await;
         audit(world, &["t"]).await;
     });
+}
+
+/// The operator waits for the alert.
+async fn fork() {
+    eventually("the cluster stops", async || {
+        tiering::status(admin().await, None).await.is_ok_and(|all| all.iter().any(|status| status.is_second_writer))
+    })
+    .await;
+    eventually("the cluster forks", async || tiering::fork(admin().await).await.is_ok()).await;
 }
 
 /// All disks at one instant.

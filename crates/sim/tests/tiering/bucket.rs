@@ -58,6 +58,8 @@ pub struct State {
     pub sent: BTreeMap<String, Bytes>,
     /// The directories that the cluster must not change.
     pub read_only: Vec<String>,
+    /// Applies [`Fault::HeldManifests`] to the merged segments.
+    pub holds_merges: bool,
     /// Each with its time. A write without content is a deletion.
     late: Vec<(Duration, String, Option<Bytes>)>,
 }
@@ -78,6 +80,13 @@ impl State {
         for (_, key, content) in Vec::from_iter(self.late.extract_if(.., |(due, ..)| *due <= now)) {
             self.write(key, content, None);
         }
+    }
+
+    /// Whether the segment begins with a shorter one of the same directory.
+    fn is_merge(&self, key: &str, id: SegmentId) -> bool {
+        let (directory, _) = key.rsplit_once('/').unwrap();
+        let mut others = self.sent.keys().filter(|other| other.starts_with(directory)).filter_map(|it| segment_of(it));
+        others.any(|other| other.base_offset == id.base_offset && other.end_offset < id.end_offset)
     }
 
     fn write(&mut self, key: String, content: Option<Bytes>, fault: Option<Fault>) {
@@ -106,6 +115,12 @@ struct Connection {
 impl Connection {
     fn fault(&self) -> Option<Fault> {
         self.bucket.lock().faults.get(&self.broker).copied()
+    }
+
+    fn is_held(&self, key: &str, id: SegmentId) -> bool {
+        let is_faulty = self.fault() == Some(Fault::HeldManifests);
+        let state = self.bucket.lock();
+        is_faulty || (state.holds_merges && state.is_merge(key, id))
     }
 
     async fn request<T>(
@@ -154,7 +169,7 @@ impl Store for Connection {
         });
         Box::pin(async move {
             let response = request.await;
-            while self.fault() == Some(Fault::HeldManifests) && key.ends_with(".json") && segment_of(key).is_some() {
+            while key.ends_with(".json") && segment_of(key).is_some_and(|id| self.is_held(key, id)) {
                 sleep(SECOND / 10).await;
             }
             response

@@ -1,6 +1,6 @@
 //! Compares the newest image with the bucket and with the replicas' logs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_broker::remote::layout::{self, SegmentKeys};
@@ -18,9 +18,16 @@ pub struct Invariants {
     next_check: Duration,
     /// The objects whose records are in the ledgers.
     decoded: BTreeSet<String>,
+    grace: Duration,
+    /// When the newest image last listed each object, within the grace period.
+    listed_at: BTreeMap<String, Duration>,
 }
 
 impl Invariants {
+    pub fn new(grace: Duration) -> Self {
+        Self { grace, ..Self::default() }
+    }
+
     pub fn check(&mut self, cluster: &Cluster, world: &World) {
         for image in BROKERS.into_iter().filter_map(|broker| Some(cluster.view(broker)?.image())) {
             if world.image().offset < image.offset {
@@ -30,14 +37,18 @@ impl Invariants {
         }
         if self.next_check <= cluster.elapsed() {
             self.next_check = cluster.elapsed() + SECOND / 5;
-            self.check_segments(world);
+            self.check_segments(world, cluster.elapsed());
             check_local_logs(cluster, world);
         }
     }
 
-    fn check_segments(&mut self, world: &World) {
+    fn check_segments(&mut self, world: &World, now: Duration) {
         let (image, bucket) = (world.image(), world.bucket.lock());
         assert!(image.remote.former_stores.len() <= bucket.read_only.len(), "the cluster has left its own directory");
+        self.listed_at.retain(|_, at| now + SECOND / 5 < *at + self.grace);
+        for key in self.listed_at.keys() {
+            assert!(bucket.objects.contains_key(key), "{key} was deleted before the end of its grace period");
+        }
         for (topic, id, keys) in recorded(&image) {
             let intact = |key: &str| {
                 let (_, path) = key.split_once('/').unwrap();
@@ -50,6 +61,7 @@ impl Invariants {
             };
             intact(&keys.manifest);
             let ((key, object), mut ledger) = (intact(&keys.records), world.ledger(topic));
+            self.listed_at.insert(key.clone(), now);
             if self.decoded.insert(key.clone()) {
                 world.count("segments", 1);
                 ledger.uploaded_end = ledger.uploaded_end.max(id.end_offset);
@@ -66,7 +78,8 @@ impl Invariants {
     }
 }
 
-/// The objects of segments that are not recorded, and all objects of topics that are no longer tiered.
+/// The objects of segments that are not recorded, and all objects of topics that are no longer tiered. An unrecorded
+/// copy of several recorded segments stays until they change.
 pub fn orphans(world: &World) -> Vec<String> {
     let image = world.image();
     let store_id = image.remote.store_id.unwrap();
@@ -78,7 +91,8 @@ pub fn orphans(world: &World) -> Vec<String> {
         };
         let is_tiered =
             image.remote.topics.values().any(|live| Some(*live) == layout::parse_topic_directory(directory));
-        !is_tiered || (segment_of(key).is_some() && !listed.contains(*key))
+        let is_merge = |id| image.remote.logs.values().any(|log| log.can_merge(id));
+        !is_tiered || (segment_of(key).is_some_and(|id| !is_merge(id)) && !listed.contains(*key))
     };
     world.bucket.lock().objects.keys().filter(is_orphan).cloned().collect()
 }

@@ -34,6 +34,8 @@ const BROKERS: [i32; 4] = [1, 2, 3, 4];
 const SECOND: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3);
 
+const GRACE: Duration = Duration::from_secs(2);
+
 const SEEDS: &str = "VLTAVA_TIERING_SEEDS";
 
 /// The variable that names a rule to disable.
@@ -86,6 +88,8 @@ fn disabling_any_rule_is_detected() {
         ("remote-verification", "a_failing_store", "is recorded, but corrupt"),
         ("remote-checksum", "a_failing_store", "was served"),
         ("remote-sweep", "a_failing_store", "orphaned"),
+        ("remote-grace", "deleted_records", "before the end of its grace period"),
+        ("remote-merge-proof", "a_late_merge", "is recorded, but not in the store"),
         ("remote-claim", "a_cluster_from_a_backup", "belongs to another cluster"),
         ("remote-move-proof", "a_cluster_from_a_backup", "is recorded, but"),
         ("remote-continue", "unclean_elections", "in neither tier"),
@@ -133,13 +137,18 @@ fn run(seed: u64, world: &Rc<World>, scenario: impl AsyncFnOnce(&World) + 'stati
         Box::pin(scenario(&shared)).await;
         Ok(())
     });
-    let (mut nemesis, mut invariants) = (Nemesis::default(), Invariants::default());
+    let (mut nemesis, mut invariants) = (Nemesis::default(), Invariants::new(grace(seed)));
     while !cluster.step().unwrap() {
         invariants.check(&cluster, world);
         nemesis.tick(&mut cluster, world);
     }
     world.count("seconds", cluster.elapsed().as_secs() as usize);
     println!("{:?}", world.counts.borrow());
+}
+
+/// Without a period, only the sweeper's proof protects an upload that is under way.
+fn grace(seed: u64) -> Duration {
+    [Duration::ZERO, GRACE][seed as usize % 2]
 }
 
 fn cluster(seed: u64, overrides: &[(&str, &str)]) -> Cluster {
@@ -149,6 +158,8 @@ fn cluster(seed: u64, overrides: &[(&str, &str)]) -> Cluster {
         ("vltava.remote.storage.url", "file:///simulated"),
         ("vltava.remote.storage.upload.interval.ms", ["500", "5000", "1500"][seed as usize % 3]),
         ("vltava.remote.storage.sweep.interval.ms", &SWEEP_INTERVAL.as_millis().to_string()),
+        ("vltava.remote.storage.deletion.grace.ms", &grace(seed).as_millis().to_string()),
+        ("vltava.remote.storage.merge.interval.ms", "4000"),
         ("follower.fetch.last.tiered.offset.enable", ["false", "true"][seed as usize % 2]),
         ("log.roll.ms", "2000"),
         ("log.local.retention.ms", ["1000", "4000"][seed as usize / 2 % 2]),

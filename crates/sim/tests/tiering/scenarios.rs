@@ -14,7 +14,7 @@ use crate::clients::{
 };
 use crate::invariants::orphans;
 use crate::transactions::{self, Transactions};
-use crate::{BROKERS, SECOND, SWEEP_INTERVAL, World, check, for_each_seed, run, up_to};
+use crate::{BROKERS, GRACE, SECOND, SWEEP_INTERVAL, World, check, for_each_seed, run, up_to};
 
 #[test]
 fn acknowledged_records_are_kept_once() {
@@ -124,6 +124,27 @@ fn a_late_upload_is_recorded_only_for_the_leader() {
         };
         join!(faults, workload(world, "t"));
         audit(world, &["t"]).await;
+    });
+}
+
+/// The sweeper sees a complete merge that is not recorded yet.
+#[test]
+fn a_late_merge_keeps_its_objects() {
+    for_each_seed(|seed| {
+        let properties = vec![("vltava.remote.storage.upload.interval.ms", "0")];
+        run(seed, &Rc::new(World { properties, ..World::default() }), async move |world| {
+            create(world, "t", &[("retention.ms", "-1")]).await;
+            world.bucket.lock().holds_merges = true;
+            let mut writer = Writer::new(world, "t").await;
+            for _ in 0..20 {
+                writer.write().await;
+                sleep(SECOND).await;
+            }
+            let before = world.image().remote.segment_count;
+            world.bucket.lock().holds_merges = false;
+            eventually("segments are merged", async || world.image().remote.segment_count < before).await;
+            audit(world, &["t"]).await;
+        });
     });
 }
 
@@ -254,9 +275,11 @@ pub async fn audit(world: &World, topics: &[&str]) {
         })
         .await;
     }
-    sleep(MAX_DELAY + 2 * SWEEP_INTERVAL).await;
+    sleep(MAX_DELAY + GRACE + 3 * SWEEP_INTERVAL).await;
     for topic in topics {
         read_all(world, topic).await;
     }
+    // A merge that follows the last upload leaves its parts for one more period.
+    sleep(GRACE + 2 * SWEEP_INTERVAL).await;
     assert_eq!(orphans(world), [""; 0], "objects are orphaned");
 }

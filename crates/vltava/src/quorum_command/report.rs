@@ -55,7 +55,7 @@ pub fn risks(node_id: BrokerId, plan: &RecoveryPlan) -> Vec<String> {
     }
     if !image.remote.topics.is_empty() {
         let uploads = "Later uploads to the object store. They stay in the old directory for `vltava restore`, and the \
-                       cluster copies its segments to a new one.";
+                       cluster uploads nothing until you run `vltava store fork`.";
         risks.push(uploads.to_owned());
     }
     risks

@@ -76,13 +76,19 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
 
 fn claims(brokers: &[&Status]) -> Vec<Finding> {
     let mut findings = vec![];
+    if let Some(directory) = brokers.iter().find_map(|it| it.directory.as_ref().filter(|_| it.is_second_writer)) {
+        let problem = format!("uploads have stopped, because a cluster from the same disks has written to {directory}");
+        let fix = "In a backup, a clone or a recovered quorum, run `vltava store fork`. In the original, stop or fork the other \
+                   cluster and run `vltava store adopt`. Until then all records stay readable, and the disks fill.";
+        findings.push(Finding::critical(Check::TieredStorage, problem, fix));
+    }
     if let Some(problem) = brokers.iter().find_map(|status| status.claim_problem.clone()) {
         let fix = "Check the store's space and the permissions to write and delete. Without a new claim, a restarted broker uploads \
                    and deletes nothing.";
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }
     if let Some(hold) = brokers.iter().find_map(|status| status.hold.as_ref()) {
-        let problem = "no objects are deleted while a cluster from the same disks copies its history".to_owned();
+        let problem = "no objects are deleted while a cluster from the same disks still lists them".to_owned();
         let fix =
             format!("Run `vltava doctor` on that backup or clone. If it no longer exists, delete the object {hold}.");
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
@@ -94,8 +100,7 @@ fn claims(brokers: &[&Status]) -> Vec<Finding> {
 fn unfinished_move(brokers: &[&Status]) -> Vec<Finding> {
     let former = brokers.iter().map(|status| &status.former_directories).find(|former| !former.is_empty());
     let state = former.map(|former| {
-        let problem =
-            format!("history is still in {}, which a cluster from the same disks has claimed", former.join(", "));
+        let problem = format!("history is still in {}, from which this cluster has forked", former.join(", "));
         Finding::warning(Check::TieredStorage, problem, "Keep that directory until the brokers have copied it.")
     });
     let fix = "The leader retries, and intact records stay readable. `vltava restore --skip-damaged` can rebuild a topic from \

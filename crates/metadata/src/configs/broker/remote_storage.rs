@@ -59,12 +59,22 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(16 << 20)
         .honoured()
         .doc("The memory for downloaded records."),
+    long("vltava.remote.storage.deletion.grace.ms", "604800000", Medium)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("How long the objects of deleted records and topics stay in the object store."),
     unset_string("vltava.remote.storage.endpoint", Medium)
         .honoured()
         .doc("The URL of an S3 server other than Amazon's."),
     boolean("vltava.remote.storage.instance.credentials.enable", "false", Medium)
         .honoured()
         .doc("Whether to use the credentials of the machine or pod instead of an access key."),
+    long("vltava.remote.storage.merge.interval.ms", "86400000", Low)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("The small segments that a partition uploads within this time are merged. 0 disables merges."),
     string("vltava.remote.storage.region", "us-east-1", Medium).honoured().doc("The bucket's region."),
     password("vltava.remote.storage.secret.access.key", Medium)
         .honoured()
@@ -72,7 +82,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("vltava.remote.storage.sweep.interval.ms", "21600000", Low)
         .at_least(1)
         .honoured()
-        .doc("How often the object store is searched for the leftovers of failed uploads."),
+        .doc("How often the object store is searched for obsolete objects."),
     long("vltava.remote.storage.upload.interval.ms", "3600000", Medium)
         .at_least(0)
         .cluster_wide()

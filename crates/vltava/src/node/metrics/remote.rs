@@ -52,6 +52,8 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     )?;
     let help = "1 while the claim to the cluster's directory cannot be renewed";
     out.gauge("vltava_remote_claim_failing", help, status.claim_problem.is_some().into())?;
+    let help = "1 while uploads are stopped because a cluster from the same disks has written to the directory";
+    out.gauge("vltava_remote_second_writer", help, status.is_second_writer.into())?;
     let help = "1 while configs or groups' positions cannot be saved for a restore";
     out.gauge("vltava_remote_catalog_failing", help, status.catalog_problem.is_some().into())?;
     let help = "Directories of other clusters from which segments still have to be copied";
