@@ -53,7 +53,7 @@ def delete_records(topic, offset):
 
 
 def fork(topic):
-    wait_finding(topic.cluster, STOPPED)
+    wait_for("the stop", lambda: metric(topic.cluster.broker(1), "vltava_remote_second_writer") == 1, 60)
     vltava(topic.cluster, "store", "fork")
     return topic
 

@@ -45,7 +45,7 @@ def test_merged_segments_are_read_and_restored_with_and_without_their_parts(star
     producer.init_transactions(60)
     for index in range(4):
         producer.begin_transaction()
-        written = topic.write(5, 100, producer, lambda _, index=index: 1000 + index)
+        written = topic.write(5, 100, producer)
         (producer.abort_transaction if index % 2 else producer.commit_transaction)(60)
         visible |= {} if index % 2 else written
         topic.wait_offloaded(0)
@@ -53,10 +53,14 @@ def test_merged_segments_are_read_and_restored_with_and_without_their_parts(star
     visible |= topic.write(1)
     topic.wait_offloaded(0)
 
+    times = sorted(json.loads(files.get(key))["content"]["uploaded_at"] for key in topic.objects(files, ".json"))
+    by_time = [topic.offset(time) for time in times]
+    assert len(set(by_time)) >= 4
+
     def assert_whole(topic):
         assert_same(topic.read(isolation_level="read_committed"), visible)
         topic.assert_readable(isolation_level="read_uncommitted")
-        assert topic.offset(1002) == 12
+        assert [topic.offset(time) for time in times] == by_time
 
     def assert_restorable():
         copy = moved(topic, start(files))
@@ -64,7 +68,6 @@ def test_merged_segments_are_read_and_restored_with_and_without_their_parts(star
         assert_whole(copy)
 
     # One window ends with the last part, and the newest segment begins the next.
-    times = sorted(json.loads(files.get(key))["content"]["uploaded_at"] for key in topic.objects(files, ".json"))
     vltava(cluster, "configs", "set", "broker", "default", f"vltava.remote.storage.merge.interval.ms={times[-1]}")
     wait_for("the merge", lambda: metric(cluster.broker(1), "vltava_remote_cluster_segments") == 2)
     wait_for("the notice of the parts", lambda: notices(files))
