@@ -30,7 +30,7 @@ impl Scope {
     ) -> anyhow::Result<Self> {
         let pattern = TopicPattern::new(request.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
         let (source, point) = source(admin, request).await?;
-        let is_from_backup = point.is_whole && !request.is_tiered_only;
+        let is_from_backup = point.is_whole && !request.is_tiered_only && request.options.deleted.is_none();
         let saved = BTreeSet::from_iter(if is_from_backup {
             Vec::from_iter(point.topics.keys())
         } else {
@@ -106,7 +106,16 @@ impl Scope {
 }
 
 async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(Source, Point)> {
-    let (mut sources, from) = (admin.sources().await?, request.from.as_deref());
+    let from = request.from.as_deref();
+    if let Some(deleted) = request.options.deleted {
+        let sources = admin.deleted_sources(deleted.generation).await?;
+        ensure!(!sources.is_empty(), "the object store holds no such deleted topic");
+        let source = choose_source(sources, from)?;
+        // Only the schemas matter, because the rest of the cluster was not asked for.
+        let Point { time, schemas, .. } = admin.point(&source, None).await?;
+        return Ok((source, Point { time, schemas, ..Point::default() }));
+    }
+    let mut sources = admin.sources().await?;
     let Some(backups) = admin.backups().await? else {
         ensure!(request.at.is_none(), "the brokers run a release without backups");
         return Ok((choose_source(sources, from)?, Point::default()));

@@ -5,7 +5,7 @@ use serde_json::json;
 use vltava_admin::inventory::Kind;
 use vltava_admin::queues::redrive::Clients;
 use vltava_admin::restore::{self, Request, time};
-use vltava_admin::tiering::restore::{Options, PartitionReport, State};
+use vltava_admin::tiering::restore::{Deleted, Options, PartitionReport, State};
 use vltava_client::Security;
 
 use super::report::Report;
@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Continue although these kinds of state cannot be restored, such as acls,users.
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     leave_behind: Vec<Kind>,
+    /// Restore deleted topics that are within their grace period, also this cluster's [default: the newest of each name].
+    #[arg(long, value_name = "GENERATION", require_equals = true, conflicts_with_all = ["at", "tiered_only"])]
+    deleted: Option<Option<u64>>,
     /// The number of replicas [default: as in the old cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -51,6 +54,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         topics,
         from,
         at,
+        deleted,
         tiered_only,
         leave_behind,
         replication_factor,
@@ -64,6 +68,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         configs: config.into_iter().collect(),
         skips_damaged: skip_damaged,
         is_dry_run: dry_run,
+        deleted: deleted.map(|generation| Deleted { generation }),
     };
     let (at, leave_behind) = (at.map(jiff::Timestamp::as_millisecond), leave_behind.into_iter().collect());
     let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, options };

@@ -19,6 +19,7 @@ wire_enum! {
         6 => Claim { claim, holder, former_stores },
         7 => Unmoved { partition, end_offset },
         8 => Move { partition, segment },
+        9 => Merge { partition, segment },
         20 => BackupSource { topic_id, source },
         21 => Backup { point },
     }
@@ -39,6 +40,8 @@ wire_enum! {
         6 => EndMove { store_id },
         7 => Move { leader, store_id, segment },
         8 => CheckApplied { partition, offset },
+        9 => Merge { leader, store_id, segment },
+        10 => AdoptStore { store_id, claim, holder, next_generation },
         20 => RecordBackup { previous, point },
         21 => BeginBackupRestore { request, source },
         22 => EndRefill { partition, leader_epoch, state },

@@ -61,7 +61,7 @@ fn objects(saved: &Saved) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 async fn delete(node: &Node, store: &dyn Store, directory: &str, names: Vec<&String>) -> Result<(), StoreError> {
-    if node.access().is_none() {
+    if !names.is_empty() && !node.access().is_some_and(|access| access.may_delete()) {
         return Err(StoreError::Failed("deletions are suspended".to_owned()));
     }
     store.delete(names.iter().map(|name| format!("{directory}/{name}")).collect()).await

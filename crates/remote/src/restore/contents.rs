@@ -16,6 +16,7 @@ use crate::document;
 use crate::layout::{self, SegmentKeys};
 use crate::manifest::Manifest;
 use crate::store::{Store, StoreError};
+use crate::sweeper::notice;
 use crate::uploader::Upload;
 
 /// Stands in a [`RestoreSource`] for a topic that was not tiered.
@@ -38,7 +39,7 @@ pub async fn pieces(
     let (tiered_end, mut pieces) = (entry.map_or(offsets.end, |entry| Offset(entry.tiered_end)), vec![]);
     if offsets.start < tiered_end {
         let directory = layout::partition_directory(source.store_id, name, source.generation);
-        let mut stored = selection::complete(&store.list(&directory).await?.objects);
+        let mut stored = selection::complete(&notice::list_own(store, &directory).await?);
         stored.retain(|id| id.leader_epoch < leader_epoch);
         pieces.extend(selection::choose(stored, offsets.start, tiered_end).into_iter().map(|id| Piece {
             offsets: id.base_offset..id.end_offset,

@@ -49,7 +49,7 @@ impl Restorer<'_> {
         metadata_offset: i64,
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
-        let (store_id, image) = (super::points::directory(from)?, self.image_from(metadata_offset)?);
+        let (store_id, image) = (self.source(from)?, self.image_from(metadata_offset)?);
         let if_chosen = |it: &Position<String>| {
             (topics.is_empty() || topics.contains(&it.topic)).then(|| (it.topic.clone(), it.offset))
         };

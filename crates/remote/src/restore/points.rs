@@ -35,7 +35,7 @@ impl Restorer<'_> {
 
     /// The last whole point up to `at`. Without `at`, the point of an earlier run, or else the newest one.
     pub async fn point(&self, from: &str, at: Option<i64>) -> Result<Point, Failure> {
-        let (store_id, image) = (directory(from)?, self.node.image());
+        let (store_id, image) = (self.source(from)?, self.node.image());
         let points = point::list(self.store, store_id).await?;
         let used = image.remote.backup_sources.values().filter(|it| it.store_id == store_id).map(|it| it.time).max();
         let mut whole = points.iter().filter(|point| point.is_whole);
@@ -69,7 +69,7 @@ impl Restorer<'_> {
         name: &str,
         mut options: Options,
     ) -> Result<Plan, Failure> {
-        let (store_id, image) = (directory(from)?, self.node.image());
+        let (store_id, image) = (self.source(from)?, self.node.image());
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
             return Err(Failure::new("backups need remote.storage.version 2; run `vltava features upgrade`"));
         }
@@ -114,6 +114,7 @@ impl Restorer<'_> {
             matches!(self.node.config.schema_registry(), Ok(Some(_))) && REMOTE_STORAGE_VERSION.level(image) >= 2;
         match existing {
             _ if !saved.head.topics.contains_key(SCHEMAS_TOPIC) => Schemas::None,
+            _ if point.store_id == self.own && point.time == UNSAVED => Schemas::None,
             Some(_) if is_ours => Schemas::Restorable,
             Some(_) if point.store_id == self.own || point.time == UNSAVED => Schemas::None,
             Some(_) => Schemas::Conflicting,
@@ -153,10 +154,4 @@ impl Restorer<'_> {
         };
         Ok(Survey { report, leader_epoch: entry.last_epoch, first_timestamp })
     }
-}
-
-/// A cluster may restore its own backup.
-pub(super) fn directory(name: &str) -> Result<StoreId, Failure> {
-    layout::parse_cluster_directory(name)
-        .ok_or_else(|| Failure::new(format!("{name:.100} is not a cluster's directory")))
 }

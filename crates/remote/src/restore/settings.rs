@@ -17,7 +17,7 @@ use vltava_metadata::controller::{
 };
 use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 
-use super::{Restorer, points};
+use super::Restorer;
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGES_PER_REQUEST: usize = 10_000;
@@ -30,7 +30,7 @@ impl Restorer<'_> {
         kind: Kind,
         is_dry_run: bool,
     ) -> Result<SettingsReport, Failure> {
-        let saved = self.saved(points::directory(from)?, time).await?;
+        let saved = self.saved(self.source(from)?, time).await?;
         let records =
             STANDARD.decode(&saved.head.settings).ok().and_then(|it| codec::decode_records_strictly(&it).ok());
         let mut records = records.ok_or_else(|| Failure::new("the backup point is from a newer release"))?;

@@ -93,6 +93,11 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .one_of(&["none", "SHA256", "CRC64NVME"])
         .honoured()
         .doc("The checksum that is sent with each upload to S3. Object Lock requires one."),
+    long("vltava.remote.storage.deletion.grace.ms", "604800000", Medium)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("How long the objects of deleted records and topics stay in the object store."),
     unset_string("vltava.remote.storage.endpoint", Medium)
         .honoured()
         .doc("The URL of a server other than the cloud's public one."),
@@ -102,6 +107,11 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("vltava.remote.storage.instance.credentials.enable", "false", Medium)
         .honoured()
         .doc("Whether to use the credentials of the machine or pod instead of a key."),
+    long("vltava.remote.storage.merge.interval.ms", "86400000", Low)
+        .at_least(0)
+        .cluster_wide()
+        .honoured()
+        .doc("The small segments that a partition uploads within this time are merged. 0 disables merges."),
     list("vltava.remote.storage.proxy.excludes", "", Low)
         .honoured()
         .doc("The hosts and domains that are reached without the proxy."),
@@ -128,7 +138,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     long("vltava.remote.storage.sweep.interval.ms", "21600000", Low)
         .at_least(1)
         .honoured()
-        .doc("How often the object store is searched for the leftovers of failed uploads."),
+        .doc("How often the object store is searched for obsolete objects."),
     long("vltava.remote.storage.upload.interval.ms", "3600000", Medium)
         .at_least(0)
         .cluster_wide()
