@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness.processes import Cluster, binary, wait_for
 
 TIMEOUT = 120
+PROMOTE = "mirror promote m --yes --quiet-period 0"
 
 
 def run(cluster: Cluster, line: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:

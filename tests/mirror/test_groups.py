@@ -8,11 +8,9 @@ from itertools import count
 
 import pytest
 from confluent_kafka.admin import AdminClient
-from mirroring import TIMEOUT, commit, committed, consumer, follow, producer, run, wait_message, write
+from mirroring import PROMOTE, TIMEOUT, commit, committed, consumer, follow, producer, run, wait_message, write
 
 from harness.secure import SecureCluster
-
-PROMOTE = "mirror promote m --yes --quiet-period 0"
 
 
 def test_a_move_in_stages(start):

@@ -100,7 +100,7 @@ impl Kind {
             Self::Schemas => [Carried, Carried, Carried],
             Self::Offsets => [Carried, Carried, Carried],
             Self::Queues => [Carried, Carried, Carried],
-            Self::RedrivePositions => [Carried, BACKUP, NO_MIRROR],
+            Self::RedrivePositions => [Carried, BACKUP, Carried],
             Self::GroupConfigs => [Carried, BACKUP, Carried],
             Self::ClusterConfigs => [Carried, BACKUP, NO_MIRROR],
             Self::Acls => [Carried, BACKUP, OnRequest("--acls")],

@@ -2,6 +2,7 @@
 
 mod client;
 pub mod messages;
+pub mod omissions;
 pub mod promotion;
 #[cfg(feature = "tools")]
 pub mod setup;

@@ -11,7 +11,7 @@ mod fetch;
 pub mod groups;
 pub mod lifecycle;
 pub mod metrics;
-mod mirror_groups;
+mod mirror_services;
 mod network;
 mod peer_calls;
 mod producer_ids;
@@ -55,7 +55,7 @@ use crate::groups::GroupCoordinators;
 use crate::groups::lag::GroupLags;
 use crate::lifecycle::recently_fenced::RecentlyFenced;
 use crate::metrics::Metrics;
-use crate::mirror_groups::MirrorGroups;
+use crate::mirror_services::{MirrorGroups, MirrorRegistry};
 use crate::network::buffers::ConnectionBuffers;
 use crate::network::frame_pools::FramePools;
 use crate::producer_ids::ProducerIds;
@@ -131,6 +131,8 @@ impl Broker {
                 Arc::clone(&controller),
                 Arc::clone(&replicas),
                 Box::new(MirrorGroups(broker.clone())),
+                Box::new(MirrorRegistry(broker.clone())),
+                authorizer::configured_authorizer(&config),
             ),
             remote: remote::RemoteStorage::start(
                 Arc::clone(&config),

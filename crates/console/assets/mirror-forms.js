@@ -9,11 +9,11 @@ import { badge, checkbox, dialog, field, href, integer, notice, select, table } 
 const PATTERNS = "Names or regular expressions, separated by commas.";
 
 export function createMirror() {
-  const request = (values) => ({ name: values.name.trim(), source: readSource(values), ...readSettings(values) });
+  const request = (values) => ({ name: values.name.trim(), source: readSource(values), ...readSettings(values), ...readKinds(values) });
   previewDialog({
     title: "Create mirror",
     action: "Create",
-    content: [field("Name", h("input", { name: "name", required: true })), sourceFields(), settingsFields({})],
+    content: [field("Name", h("input", { name: "name", required: true })), sourceFields(), settingsFields({}), kindsField()],
     preview: (values, run) => run("mirrors/assess", request(values)),
     show: ({ findings }) => h("div.preview", table(findings.toSorted((a, b) => a.is_carried_over - b.is_carried_over), {
       What: ({ kind, name, detail }) => [h("div.name", `${kind} ${name}`), h("div.muted", detail)],
@@ -58,13 +58,13 @@ export function promoteMirror(name, { is_paused }, refresh) {
     content: [
       h("p", "Stop the producers and consumers of the source first. The preview waits until everything is copied."),
       is_paused && notice("the mirror is paused: resume it first, unless the source is gone"),
-      topicsField(), quiet, checkbox("Force: the source is gone", { name: "force" }), warning,
+      topicsField(), quiet, kindsField(), checkbox("Force: the source is gone", { name: "force" }), warning,
     ],
     adjust: ({ force }) => {
       warning.hidden = !force.checked;
     },
     preview: (values, run) => run("mirror/promote/preview",
-      { name, topics: values.topics.trim() || null, force: Boolean(values.force), quiet_seconds: Number(values.quiet) }),
+      { name, topics: values.topics.trim() || null, force: Boolean(values.force), quiet_seconds: Number(values.quiet), ...readKinds(values) }),
     show: (found) => [
       h("p", `This makes ${plural(found.topics.length, "topic")} writable: `, h("strong.name", some(found.topics, 20)),
         ". A promoted topic can never be mirrored again."),
@@ -89,6 +89,14 @@ export function deleteMirror(name) {
 
 function topicsField(value) {
   return field("Topics", h("input", { name: "topics", value, placeholder: "All" }), PATTERNS);
+}
+
+function kindsField() {
+  return field("State to leave behind", h("input", { name: "kinds", placeholder: "None" }), "The kinds that a refusal names, separated by commas.");
+}
+
+function readKinds({ kinds }) {
+  return kinds.trim() ? { leave_behind: kinds.split(",").map((kind) => kind.trim()) } : {};
 }
 
 function settingsFields({ topics, exclude, throttle, acls, quotas, skip_deleted }) {

@@ -34,8 +34,8 @@ pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Feature =
 /// Level 1 enables the consumer rebalance protocol (KIP-848).
 pub const GROUP_VERSION: Feature = Feature { name: "group.version", min_level: 0, max_level: 1 };
 
-/// Level 1 enables mirrors of other clusters.
-pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level: 0, max_level: 1 };
+/// Level 1 enables mirrors of other clusters. Level 2 lets their topics be tiered, and records what they may leave behind.
+pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables tiered storage (KIP-405).
 pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 1 };

@@ -34,6 +34,8 @@ pub struct MirrorImage {
     pub promoted: ImageMap<String, Vec<Offset>>,
     /// The ACLs and quotas that the mirror created. It changes and removes no others.
     pub owned: ImageMap<Owned, ()>,
+    /// The kinds of state that the administrator does not need here. Needs `mirror.version` 2.
+    pub leaves_behind: Vec<String>,
 }
 
 /// What an administrator sets.
@@ -122,6 +124,7 @@ pub enum MirrorRecord {
     Flag { partition: TopicPartition, flag: Option<PartitionFlag> },
     Promoted { mirror: String, topic: String, end_offsets: Vec<Offset> },
     Owned { mirror: String, item: Owned, is_owned: bool },
+    LeaveBehind { mirror: String, kinds: Vec<String> },
 }
 
 impl MirrorsImage {
@@ -160,6 +163,7 @@ impl MirrorsImage {
             }
             MirrorRecord::Owned { mirror, item, is_owned: true } => _ = self.mirror_mut(&mirror).owned.insert(item, ()),
             MirrorRecord::Owned { mirror, item, is_owned: false } => _ = self.mirror_mut(&mirror).owned.remove(&item),
+            MirrorRecord::LeaveBehind { mirror, kinds } => self.mirror_mut(&mirror).leaves_behind = kinds,
         }
     }
 
@@ -182,6 +186,9 @@ impl MirrorsImage {
                 end_offsets: ends.clone(),
             }));
             records.extend(owned.map(|item| MirrorRecord::Owned { mirror: mirror(), item, is_owned: true }));
+            if !image.leaves_behind.is_empty() {
+                records.push(MirrorRecord::LeaveBehind { mirror: mirror(), kinds: image.leaves_behind.clone() });
+            }
         }
         for (&topic_id, topic) in self.topics.iter() {
             records.push(MirrorRecord::Topic { topic_id, topic: Some(MirroredTopic::clone(topic)) });

@@ -1,16 +1,14 @@
 //! The dry run: what a mirror would and would not carry over. It changes nothing on either side.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::{Assessment, Finding};
 use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, broker_config};
 use vltava_protocol::make;
-use vltava_protocol::messages::{
-    DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeUserScramCredentialsRequest,
-    ListTransactionsRequest,
-};
+use vltava_protocol::messages::{DescribeDelegationTokenRequest, DescribeLogDirsRequest};
 use vltava_protocol::versions::ApiKey;
 
 use crate::node::Node;
@@ -41,8 +39,13 @@ struct Assessor<'a> {
     assessment: Assessment,
 }
 
-pub async fn assess(node: &Node, name: &str, source: &mut Source) -> Result<Assessment, Failure> {
-    let selection = topics::select(node, name, source).await?;
+pub async fn assess(
+    node: &Node,
+    name: &str,
+    source: &mut Source,
+    leaves_behind: &BTreeSet<Kind>,
+) -> Result<Assessment, Failure> {
+    let selection = topics::select(node, name, source, leaves_behind).await?;
     let mut assessor = Assessor { node, source, assessment: Assessment::default() };
     assessor.topics(&selection)?;
     let outcomes = [
@@ -103,7 +106,9 @@ impl Assessor<'_> {
             for group in self.source.groups(broker).await? {
                 let name = group.group_id.as_str();
                 match group.protocol_type.as_str() {
-                    "share" => self.add(false, "share group", name, "its offsets and configs are not copied"),
+                    "share" => {
+                        self.add(true, "share group", name, "its start offsets and configs, but no delivery counts")
+                    }
                     "streams" => self.add(false, "API", name, "set group.protocol=classic; its offsets are copied"),
                     _ => consumers.push(name.to_owned()),
                 }
@@ -119,15 +124,7 @@ impl Assessor<'_> {
     }
 
     async fn transactions(&mut self) -> Result<(), Failure> {
-        if !self.source.supports(None, ApiKey::ListTransactions, 0).await? {
-            return Err(Failure::new("Kafka lists them from 3.0 on"));
-        }
-        let mut ids = vec![];
-        for broker in self.source.broker_ids() {
-            let response = self.source.call(Some(broker), 0..=0, &ListTransactionsRequest::default()).await?;
-            check(response.error_code, "Describe on the transactional ids")?;
-            ids.extend(response.transaction_states.iter().map(|state| state.transactional_id.to_string()));
-        }
+        let ids = self.source.transactional_ids().await?.ok_or_else(|| Failure::new("Kafka lists them from 3.0 on"))?;
         if !ids.is_empty() {
             self.add(
                 false,
@@ -161,11 +158,8 @@ impl Assessor<'_> {
     }
 
     async fn passwords(&mut self) -> Result<(), Failure> {
-        let response =
-            self.source.call(None, 0..=0, &make!(DescribeUserScramCredentialsRequest { users: None })).await?;
-        check(response.error_code, "Describe on the cluster")?;
-        let image = self.node.image();
-        for user in response.results.iter().map(|result| result.user.as_str()) {
+        let (users, image) = (self.source.users().await?, self.node.image());
+        for user in &users {
             let exists = image.scram_credentials.of_user(user).next().is_some();
             let advice = if exists { "a user of this name exists here" } else { "set it with `vltava users create`" };
             self.add(false, "password", user, format!("a SCRAM password cannot be read; {advice}"));

@@ -17,6 +17,7 @@ use vltava_replication::ActiveProducer;
 use vltava_types::{LeaderEpoch, Offset, TimestampMs, mutation};
 
 use crate::batches::{self, Batch};
+use crate::lookahead::{Lookahead, without_transaction};
 
 /// What a leader knows of a partition on the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub struct Cursor {
     pub last_timestamp: Option<TimestampMs>,
     /// The source was seen before its first record, so the copy must start at offset 0.
     pub began_empty: bool,
+    /// `None` until the source has said where its remote log ends.
+    pub lookahead: Option<Lookahead>,
     /// The end and the source's leader epoch of the last copied batch.
     last_epoch: Option<(Offset, LeaderEpoch)>,
     /// The records below this offset are not needed. See [`Cursor::skip`].
@@ -117,6 +120,7 @@ impl Cursor {
     /// Compares the source's offsets with those of the log here.
     pub fn locate(&mut self, local: Range<Offset>, source: Range<Offset>) -> Result<(), Divergence> {
         (self.source, self.skip_to) = (Some(source.clone()), Offset(0));
+        self.lookahead.iter_mut().for_each(|lookahead| lookahead.on_log_start(source.start));
         if source.end < local.end && !mutation::is_off("mirror-divergence") {
             return Err(Divergence::Truncated { to: source.end, copied: local.end });
         }
@@ -133,7 +137,15 @@ impl Cursor {
         (self.step, self.skip_to, self.last_epoch) = (Step::Copy, purged.end, None);
     }
 
+    /// Where the next fetch only looks for transaction markers.
+    pub fn search_offset(&self) -> Option<Offset> {
+        self.lookahead.as_ref().filter(|_| self.step != Step::Locate)?.search_offset()
+    }
+
     pub fn fetch_offset(&self, log_end_offset: Offset) -> Offset {
+        if let Some(offset) = self.search_offset() {
+            return offset;
+        }
         match &self.source {
             _ if self.step == Step::Compare => log_end_offset.plus(-1),
             Some(source) if log_end_offset == Offset(0) => source.start,
@@ -143,7 +155,7 @@ impl Cursor {
 
     pub fn last_fetched_epoch(&self, log_end_offset: Offset) -> LeaderEpoch {
         let known = self.last_epoch.filter(|(end, _)| *end == log_end_offset && !mutation::is_off("mirror-divergence"));
-        known.map_or(LeaderEpoch::NONE, |(_, epoch)| epoch)
+        known.filter(|_| self.search_offset().is_none()).map_or(LeaderEpoch::NONE, |(_, epoch)| epoch)
     }
 
     /// Decides on the response to a fetch at [`Cursor::fetch_offset`].
@@ -153,11 +165,19 @@ impl Cursor {
             return Err(Divergence::Truncated { to, copied: end });
         }
         let mut all = batches::split(fetched.records).map_err(|cause| Divergence::Corrupt(end, cause))?;
+        let mut cursor = Self { source: Some(source.clone()), ..self.clone() };
+        if let Some(lookahead) = cursor.lookahead.as_mut().filter(|_| self.search_offset().is_some()) {
+            lookahead.search(&all);
+            return Ok(Accepted { append: Bytes::new(), needs_verification: false, cursor });
+        }
         let is_skipping = end < self.skip_to;
         let next = all.first().map(|first| first.header.base_offset).or(source.is_empty().then_some(source.start));
-        if let Some(next) = next.filter(|_| is_skipping) {
-            all.splice(..0, skipped_markers(local, next, &all));
+        let markers = next.filter(|_| is_skipping).map(|next| skipped_markers(local, next, &all)).unwrap_or_default();
+        if let Some(lookahead) = &mut cursor.lookahead {
+            let copied = all.partition_point(|batch| batch.header.base_offset < end);
+            all.truncate(copied + lookahead.admit(&all[copied..]));
         }
+        all.splice(..0, markers);
         if all.is_empty() && (end == Offset(0) || is_skipping) && source.is_empty() && end < source.start {
             // The source has deleted all its records. The next one must get its offset here too.
             all.push(batches::placeholder(source.start.plus(-1), 0));
@@ -166,7 +186,6 @@ impl Cursor {
         if old.last().is_some_and(|batch| end < batch.header.next_offset()) {
             return Err(Divergence::Rewritten(end.plus(-1)));
         }
-        let mut cursor = Self { source: Some(source.clone()), ..self.clone() };
         cursor.began_empty |= source.end == Offset(0);
         let mut needs_verification = !is_skipping && self.may_miss_deletions(local, new, fetched.received_at);
         if let Some(Batch { header, .. }) = all.last() {
@@ -187,7 +206,9 @@ impl Cursor {
         if cursor.step == Step::Copy && source.end <= new.last().map_or(end, |last| last.header.next_offset()) {
             cursor.caught_up_at = Some(fetched.requested_at);
         }
-        Ok(Accepted { append: batches::translate(new, local.leader_epoch), needs_verification, cursor })
+        let settled = cursor.lookahead.as_ref().map(|it| Vec::from_iter(new.iter().map(|batch| it.settle(batch))));
+        let append = batches::translate(settled.as_deref().unwrap_or(new), local.leader_epoch);
+        Ok(Accepted { append, needs_verification, cursor })
     }
 
     /// Whether a gap may have held a tombstone or an abort marker for a record that is already here. It was written after
@@ -219,6 +240,13 @@ fn skipped_markers(local: &Local, next: Offset, later: &[Batch]) -> Vec<Batch> {
 /// Whether the source still has the last batch here. False if compaction on either side leaves that open.
 fn is_last_batch(local: &Local, source: Option<&Batch>) -> Result<bool, Divergence> {
     let Some((ours, theirs)) = local.last_batch.zip(source) else { return Ok(false) };
+    // The forms that `Lookahead::settle` gives a transaction without a marker.
+    let is_settled = theirs.header.is_transactional() && !theirs.header.is_control() && !ours.is_transactional();
+    if is_settled && ours.record_count == 0 && ours.base_offset == theirs.header.base_offset {
+        return Ok(false);
+    }
+    let settled = is_settled.then(|| without_transaction(theirs));
+    let theirs = settled.as_ref().unwrap_or(theirs);
     let theirs = BatchHeader::parse(&batches::translate(std::slice::from_ref(theirs), ours.partition_leader_epoch));
     // Compaction keeps these fields of a batch that still has records.
     let producer =

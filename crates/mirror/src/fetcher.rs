@@ -1,8 +1,10 @@
 //! Copies partitions from one broker of the source. [`Cursor`] makes the decisions.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use vltava_admin::mirrors::Failure;
@@ -10,11 +12,12 @@ use vltava_host::task;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
 use vltava_protocol::batch::BatchHeader;
 use vltava_protocol::messages::fetch_response::PartitionData;
-use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition};
-use vltava_types::Offset;
+use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition, ReadRequest};
+use vltava_types::{LeaderEpoch, Offset};
 
 use crate::cursor::{Cursor, Divergence, Fetched, Local, Step};
 use crate::link::Link;
+use crate::lookahead::Lookahead;
 use crate::partition::{BACKOFF, LedPartition};
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, Route};
@@ -59,6 +62,7 @@ pub async fn run(link: Arc<Link>, mut source: Source, assignments: watch::Receiv
         let assignment = assignments.borrow().clone();
         let round = async {
             locate(&link, &mut source, &assignment).await?;
+            decide_unmarked(&mut source, &assignment).await?;
             copy(&link, &mut source, &assignment).await
         };
         let appends = round.await.unwrap_or_else(|failure| {
@@ -99,11 +103,19 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
     let mut all = due(assignment, source);
     all.retain(|wanted| wanted.cursor.step == Step::Locate || !wanted.is_copied);
     let routes: Vec<&Route> = all.iter().map(|wanted| &wanted.route).collect();
-    for (wanted, offsets) in all.iter().zip(source.offsets(&routes).await?) {
-        let (partition, local) = (&wanted.partition, wanted.position.offsets);
-        let locate = |offsets| {
+    // Before the high watermarks, so that those are beyond the markers of the remote records.
+    let remote_ends = match all.iter().any(|wanted| wanted.cursor.lookahead.is_none()) {
+        true => source.remote_ends(&routes).await?,
+        false => vec![Ok(Offset(0)); routes.len()],
+    };
+    for ((wanted, remote_end), offsets) in all.iter().zip(remote_ends).zip(source.offsets(&routes).await?) {
+        let (partition, local) = (&wanted.partition, &wanted.position);
+        let locate = |(remote_end, offsets): (Offset, Range<Offset>)| {
             let cursor = &mut partition.state.lock().cursor;
-            match cursor.locate(local.log_start_offset..local.log_end_offset, offsets) {
+            if wanted.cursor.lookahead.is_none() {
+                cursor.lookahead = Some(Lookahead::new(remote_end, &offsets));
+            }
+            match cursor.locate(local.log_start_offset..local.offsets.log_end_offset, offsets) {
                 Err(Divergence::Overtaken(purged))
                     if source.settings.skips_deleted || is_repartition(&link.node, partition.replica.id().topic_id) =>
                 {
@@ -113,7 +125,7 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
                 located => located,
             }
         };
-        match offsets.map(locate) {
+        match offsets.and_then(|offsets| Ok((remote_end?, offsets))).map(locate) {
             Err(failure) => {
                 partition.fail(failure);
                 link.reroute.notify_one();
@@ -126,6 +138,33 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
                 state.cursor.interrupt();
                 (state.error, state.retry_at) = (None, Some(Instant::now() + 2 * BACKOFF));
             }
+        }
+    }
+    Ok(())
+}
+
+/// Asks how the transactions without a marker ended, as a `read_committed` consumer does.
+async fn decide_unmarked(source: &mut Source, assignment: &Assignment) -> Result<(), Failure> {
+    for (partition, route) in assignment {
+        let undecided = {
+            let cursor = &partition.state.lock().cursor;
+            let undecided = cursor.lookahead.as_ref().and_then(Lookahead::undecided);
+            undecided.zip(cursor.source.clone()).filter(|_| cursor.step != Step::Locate)
+        };
+        let Some(((producer, first), offsets)) = undecided else { continue };
+        let limits = FetchLimits { isolation: Isolation::ReadCommitted, max_bytes: 1, max_wait_ms: MAX_WAIT_MS };
+        match source.fetch(&[(route, first.max(offsets.start), LeaderEpoch::NONE)], limits).await?.pop() {
+            Some(Err(failure)) => partition.fail(failure),
+            // Only a response with the batch lists its transaction.
+            Some(Ok(data)) if data.records.as_ref().is_some_and(|records| !records.is_empty()) => {
+                let mut aborted = data.aborted_transactions.iter().flatten();
+                let is_aborted = aborted.any(|it| it.producer_id == producer.0 && it.first_offset <= first.0);
+                tracing::info!(partition = %partition.replica.name(), %first, is_aborted, "a transaction has no marker on the source");
+                if let Some(lookahead) = &mut partition.state.lock().cursor.lookahead {
+                    lookahead.decide(producer, is_aborted);
+                }
+            }
+            _ => {}
         }
     }
     Ok(())
@@ -184,7 +223,11 @@ impl Wanted {
     fn append(&self, fetched: Fetched) -> Result<Option<Appended>, Failure> {
         let Self { partition, position: MirrorPosition { offsets, .. }, .. } = self;
         let (source_start, received_at) = (fetched.offsets.start, fetched.received_at);
-        let accepted = self.cursor.accept(&self.local()?, fetched);
+        let Some(local) = self.local()? else {
+            partition.state.lock().retry_at = Some(received_at + BACKOFF);
+            return Ok(None);
+        };
+        let accepted = self.cursor.accept(&local, fetched);
         let Ok(accepted) = accepted.inspect_err(|divergence| partition.diverge(divergence)) else { return Ok(None) };
         {
             let mut state = partition.state.lock();
@@ -202,9 +245,18 @@ impl Wanted {
         }
         // First, so that nobody reads across skipped offsets.
         let (is_continued, start) = (accepted.cursor.step == Step::Copy, source_start.min(offsets.high_watermark));
-        if is_continued && offsets.log_start_offset < start {
-            let deleted = partition.replica.delete_records_before(Some(start));
-            deleted.map_err(|code| Failure::retriable(format!("cannot delete old records here: {code}")))?;
+        if is_continued && self.position.log_start_offset < start {
+            if self.position.is_tiered {
+                let mut state = partition.state.lock();
+                state.trim_to = start;
+                if offsets.log_end_offset < source_start {
+                    state.retry_at = Some(received_at + BACKOFF);
+                    return Ok(None);
+                }
+            } else {
+                let deleted = partition.replica.delete_records_before(Some(start));
+                deleted.map_err(|code| Failure::retriable(format!("cannot delete old records here: {code}")))?;
+            }
         }
         let mut appended = None;
         if !accepted.append.is_empty() {
@@ -216,7 +268,9 @@ impl Wanted {
             }
         }
         let mut state = partition.state.lock();
-        state.served_at = appended.map(|_| received_at).or(state.served_at);
+        if appended.is_some() || self.cursor.search_offset().is_some() {
+            state.served_at = Some(received_at);
+        }
         // Again, because a comparison that began before the append does not cover it.
         let needs_verification = accepted.needs_verification || state.is_suspect;
         state.verifications_needed += u64::from(needs_verification);
@@ -233,18 +287,26 @@ impl Wanted {
         Ok(appended)
     }
 
-    fn local(&self) -> Result<Local, Failure> {
+    /// `None` while the last batch is being downloaded from the object store.
+    fn local(&self) -> Result<Option<Local>, Failure> {
         let Self { partition, position, .. } = self;
         let (leader_epoch, log_end_offset) = (partition.leader_epoch, position.offsets.log_end_offset);
-        let read_last = || partition.replica.read_batch(leader_epoch, log_end_offset.plus(-1));
-        let last = (self.cursor.step == Step::Compare).then(read_last).transpose();
+        let offset = log_end_offset.plus(-1);
+        let last = if self.cursor.step != Step::Compare {
+            Ok(Some(Bytes::new()))
+        } else if position.offsets.log_start_offset <= offset {
+            partition.replica.read_batch(leader_epoch, offset).map(Some)
+        } else {
+            let request = ReadRequest { max_bytes: 1, ..partition.read_request(offset, Isolation::ReadUncommitted) };
+            partition.replica.fetch(&request).map(|fetched| (!fetched.is_pending).then_some(fetched.read.records))
+        };
         let last = last.map_err(|code| Failure::retriable(format!("cannot read the last batch here: {code}")))?;
-        Ok(Local {
+        Ok(last.map(|last| Local {
             leader_epoch,
             log_end_offset,
-            last_batch: last.and_then(|batch| BatchHeader::parse(&batch).ok()),
+            last_batch: BatchHeader::parse(&last).ok(),
             open_transactions: position.open_transactions.clone(),
             delete_retention: position.delete_retention_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())),
-        })
+        }))
     }
 }

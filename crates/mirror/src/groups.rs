@@ -1,6 +1,8 @@
-//! Copies the committed offsets of the groups that this broker coordinates.
+//! Copies the offsets and configs of the consumer groups and share groups that this broker coordinates.
 
 mod commit;
+mod configs;
+mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,8 +10,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::Failure;
 use vltava_admin::mirrors::messages::CopiedOffsets;
+use vltava_admin::mirrors::omissions::{self, Omission};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
@@ -28,6 +32,7 @@ use crate::source::partitions::routes;
 use crate::source::{Source, Topics, check};
 pub use commit::COPIED_OFFSET_EPOCH;
 use commit::Outcome;
+pub use queues::QueuePosition;
 
 const GROUPS_PER_REQUEST: usize = 50;
 
@@ -52,6 +57,17 @@ pub trait Groups: Send + Sync + 'static {
     fn list(&self) -> BoxFuture<'_, Result<Vec<ListedGroup>, ErrorCode>>;
 
     fn delete(&self, request: OffsetDeleteRequest) -> BoxFuture<'_, Result<OffsetDeleteResponse, ErrorCode>>;
+
+    /// A share group's positions. Any other group has none.
+    fn queue<'a>(&'a self, group: &'a str)
+    -> BoxFuture<'a, Result<BTreeMap<TopicPartition, QueuePosition>, ErrorCode>>;
+
+    /// As AlterShareGroupOffsets.
+    fn reset_queue<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> BoxFuture<'a, Result<(), ErrorCode>>;
 }
 
 /// Why offsets are copied.
@@ -60,6 +76,8 @@ pub enum Occasion<'a> {
     Change,
     /// Unchanged offsets are committed too.
     Renewal,
+    /// As [`Occasion::Change`], for these topics only.
+    Comparison(&'a BTreeSet<String>),
     /// The last pass for these topics. It also renews, and fails instead of leaving anything to the next one.
     Promotion {
         topics: &'a BTreeSet<String>,
@@ -70,6 +88,8 @@ pub enum Occasion<'a> {
 /// Some of the source's groups with their offsets, and a failure if others are missing.
 struct Reading {
     groups: Vec<(ListedGroup, Vec<Committed>)>,
+    /// The share groups that no later attempt will read either, with the reasons.
+    unreadable_queues: Vec<String>,
     outcome: Result<(), Failure>,
 }
 
@@ -94,7 +114,11 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
         }
         let notes = copy(&link, &mut source, occasion).await.map(|copied| {
             *link.offsets_read_at.lock() = Some(started);
-            Notes { problems: vec![], warnings: copied.refusals.into_iter().chain(copied.warnings).collect() }
+            let left = omissions::describe(&copied.omissions);
+            Notes {
+                problems: vec![],
+                warnings: copied.refusals.into_iter().chain(left).chain(copied.warnings).collect(),
+            }
         });
         // The delay within a pass counts as rest.
         let rest = link.publish("group offsets", started + DIVERGENCE_DELAY, notes);
@@ -115,12 +139,17 @@ pub async fn copy(link: &Link, source: &mut Source, occasion: Occasion<'_>) -> R
         let source_id = metadata.get(*name).map_or(TopicId::ZERO, |topic| TopicId::from_wire(topic.topic_id));
         image.mirrors.topics.get(id).is_some_and(|topic| topic.is_copy_of(source_id))
     });
-    let Reading { groups, outcome } = read(source, pass.is_final, |group| pass.coordinates(group)).await;
+    let reading = read(source, pass.is_final, |group| pass.coordinates(group)).await;
     let gap = check_complete(source, &metadata, pass.is_final).await;
+    // An incomplete reading cannot tell which groups belong to other topics.
+    let is_complete = reading.outcome.is_ok() && gap.is_ok();
+    let configured = if is_complete { pass.copy_configs(source, &reading).await } else { Ok(()) };
+    let Reading { groups, unreadable_queues, outcome } = reading;
+    pass.copied.omissions.extend(unreadable_queues.into_iter().map(|item| Omission::noticed(Kind::Queues, item)));
     if !pass.is_final && !groups.is_empty() {
         sleep(DIVERGENCE_DELAY).await;
     }
-    pass.commit_all(&groups).await.and(outcome)?;
+    pass.commit_all(&groups).await.and(outcome).and(configured)?;
     match gap? {
         Some(warning) => _ = pass.copied.warnings.insert(warning),
         None if matches!(occasion, Occasion::Promotion { follows_deletions: true, .. }) => {
@@ -135,7 +164,7 @@ pub async fn copy(link: &Link, source: &mut Source, occasion: Occasion<'_>) -> R
 /// A checksum for each group that has offsets in these topics on the source.
 pub async fn checksums(source: &mut Source, topics: &BTreeSet<&str>) -> Result<BTreeMap<String, u32>, Failure> {
     source.metadata(Some(vec![])).await?;
-    let Reading { groups, outcome } = read(source, false, |_| true).await;
+    let Reading { groups, outcome, .. } = read(source, false, |_| true).await;
     let checksums = groups.iter().filter_map(|(group, offsets)| {
         let offsets = offsets.iter().filter(|committed| topics.contains(committed.topic.as_str()));
         let each = offsets.map(|it| crc32c::crc32c(format!("{} {} {}", it.topic, it.partition, it.offset).as_bytes()));
@@ -144,17 +173,42 @@ pub async fn checksums(source: &mut Source, topics: &BTreeSet<&str>) -> Result<B
     outcome.map(|()| checksums.collect())
 }
 
+/// The source's groups that have offsets in a topic that `is_wanted`.
+pub async fn readers(source: &mut Source, is_wanted: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, Failure> {
+    let metadata = source.metadata(Some(vec![CONSUMER_OFFSETS_TOPIC])).await?;
+    let Reading { mut groups, outcome, .. } = read(source, false, |_| true).await;
+    outcome.and(check_complete(source, &metadata, false).await)?;
+    groups.retain(|(_, offsets)| offsets.iter().any(|offset| is_wanted(&offset.topic)));
+    Ok(groups.into_iter().map(|(group, _)| group.group_id.to_string()).collect())
+}
+
+fn is_queue(group: &ListedGroup) -> bool {
+    group.protocol_type.as_str() == "share"
+}
+
+fn has_members(group: &ListedGroup) -> bool {
+    !matches!(group.group_state.as_str(), "" | "Empty" | "Dead")
+}
+
 /// A broker or a group that fails does not keep the others from being read.
 async fn read(source: &mut Source, require_stable: bool, is_wanted: impl Fn(&str) -> bool + Sync) -> Reading {
-    let mut reading = Reading { groups: vec![], outcome: Ok(()) };
+    let mut reading = Reading { groups: vec![], unreadable_queues: vec![], outcome: Ok(()) };
     for broker in source.broker_ids() {
         let from_broker = async {
             let mut groups = source.groups(broker).await?;
-            groups.retain(|group| group.protocol_type.as_str() != "share" && is_wanted(&group.group_id));
-            for groups in groups.chunks(GROUPS_PER_REQUEST) {
-                for (group, offsets) in groups.iter().zip(source.committed(broker, groups, require_stable).await?) {
+            groups.retain(|group| is_wanted(&group.group_id));
+            let (queues, consumers): (Vec<_>, Vec<_>) = groups.into_iter().partition(is_queue);
+            for groups in consumers.chunks(GROUPS_PER_REQUEST).chain(queues.chunks(GROUPS_PER_REQUEST)) {
+                let results = match is_queue(&groups[0]) {
+                    true => source.start_offsets(broker, groups).await?,
+                    false => source.committed(broker, groups, require_stable).await?,
+                };
+                for (group, offsets) in groups.iter().zip(results) {
                     match offsets {
                         Ok(offsets) => reading.groups.push((group.clone(), offsets)),
+                        Err(failure) if is_queue(group) && !failure.is_retriable => {
+                            reading.unreadable_queues.push(format!("{}: {failure}", group.group_id));
+                        }
                         Err(failure) => reading.outcome = Err(failure.context(format!("group {}", group.group_id))),
                     }
                 }
@@ -192,7 +246,10 @@ fn coordinators(topics: &Topics) -> Vec<(i32, i32)> {
 
 impl<'a> Pass<'a> {
     fn new(link: &'a Link, image: &'a ClusterImage, occasion: Occasion<'_>) -> Result<Self, Failure> {
-        let promoted = if let Occasion::Promotion { topics, .. } = occasion { Some(topics) } else { None };
+        let chosen = match occasion {
+            Occasion::Promotion { topics, .. } | Occasion::Comparison(topics) => Some(topics),
+            Occasion::Change | Occasion::Renewal => None,
+        };
         let node = &*link.node;
         let offsets_topic =
             image.topic_by_name(CONSUMER_OFFSETS_TOPIC).filter(|_| node.groups.partition_of("").is_some());
@@ -206,18 +263,18 @@ impl<'a> Pass<'a> {
         };
         let topics = image.mirrors.topics_of(&link.name).filter_map(|(id, topic)| {
             let name = image.topic_name(id)?;
-            promoted.map_or(topic.phase == Phase::Mirroring, |promoted| promoted.contains(name)).then_some((name, id))
+            chosen.map_or(topic.phase == Phase::Mirroring, |chosen| chosen.contains(name)).then_some((name, id))
         });
         let topics: BTreeMap<_, _> = topics.collect();
-        if promoted.is_some_and(|promoted| promoted.len() != topics.len()) {
+        if chosen.is_some_and(|chosen| chosen.len() != topics.len()) {
             return Err(Failure::retriable("the mirror's topics have changed"));
         }
         Ok(Self {
             node,
             image,
             topics,
-            is_final: promoted.is_some(),
-            renews: !matches!(occasion, Occasion::Change),
+            is_final: matches!(occasion, Occasion::Promotion { .. }),
+            renews: !matches!(occasion, Occasion::Change | Occasion::Comparison(_)),
             copied,
         })
     }
@@ -243,9 +300,12 @@ impl<'a> Pass<'a> {
                     Ok(Some(Outcome::Copied)) => _ = self.copied.groups.insert(name.to_string()),
                     Ok(Some(Outcome::Ahead(warning))) => _ = self.copied.warnings.insert(warning),
                     Ok(Some(Outcome::Refused(refusal))) => _ = self.copied.refusals.insert(refusal),
+                    Ok(Some(Outcome::QueueDiffers(item))) => {
+                        self.copied.omissions.insert(Omission::noticed(Kind::Queues, item));
+                    }
                     Err(failure) => outcome = Err(failure.context(format!("group {name}"))),
                 }
-                if self.is_final && !matches!(group.group_state.as_str(), "" | "Empty" | "Dead") {
+                if self.is_final && has_members(group) {
                     self.copied.warnings.insert(format!(
                         "group {name} still has members on the source; here it will repeat what they consume from now on"
                     ));
@@ -299,6 +359,9 @@ impl<'a> Pass<'a> {
         }
         if capped.is_empty() {
             return Ok(None);
+        }
+        if is_queue(group) {
+            return queues::copy(self.node, &group.group_id, capped).await.map(Some);
         }
         commit::commit(self.node, &group.group_id, capped, self.renews).await.map(Some)
     }

@@ -1,10 +1,14 @@
-//! What a leader does without the source: records its partitions' flags, and aborts transactions in a forced promotion.
+//! What a leader does without the source: records its partitions' flags, trims their remote logs, and
+//! aborts transactions in a forced promotion.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use vltava_host::task;
+use vltava_metadata::controller::ControllerRequest;
 use vltava_metadata::controller::mirrors::MirrorChange;
+use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
 
 use crate::batches::abort_marker;
@@ -13,6 +17,7 @@ use crate::partition::LedPartition;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const MAX_FLAGS_PER_ROUND: usize = 2000;
+const CONCURRENT_TRIMS: usize = 8;
 
 /// What fails is tried again in the next round.
 pub async fn run(link: Arc<Link>) {
@@ -41,6 +46,25 @@ pub async fn run(link: Arc<Link>) {
             && let Err(failure) = link.node.change(&link.name, MirrorChange::Flag(flags)).await
         {
             tracing::warn!(mirror = link.name, "cannot record the state of mirrored partitions: {failure}");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Lets tiered partitions follow the source's log start offset. Their local logs follow the remote ones.
+pub async fn trim_remote_logs(link: Arc<Link>) {
+    loop {
+        let trims = link.partitions().into_iter().filter_map(|partition| {
+            let start_offset = std::mem::take(&mut partition.state.lock().trim_to);
+            (start_offset.0 > 0).then_some(())?;
+            let leader = partition.replica.tier_position(Some(partition.leader_epoch)).ok()??.leader;
+            Some(ControllerRequest::ChangeRemote(RemoteChange::Trim { leader, start_offset }))
+        });
+        let trims: Vec<_> = trims.collect();
+        for trims in trims.chunks(CONCURRENT_TRIMS) {
+            // The next fetch asks again for one that fails.
+            let asked: Vec<_> = trims.iter().map(|trim| link.node.ask(trim.clone())).collect();
+            join_all(asked).await;
         }
         tokio::time::sleep(INTERVAL).await;
     }

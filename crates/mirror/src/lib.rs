@@ -1,10 +1,11 @@
 //! Copies topics from another Kafka cluster, the source, with their offsets (ADR 14).
 //!
 //! Every broker runs these tasks for each mirror:
-//! - `routing` and `fetcher` copy the partitions that it leads, and `cursor` decides what may be appended.
-//! - `verification` compares those partitions with the source, and `leadership` records their stops.
-//! - `groups` copies the offsets of the groups that it coordinates.
-//! - `topics` and `security` follow the source's metadata, on the live broker with the lowest id.
+//! - `routing` and `fetcher` copy the partitions that it leads, and `cursor` and `lookahead` decide what may be appended.
+//! - `verification` compares those partitions with the source, and `leadership` records their stops and deletions.
+//! - `groups` copies the offsets and configs of the groups and queues that it coordinates.
+//! - `topics` and `security` follow the source's metadata, on the live broker with the lowest id. `schemas` decides
+//!   which topics' schema ids are safe here, and `inventory` finds what is left behind.
 //!
 //! Only `source` opens connections to the source, and it sends nothing that writes.
 
@@ -13,12 +14,15 @@ mod batches;
 mod cursor;
 mod fetcher;
 mod groups;
+mod inventory;
 mod leadership;
 mod link;
+mod lookahead;
 mod node;
 mod partition;
 mod requests;
 mod routing;
+mod schemas;
 mod security;
 mod source;
 mod topics;
@@ -29,14 +33,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use vltava_acl::Authorizer;
 use vltava_config::BrokerConfig;
 use vltava_metadata::mirrors::MirrorSettings;
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
 
-pub use groups::{COPIED_OFFSET_EPOCH, Groups};
+pub use groups::{COPIED_OFFSET_EPOCH, Groups, QueuePosition};
 use link::{Link, Task};
 use node::Node;
+pub use schemas::Registry;
 
 /// Each image costs a pass over the mirrored partitions, so a burst of images is taken as one.
 const MIN_IMAGE_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,8 +64,11 @@ impl Mirrors {
         controller: Arc<dyn Controller>,
         replicas: Arc<ReplicaManager>,
         groups: Box<dyn Groups>,
+        registry: Box<dyn Registry>,
+        authorizer: Option<Authorizer>,
     ) -> Self {
-        let (node, links) = (Arc::new(Node { config, controller, replicas, groups }), Links::default());
+        let (node, links) =
+            (Arc::new(Node { config, controller, replicas, groups, registry, authorizer }), Links::default());
         Self { _task: Task::spawn(follow_images(Arc::clone(&node), Arc::clone(&links))), node, links }
     }
 }
@@ -94,6 +103,7 @@ fn start_tasks(link: &Arc<Link>, settings: &MirrorSettings) -> Vec<Task> {
     let mut tasks = vec![
         Task::spawn(routing::run(Arc::clone(link), source.fork())),
         Task::spawn(leadership::run(Arc::clone(link))),
+        Task::spawn(leadership::trim_remote_logs(Arc::clone(link))),
         Task::spawn(verification::run(Arc::clone(link), source.fork())),
         Task::spawn(topics::run(Arc::clone(link), source.fork())),
     ];

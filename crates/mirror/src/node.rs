@@ -1,9 +1,12 @@
 //! What mirrors use of their broker.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use vltava_acl::Authorizer;
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::Failure;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
@@ -13,7 +16,7 @@ use vltava_metadata::controller::{ControllerError, ControllerRequest, Controller
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
 
-use crate::Groups;
+use crate::{Groups, Registry};
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -22,6 +25,8 @@ pub struct Node {
     pub controller: Arc<dyn Controller>,
     pub replicas: Arc<ReplicaManager>,
     pub groups: Box<dyn Groups>,
+    pub registry: Box<dyn Registry>,
+    pub authorizer: Option<Authorizer>,
 }
 
 impl Node {
@@ -44,13 +49,28 @@ impl Node {
         let deadline = Instant::now() + CONTROLLER_TIMEOUT;
         let request = ControllerRequest::ChangeMirror { name: name.to_owned(), change };
         let Ok(ControllerResponse::ChangeMirror(result)) = self.controller.call(request, deadline).await else {
-            return Err(Failure::retriable("the controller did not answer in time; the change may still take effect"));
+            return Err(unanswered());
         };
         let changed = result.map_err(refused)?;
         // The change is committed whether or not this broker learns of it in time.
         let _ = timeout_at(deadline, self.controller.images().wait_for(|image| image.offset >= changed.decided)).await;
         Ok(changed)
     }
+
+    /// `None` if the controller does not answer in time.
+    pub async fn ask(&self, request: ControllerRequest) -> Option<ControllerResponse> {
+        self.controller.call(request, Instant::now() + CONTROLLER_TIMEOUT).await.ok()
+    }
+}
+
+/// The kinds of state that a mirror, which need not exist yet, may leave behind.
+pub fn leaves_behind(image: &ClusterImage, name: &str) -> BTreeSet<Kind> {
+    let names = image.mirrors.by_name.get(name).into_iter().flat_map(|mirror| &mirror.leaves_behind);
+    names.filter_map(|kind| kind.parse().ok()).collect()
+}
+
+pub fn unanswered() -> Failure {
+    Failure::retriable("the controller did not answer in time; the change may still take effect")
 }
 
 pub fn refused(error: ControllerError) -> Failure {

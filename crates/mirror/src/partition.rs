@@ -9,7 +9,7 @@ use vltava_admin::mirrors::messages;
 use vltava_admin::mirrors::status::{PartitionStatus, State, Verification};
 use vltava_host::clock;
 use vltava_metadata::mirrors::{MirroredTopic, PartitionFlag, Phase};
-use vltava_replica::partition::{MirrorPosition, Partition};
+use vltava_replica::partition::{Isolation, MirrorPosition, Partition, ReadRequest};
 use vltava_types::{LeaderEpoch, Offset};
 
 use crate::batches::source_producer_id;
@@ -23,6 +23,8 @@ pub const BACKOFF: Duration = Duration::from_millis(500);
 
 /// A partition counts as caught up for this long after the fetch that showed it.
 const FRESHNESS: Duration = Duration::from_secs(3);
+
+pub const READ_BYTES: usize = 1 << 20;
 
 pub struct LedPartition {
     pub replica: Arc<Partition>,
@@ -52,6 +54,8 @@ pub struct Progress {
     pub verifications_passed: u64,
     /// A comparison must reach this offset to cover them.
     pub unverified_end: Offset,
+    /// The source has deleted the records below this offset, and the remote log here must follow.
+    pub trim_to: Offset,
     pub requested_run: Option<i64>,
     pub verification: Option<Verification>,
     pub verified_offsets: i64,
@@ -72,6 +76,20 @@ impl LedPartition {
 
     pub fn position(&self) -> Option<MirrorPosition> {
         self.replica.mirror_position(self.leader_epoch)
+    }
+
+    /// A consumer's read of either tier.
+    pub const fn read_request(&self, offset: Offset, isolation: Isolation) -> ReadRequest {
+        ReadRequest {
+            offset,
+            max_bytes: READ_BYTES,
+            max_copied_bytes: READ_BYTES,
+            at_least_one_batch: true,
+            isolation,
+            current_leader_epoch: Some(self.leader_epoch),
+            last_fetched_epoch: None,
+            allow_follower: false,
+        }
     }
 
     pub fn on_flag(&self, flag: Option<&PartitionFlag>) {
@@ -115,7 +133,7 @@ impl LedPartition {
     }
 
     fn progress(&self, is_paused: bool) -> Option<PartitionStatus> {
-        let MirrorPosition { phase, offsets, open_transactions, is_settled, .. } = self.position()?;
+        let MirrorPosition { phase, offsets, log_start_offset, open_transactions, is_settled, .. } = self.position()?;
         let progress = self.state.lock();
         let cursor = &progress.cursor;
         let is_copied = cursor.source.as_ref().is_some_and(|source| source.end <= offsets.high_watermark);
@@ -146,7 +164,7 @@ impl LedPartition {
                 Phase::Frozen { attempt } => messages::Phase::Frozen { attempt },
                 Phase::Aborting => messages::Phase::Aborting,
             },
-            log_start_offset: offsets.log_start_offset.value(),
+            log_start_offset: log_start_offset.value(),
             high_watermark: offsets.high_watermark.value(),
             is_settled,
             is_unverified: progress.is_unverified(),

@@ -1,23 +1,25 @@
 //! Serves an administrator's requests. The broker has authorized them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::{self, Action, Request, Settings};
 use vltava_admin::mirrors::status::{Description, MirrorStatus};
 use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
-use vltava_metadata::controller::mirrors::{MirrorChange, check_enabled, check_new, settings_of};
+use vltava_metadata::controller::mirrors::{MirrorChange, check_enabled, check_level_2, check_new, settings_of};
 use vltava_metadata::mirrors::{MirrorImage, MirrorSettings, Phase, SourceConfig};
 use vltava_protocol::versions::ApiKey;
 use vltava_types::Offset;
 
 use crate::link::Link;
-use crate::node::refused;
+use crate::node::{leaves_behind, refused};
 use crate::source::Source;
-use crate::{Mirrors, assessment, groups, security, topics};
+use crate::{Mirrors, assessment, groups, schemas, security, topics};
 
 /// Shorter than a client's default request timeout, so that the administrator learns the cause.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,6 +46,15 @@ impl Mirrors {
         if !matches!(action, Action::Describe) {
             check_enabled(&image).map_err(refused)?;
         }
+        let accepted = match &action {
+            Action::Assess(settings) | Action::Create { settings, .. } | Action::Update(settings) => {
+                settings.leaves_behind.clone()
+            }
+            _ => None,
+        };
+        if accepted.is_some() {
+            check_level_2(&image).map_err(|error| refused(error).context("--leave-behind"))?;
+        }
         let change = match action {
             Action::Describe => return Ok(json!(self.describe(name))),
             Action::MetadataOffset => return Ok(json!(image.offset.0)),
@@ -54,23 +65,25 @@ impl Mirrors {
             }
             Action::Assess(settings) => {
                 let mut source = self.connect(apply(defaults(), settings)?).await?;
-                return Ok(json!(assessment::assess(&self.node, name, &mut source).await?));
+                return Ok(json!(
+                    assessment::assess(&self.node, name, &mut source, &accepted.unwrap_or_default()).await?
+                ));
             }
-            Action::Survey { pattern } => {
+            Action::Survey { pattern, takes_inventory } => {
                 let (link, mut source) = self.link(&image, name)?;
                 let warnings = security::follow(&link, &mut source).await?;
-                let mut survey = topics::survey(&link, &mut source, &TopicPattern::new(&pattern)?).await?;
+                let mut survey =
+                    topics::survey(&link, &mut source, &TopicPattern::new(&pattern)?, takes_inventory).await?;
                 survey.warnings.extend(warnings.into_iter().chain(source.hidden_groups().await?));
                 return Ok(json!(survey));
             }
-            Action::CopyOffsets { topics, follows_deletions } => {
+            Action::CopyOffsets { topics, follows_deletions, is_comparison } => {
                 let (link, mut source) = self.link(&image, name)?;
-                let copied = groups::copy(
-                    &link,
-                    &mut source,
-                    groups::Occasion::Promotion { topics: &topics, follows_deletions },
-                )
-                .await;
+                let occasion = match is_comparison {
+                    true => groups::Occasion::Comparison(&topics),
+                    false => groups::Occasion::Promotion { topics: &topics, follows_deletions },
+                };
+                let copied = groups::copy(&link, &mut source, occasion).await;
                 return Ok(json!(copied.map_err(|failure| failure.context("cannot copy group offsets"))?));
             }
             Action::OffsetChecksums { pattern } => {
@@ -92,7 +105,9 @@ impl Mirrors {
                 return Ok(Value::Null);
             }
             Action::Create { id, settings } => {
-                MirrorChange::Create(self.identify(apply(MirrorSettings { id, ..defaults() }, settings)?).await?.into())
+                let settings = self.identify(apply(MirrorSettings { id, ..defaults() }, settings)?).await?;
+                self.check_schemas(name, &settings, &accepted.clone().unwrap_or_default()).await?;
+                MirrorChange::Create(settings.into())
             }
             Action::Update(settings) => {
                 let (has_source, after) = (settings.source.is_some(), apply(current()?, settings)?);
@@ -109,7 +124,25 @@ impl Mirrors {
                 MirrorChange::Promote { topics: topics.collect(), phase: stored_phase(phase), finishes_mirror }
             }
         };
-        Ok(json!(self.node.change(name, change).await?.decided.0))
+        let mut changed = self.node.change(name, change).await?;
+        if let Some(kinds) = accepted {
+            let kinds = kinds.iter().map(|kind| kind.name().to_owned()).collect();
+            changed = self.node.change(name, MirrorChange::LeaveBehind(kinds)).await?;
+        }
+        Ok(json!(changed.decided.0))
+    }
+
+    /// Refuses a new mirror that would have to skip topics because of their schema ids.
+    async fn check_schemas(
+        &self,
+        name: &str,
+        settings: &MirrorSettings,
+        accepted: &BTreeSet<Kind>,
+    ) -> Result<(), Failure> {
+        let selection = topics::select(&self.node, name, &mut Source::new(settings.clone()), accepted).await?;
+        let mut skipped = selection.unsafe_schemas.iter().filter(|(topic, _)| selection.skipped.contains_key(*topic));
+        let Some((topic, reason)) = skipped.next() else { return Ok(()) };
+        Err(Failure::new(format!("nothing was created: topic {topic}: {reason}\n{}", schemas::ADVICE)))
     }
 
     fn link(&self, image: &ClusterImage, name: &str) -> Result<(Arc<Link>, Source), Failure> {
@@ -169,6 +202,7 @@ impl Mirrors {
             copies_acls: settings.copies_acls,
             copies_quotas: settings.copies_quotas,
             skips_deleted: settings.skips_deleted,
+            leaves_behind: leaves_behind(image, name),
             throttle: settings.throttle,
             is_paused: settings.is_paused,
             is_finished: settings.is_finished,

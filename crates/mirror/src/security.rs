@@ -1,23 +1,26 @@
 //! Follows the source's ACLs and quotas.
 
 mod scope;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vltava_acl::{AclBinding, Permission};
+use vltava_acl::{AclBinding, Permission, ResourceType};
 use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::mirrors::{MirrorImage, Owned};
 use vltava_metadata::quotas::{QuotaEntity, QuotaValues};
 
+use crate::groups;
 use crate::link::{Link, Notes};
 use crate::node::Node;
 use crate::source::Source;
 use crate::topics::BROKER_TOPICS;
 use scope::Scope;
+use sharing::{Names, Sharing};
 
 const CHANGES_PER_REQUEST: usize = 1000;
 
@@ -62,15 +65,12 @@ pub async fn wanted_acls(
     source: &mut Source,
     warnings: &mut Vec<String>,
 ) -> Result<Option<BTreeSet<AclBinding>>, Failure> {
-    let Some(mut acls) = source.acls(warnings).await? else { return Ok(None) };
-    let (theirs, image, settings) = (source.metadata(None).await?, node.image(), &source.settings);
+    let Some(acls) = source.acls(warnings).await? else { return Ok(None) };
+    let (theirs, image, settings) = (source.metadata(None).await?, node.image(), Arc::clone(&source.settings));
     let mirror = image.mirrors.by_name.get(name).cloned().unwrap_or_default();
-    let setting = |name: &str| node.config.properties.get(name).map_or("", |value| value.trim());
-    if setting("authorizer.class.name").is_empty() {
+    if node.authorizer.is_none() {
         warnings.push("ACLs are not enforced here until authorizer.class.name is set".to_owned());
     }
-    let is_open_without_acls = setting("allow.everyone.if.no.acl.found").eq_ignore_ascii_case("true");
-    warnings.extend(scope::prevent_lockout(&mut acls, &image.acls, &mirror, is_open_without_acls));
     let (included, excluded) = (TopicPattern::new(&settings.topics)?, TopicPattern::new(&settings.exclude)?);
     let is_mirrored = |topic: &str| match image.topic_id(topic).filter(|_| !BROKER_TOPICS.contains(&topic)) {
         Some(id) => {
@@ -80,7 +80,31 @@ pub async fn wanted_acls(
     };
     let topics = theirs.keys().chain(image.topics.values().map(|topic| &topic.name)).map(String::as_str);
     let topics = topics.filter(|topic| !BROKER_TOPICS.contains(topic)).collect();
-    Scope { topics, is_mirrored: &is_mirrored }.apply(&acls, warnings).map(Some)
+    let mut acls = Scope { topics, is_mirrored: &is_mirrored }.apply(&acls, warnings)?;
+    let sharing = Sharing {
+        is_partial: settings.topics.trim() != TopicPattern::ALL,
+        has_own_topics: image
+            .topic_ids
+            .keys()
+            .any(|topic| !BROKER_TOPICS.contains(&topic.as_str()) && !is_mirrored(topic)),
+        is_open_without_acls: node.authorizer.as_ref().is_some_and(|it| it.allow_everyone_if_no_acl_found),
+    };
+    let (too_wide, mut names) = (sharing.take_too_wide(&mut acls, warnings), Names::new());
+    if too_wide.iter().any(|acl| acl.resource_type == ResourceType::Group) {
+        names.insert(ResourceType::Group, groups::readers(source, &is_mirrored).await?);
+    }
+    if too_wide.iter().any(|acl| acl.resource_type == ResourceType::TransactionalId) {
+        let ids = source.transactional_ids().await?.unwrap_or_default();
+        names.insert(ResourceType::TransactionalId, ids.into_iter().collect());
+    }
+    acls.extend(sharing::narrow(&too_wide, &names, warnings)?);
+    warnings.extend(scope::prevent_lockout(&mut acls, &image.acls, &mirror, sharing.is_open_without_acls));
+    if sharing.has_own_topics {
+        let grants =
+            acls.iter().filter(|it| it.resource_type == ResourceType::Cluster && it.permission == Permission::Allow);
+        warnings.extend(grants.map(|acl| format!("the ACL {acl} is copied, and applies to this whole cluster")));
+    }
+    Ok(Some(acls))
 }
 
 /// The changes that restrict access come first, so that no state in between allows more than both ends.

@@ -20,6 +20,8 @@ use vltava_protocol::messages::{ApiVersionsRequest, MetadataRequest, RequestResp
 use vltava_protocol::versions::ApiKey;
 use vltava_types::{ErrorCode, HostPort};
 
+use crate::schemas::Subjects;
+
 /// For the connection, the handshake and the login together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 15_000;
@@ -34,6 +36,7 @@ pub struct Source {
     /// As of the last [`Source::metadata`].
     pub brokers: BTreeMap<i32, String>,
     pub cluster_id: String,
+    pub subjects: Subjects,
     /// Dropped when a connection fails, so that the next one reads renewed key stores.
     security: Option<(Options, Security)>,
     peers: BTreeMap<String, Peer>,
@@ -49,8 +52,8 @@ struct Peer {
 
 impl Source {
     pub fn new(settings: impl Into<Arc<MirrorSettings>>) -> Self {
-        let (brokers, cluster_id, peers, preferred) = Default::default();
-        Self { settings: settings.into(), brokers, cluster_id, security: None, peers, preferred }
+        let (brokers, cluster_id, subjects, peers, preferred) = Default::default();
+        Self { settings: settings.into(), brokers, cluster_id, subjects, security: None, peers, preferred }
     }
 
     /// A client of the same brokers with connections of its own.

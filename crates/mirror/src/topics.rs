@@ -2,14 +2,16 @@
 
 mod configs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vltava_admin::inventory::{Kind, SCHEMAS_TOPIC};
 use vltava_admin::mirrors::messages::{SourceOffsets, Survey};
 use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
-use vltava_metadata::controller::mirrors::{MirrorChange, SourceTopic};
+use vltava_metadata::controller::mirrors::{MirrorChange, SourceTopic, check_level_2};
+use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::mirrors::{Phase, with_local_configs};
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_protocol::messages::WireId as _;
@@ -17,9 +19,10 @@ use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_types::{Offset, TopicId};
 
 use crate::link::{Link, Notes};
-use crate::node::Node;
+use crate::node::{Node, leaves_behind};
 use crate::source::partitions::{Route, routes};
 use crate::source::{Source, Topics, check};
+use crate::{inventory, schemas};
 
 /// The state of the source's own brokers. Not every version flags these as internal.
 pub const BROKER_TOPICS: [&str; 5] =
@@ -40,9 +43,11 @@ pub struct Selection {
     pub skipped: BTreeMap<String, String>,
     /// The topics that lose a config, by the config and the reason.
     pub dropped_configs: BTreeMap<(String, String), Vec<String>>,
+    /// The topics whose schema ids would not mean the same here, with the reasons. New ones are also skipped.
+    pub unsafe_schemas: BTreeMap<String, String>,
     /// The warnings apart from those about configs.
     remarks: Vec<String>,
-    metadata: Topics,
+    pub metadata: Topics,
 }
 
 pub async fn run(link: Arc<Link>, mut source: Source) {
@@ -54,7 +59,13 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
         };
         let notes = followed.map(|selection| {
             let skipped = selection.skipped.iter();
-            let problems = skipped.map(|(topic, reason)| format!("topic {topic} is not followed: {reason}")).collect();
+            let mut problems =
+                Vec::from_iter(skipped.map(|(topic, reason)| format!("topic {topic} is not followed: {reason}")));
+            if !leaves_behind(&link.node.image(), &link.name).contains(&Kind::Schemas) {
+                let copied =
+                    selection.unsafe_schemas.iter().filter(|(topic, _)| !selection.skipped.contains_key(*topic));
+                problems.extend(copied.map(|(topic, reason)| format!("topic {topic}: {reason}; {}", schemas::ADVICE)));
+            }
             Notes { problems, warnings: selection.warnings() }
         });
         link.finish_run("topics", started, notes).await;
@@ -62,9 +73,14 @@ pub async fn run(link: Arc<Link>, mut source: Source) {
 }
 
 /// Follows the topics now, and reads the offsets of those that match.
-pub async fn survey(link: &Link, source: &mut Source, pattern: &TopicPattern) -> Result<Survey, Failure> {
+pub async fn survey(
+    link: &Link,
+    source: &mut Source,
+    pattern: &TopicPattern,
+    takes_inventory: bool,
+) -> Result<Survey, Failure> {
     let selection = follow(link, source).await?;
-    let mut survey = Survey { warnings: selection.warnings(), skipped: selection.skipped, ..Survey::default() };
+    let mut survey = Survey { warnings: selection.warnings(), skipped: selection.skipped.clone(), ..Survey::default() };
     survey.skipped.retain(|topic, _| pattern.matches(topic));
     let mut all: Vec<Route> = vec![];
     for topic in selection.topics.iter().filter(|topic| pattern.matches(&topic.name)) {
@@ -85,16 +101,26 @@ pub async fn survey(link: &Link, source: &mut Source, pattern: &TopicPattern) ->
         }
     }
     found.into_iter().for_each(|((topic, _), offsets)| survey.topics.entry(topic).or_default().push(offsets));
+    if takes_inventory {
+        survey.omissions = inventory::take(link, source, &selection, &survey).await;
+    }
     Ok(survey)
 }
 
 /// Reads the topics of a mirror, which need not exist yet. A topic that it already copies stays selected.
-pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Selection, Failure> {
+pub async fn select(
+    node: &Node,
+    name: &str,
+    source: &mut Source,
+    leaves_behind: &BTreeSet<Kind>,
+) -> Result<Selection, Failure> {
     let (included, excluded) =
         (TopicPattern::new(&source.settings.topics)?, TopicPattern::new(&source.settings.exclude)?);
     let (metadata, image) = (source.metadata(None).await?, node.image());
     let mut selection = Selection::default();
     let mut names = vec![];
+    let leaves_schemas = leaves_behind.contains(&Kind::Schemas);
+    let is_promoted = |topic: &str| image.mirrors.by_name.get(name).is_some_and(|it| it.promoted.contains_key(topic));
     for (topic_name, topic) in &metadata {
         let local = image.topic_id(topic_name);
         let mirrored = local.and_then(|id| image.mirrors.topics.get(&id)).filter(|topic| topic.mirror == name);
@@ -102,7 +128,8 @@ pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Sele
             && !BROKER_TOPICS.contains(&topic_name.as_str())
             && included.matches(topic_name)
             && !excluded.matches(topic_name)
-            && image.mirrors.by_name.get(name).is_none_or(|mirror| !mirror.promoted.contains_key(topic_name));
+            && (topic_name != SCHEMAS_TOPIC || !leaves_schemas)
+            && !is_promoted(topic_name);
         match mirrored {
             Some(mirrored) if mirrored.is_copy_of(TopicId::from_wire(topic.topic_id)) => {
                 names.push(topic_name.as_str())
@@ -115,6 +142,20 @@ pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Sele
             Some(_) | None => {}
         }
     }
+    if let Some(registry) = metadata.get(SCHEMAS_TOPIC).filter(|_| !names.contains(&SCHEMAS_TOPIC)) {
+        let may_copy = !leaves_schemas && !excluded.matches(SCHEMAS_TOPIC) && !is_promoted(SCHEMAS_TOPIC);
+        match schemas::judge(node, source, registry, &names, may_copy).await {
+            schemas::Verdict::CopyRegistry => names.insert(0, SCHEMAS_TOPIC),
+            schemas::Verdict::Unsafe(topics) => selection.unsafe_schemas = topics,
+        }
+        // At level 1 nobody could agree to leave the schemas behind.
+        if !leaves_schemas && check_level_2(&image).is_ok() {
+            let new = selection.unsafe_schemas.iter().filter(|(topic, _)| image.topic_id(topic).is_none());
+            selection.skipped.extend(new.map(|(topic, why)| (topic.clone(), format!("{why}; {}", schemas::ADVICE))));
+            names.retain(|topic| !selection.skipped.contains_key(*topic));
+        }
+    }
+    let tiering = can_tier(node, &image);
     for chunk in names.chunks(TOPICS_PER_REQUEST) {
         for described in source.configs(None, ConfigResourceType::Topic, chunk).await? {
             let Some((topic_name, topic)) = metadata.get_key_value(described.resource_name.as_str()) else { continue };
@@ -123,7 +164,7 @@ pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Sele
                 selection.skip(topic_name, failure.message);
                 continue;
             }
-            let (configs, dropped) = configs::choose(&described.configs, &node.configs(&image));
+            let (configs, dropped) = configs::choose(&described.configs, &node.configs(&image), tiering);
             dropped
                 .into_iter()
                 .for_each(|key| selection.dropped_configs.entry(key).or_default().push(topic_name.clone()));
@@ -131,6 +172,17 @@ pub async fn select(node: &Node, name: &str, source: &mut Source) -> Result<Sele
         }
     }
     Ok(Selection { metadata, ..selection })
+}
+
+/// Fails with the reason why a mirrored topic cannot be tiered.
+fn can_tier(node: &Node, image: &ClusterImage) -> Result<(), &'static str> {
+    if !node.config.values().boolean("remote.log.storage.system.enable") {
+        Err("this cluster has no object store")
+    } else if REMOTE_STORAGE_VERSION.level(image) < 1 || check_level_2(image).is_err() {
+        Err("this cluster needs `vltava features upgrade`")
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether records leave this topic only when a stream application purges those that it has processed.
@@ -145,7 +197,8 @@ pub fn is_repartition(node: &Node, topic_id: TopicId) -> bool {
 }
 
 async fn follow(link: &Link, source: &mut Source) -> Result<Selection, Failure> {
-    let mut selection = select(&link.node, &link.name, source).await?;
+    let accepted = leaves_behind(&link.node.image(), &link.name);
+    let mut selection = select(&link.node, &link.name, source, &accepted).await?;
     let image = link.node.image();
     let changed: Vec<_> = selection.topics.iter().filter(|topic| differs(&image, topic)).cloned().collect();
     let promoted = image.mirrors.by_name.get(&link.name).map(|mirror| mirror.promoted.clone()).unwrap_or_default();

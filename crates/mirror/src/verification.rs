@@ -11,18 +11,16 @@ use tokio::time::{Instant, sleep};
 use vltava_admin::mirrors::Failure;
 use vltava_admin::mirrors::status::Verification;
 use vltava_host::task;
-use vltava_replica::partition::{Isolation, ReadRequest};
+use vltava_replica::partition::Isolation;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::cursor::{Divergence, Step};
 use crate::link::Link;
-use crate::partition::{BACKOFF, LedPartition};
+use crate::partition::{BACKOFF, LedPartition, READ_BYTES};
 use crate::source::partitions::{FetchLimits, Route, routes};
 use crate::source::{Source, check};
 use comparison::{Comparison, KeyShard, Side};
 use digest::Digest;
-
-const READ_BYTES: usize = 1 << 20;
 
 /// How many reads in a row may fail or return nothing.
 const MAX_ATTEMPTS: usize = 10;
@@ -86,7 +84,7 @@ struct Stream {
 
 enum Read {
     Done,
-    /// The source has records at the offset, but returned none yet.
+    /// That side has records at the offset, but returned none yet.
     Pending,
 }
 
@@ -132,7 +130,7 @@ impl Reader<'_> {
         let (end, _) = self.partition.replica.latest_offset(Isolation::ReadCommitted, None).map_err(unreadable)?;
         let route = self.route().await?;
         let source = self.source.offsets(&[&route]).await?.remove(0)?;
-        let start = source.start.max(position.offsets.log_start_offset).min(end);
+        let start = source.start.max(position.log_start_offset).min(end);
         let range = Verification {
             start_offset: start.value(),
             end_offset: end.value(),
@@ -206,18 +204,12 @@ impl Reader<'_> {
                 data.aborted_transactions.iter().flatten().map(|it| (Offset(it.first_offset), it.producer_id));
             (records, aborted.collect(), Offset(data.last_stable_offset))
         } else {
-            let request = ReadRequest {
-                offset,
-                max_bytes: READ_BYTES,
-                max_copied_bytes: READ_BYTES,
-                at_least_one_batch: true,
-                isolation,
-                current_leader_epoch: Some(self.partition.leader_epoch),
-                last_fetched_epoch: None,
-                allow_follower: false,
-            };
+            let request = self.partition.read_request(offset, isolation);
             let replica = Arc::clone(&self.partition.replica);
             let fetched = task::blocking(move || replica.fetch(&request)).await.map_err(unreadable)?;
+            if may_wait && fetched.is_pending {
+                return Ok(Read::Pending);
+            }
             let aborted = fetched.aborted.iter().map(|it| (it.first_offset, it.producer_id.value()));
             (fetched.read.records, aborted.collect(), fetched.read.last_stable_offset)
         };

@@ -52,6 +52,16 @@ impl Registry {
         }
     }
 
+    /// The text that each id stands for, deleted or not. `None` for an unknown or ambiguous id.
+    pub async fn texts(&self, ids: &[i32]) -> Result<Vec<Option<String>>, String> {
+        let current = self.current().await.map_err(|error| error.message)?;
+        let text = |id: &i32| {
+            let stored = current.state.schema(SchemaId::Id(*id))?;
+            (!current.state.is_ambiguous(stored)).then(|| stored.definition.schema.clone())
+        };
+        Ok(ids.iter().map(text).collect())
+    }
+
     async fn current(&self) -> Result<Arc<Snapshot>> {
         let current = tokio::time::timeout(TIMEOUT, self.0.reader.current()).await;
         current.map_err(|_| Code::Unavailable.error("the leader of _schemas does not answer"))?

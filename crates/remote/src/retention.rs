@@ -20,9 +20,12 @@ pub async fn run(node: &Node) {
     loop {
         tokio::time::sleep(node.task_interval()).await;
         let paused_until_ms = node.number(CLEANUP_PAUSED_UNTIL);
+        let image = node.image();
         let changes = node.survey(move |partition, position| {
             let now = partition.clock().deletion_time();
-            if now.value().unsigned_abs() < paused_until_ms {
+            // A mirror follows the log start offset of its source.
+            let is_mirrored = image.mirrors.topics.contains_key(&partition.id().topic_id);
+            if is_mirrored || now.value().unsigned_abs() < paused_until_ms {
                 return None;
             }
             let (remote, pending) = (position.tier.log.clone().unwrap_or_default(), plan::pending(position));

@@ -56,9 +56,10 @@ impl PartitionConfig {
         Self { topic, log, replication, mirror_phase: None, followers_skip_uploaded }
     }
 
-    /// A mirrored log has no retention of its own. It follows the source's log start offset.
+    /// A mirrored log has no retention of its own. It follows the source's log start offset. If it is tiered, local
+    /// retention still deletes what is uploaded.
     pub(crate) fn with_mirror_phase(mut self, mirror_phase: Option<Phase>) -> Self {
-        Arc::make_mut(&mut self.log).delete_by_retention &= mirror_phase.is_none();
+        Arc::make_mut(&mut self.log).delete_by_retention &= mirror_phase.is_none() || self.topic.tiering.is_some();
         Self { mirror_phase, ..self }
     }
 

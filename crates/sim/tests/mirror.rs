@@ -340,7 +340,8 @@ async fn promote(mirror: &mut MirrorAdmin, is_forced: bool, faults: &Faults) -> 
 }
 
 async fn try_promote(mirror: &mut MirrorAdmin, is_forced: bool) -> Result<Vec<PartitionStatus>, Failure> {
-    let options = promotion::Options { topics: None, is_forced, quiet_period: SECOND, max_stall: 30 * SECOND };
+    let (quiet_period, max_stall) = (SECOND, 30 * SECOND);
+    let options = promotion::Options { topics: None, is_forced, quiet_period, max_stall, leaves_behind: [].into() };
     match promotion::prepare(mirror, options, &mut |_| ()).await? {
         Some(plan) => {
             let promoted = plan.complete(mirror).await?;

@@ -67,7 +67,12 @@ impl MirrorAdmin {
     }
 
     pub async fn survey(&mut self, pattern: &str) -> Result<Survey, Failure> {
-        self.call(Action::Survey { pattern: pattern.to_owned() }).await
+        self.call(Action::Survey { pattern: pattern.to_owned(), takes_inventory: false }).await
+    }
+
+    /// A survey that also finds what the mirror leaves behind.
+    pub async fn inventory(&mut self, pattern: &str) -> Result<Survey, Failure> {
+        self.call(Action::Survey { pattern: pattern.to_owned(), takes_inventory: true }).await
     }
 
     /// Compares the matching topics with the source. Calls `on_progress` with the number of partitions that are left,
@@ -111,23 +116,42 @@ impl MirrorAdmin {
         self.call(Action::OffsetChecksums { pattern: pattern.to_owned() }).await
     }
 
-    /// Succeeds once the groups of every partition of `__consumer_offsets` have been copied.
     pub(crate) async fn copy_offsets(
         &mut self,
         topics: &BTreeSet<String>,
         follows_deletions: bool,
     ) -> Result<CopiedOffsets, Failure> {
+        self.pass_over_groups(topics, follows_deletions, false).await
+    }
+
+    /// Copies the groups as a running mirror does, and returns what still differs.
+    pub async fn compare_groups(&mut self, topics: &BTreeSet<String>) -> Result<CopiedOffsets, Failure> {
+        self.pass_over_groups(topics, false, true).await
+    }
+
+    /// Succeeds once the groups of every partition of `__consumer_offsets` have been copied.
+    async fn pass_over_groups(
+        &mut self,
+        topics: &BTreeSet<String>,
+        follows_deletions: bool,
+        is_comparison: bool,
+    ) -> Result<CopiedOffsets, Failure> {
         self.channel.admin.restart_time_limit();
         let mut all = CopiedOffsets::default();
         loop {
             let (copies, failure) = self
-                .call_all::<CopiedOffsets>(Action::CopyOffsets { topics: topics.clone(), follows_deletions })
+                .call_all::<CopiedOffsets>(Action::CopyOffsets {
+                    topics: topics.clone(),
+                    follows_deletions,
+                    is_comparison,
+                })
                 .await?;
             for copied in copies {
                 all.partitions.extend(copied.partitions);
                 all.groups.extend(copied.groups);
                 all.refusals.extend(copied.refusals);
                 all.warnings.extend(copied.warnings);
+                all.omissions.extend(copied.omissions);
                 all.partition_count = copied.partition_count;
             }
             if all.partition_count > 0 && all.partitions.len() == all.partition_count {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::inventory::Kind;
+use crate::mirrors::omissions::Omission;
 use crate::rpc::Service;
 use serde::{Deserialize, Serialize};
 
@@ -42,12 +44,18 @@ pub enum Action {
     /// Follows the source's topics, ACLs and quotas now, and returns a [`Survey`] of the topics that match.
     Survey {
         pattern: String,
+        /// Also looks for [`Survey::omissions`].
+        #[serde(default)]
+        takes_inventory: bool,
     },
     /// Copies the offsets of the groups that this broker coordinates now, and returns [`CopiedOffsets`].
     CopyOffsets {
         topics: BTreeSet<String>,
         /// Not in a forced promotion, whose source may have lost its offsets.
         follows_deletions: bool,
+        /// For `verify`, whose source is still in use.
+        #[serde(default)]
+        is_comparison: bool,
     },
     /// Returns a checksum of each group's offsets on the source, in the topics that match.
     OffsetChecksums {
@@ -83,6 +91,8 @@ pub struct Settings {
     /// Bytes per second for each broker, or 0 for no limit.
     pub throttle: Option<i64>,
     pub is_paused: Option<bool>,
+    #[serde(default)]
+    pub leaves_behind: Option<BTreeSet<Kind>>,
 }
 
 /// How far a topic's promotion has come.
@@ -120,6 +130,9 @@ pub struct Survey {
     pub skipped: BTreeMap<String, String>,
     /// The configs, ACLs and quotas that cannot be copied.
     pub warnings: Vec<String>,
+    /// Those of groups are in [`CopiedOffsets`].
+    #[serde(default)]
+    pub omissions: BTreeSet<Omission>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,4 +152,7 @@ pub struct CopiedOffsets {
     /// About the groups whose members here keep them from getting those offsets.
     pub refusals: BTreeSet<String>,
     pub warnings: BTreeSet<String>,
+    /// The queues and group configs that differ from the source's.
+    #[serde(default)]
+    pub omissions: BTreeSet<Omission>,
 }

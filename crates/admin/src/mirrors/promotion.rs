@@ -13,8 +13,10 @@ use crate::rpc::POLL_INTERVAL;
 use tokio::time::{sleep, timeout};
 use vltava_host::random;
 
+use crate::inventory::Kind;
 use crate::mirrors::client::Stall;
-use crate::mirrors::messages::{Action, Phase, Survey};
+use crate::mirrors::messages::{Action, CopiedOffsets, Phase, Survey};
+use crate::mirrors::omissions::{self, Omission};
 use crate::mirrors::status::{MirrorStatus, PartitionStatus};
 use crate::mirrors::{Failure, MirrorAdmin, TopicPattern};
 
@@ -33,6 +35,8 @@ pub struct Options {
     pub quiet_period: Duration,
     /// How long to wait without progress.
     pub max_stall: Duration,
+    /// The kinds of state that applications may miss, besides those in the mirror's settings.
+    pub leaves_behind: BTreeSet<Kind>,
 }
 
 /// A promotion that is ready.
@@ -70,6 +74,12 @@ pub async fn prepare(
     }
     if plan.options.is_forced {
         plan.survey = timeout(FORCED_SOURCE_TIMEOUT, admin.survey(plan.pattern())).await.ok().and_then(Result::ok);
+        if let Some(survey) = &mut plan.survey {
+            let inventory = admin.inventory(plan.options.topics.as_deref().unwrap_or(TopicPattern::ALL));
+            if let Ok(Ok(inventory)) = timeout(FORCED_SOURCE_TIMEOUT, inventory).await {
+                survey.omissions = inventory.omissions;
+            }
+        }
         let partitions = plan.select(admin.status().await?)?;
         plan.warnings = checks::losses(&partitions, plan.survey.as_ref());
         return Ok(Some(plan));
@@ -77,10 +87,12 @@ pub async fn prepare(
     if status.is_paused {
         return Err(Failure::new(format!("the mirror is paused; run `vltava mirror resume {}`", admin.name)));
     }
+    plan.options.leaves_behind.extend(status.leaves_behind);
     let survey = plan.survey(admin).await?;
     let before = admin.offset_checksums(plan.pattern()).await?;
     plan.wait_until_copied(admin, survey, on_wait).await?;
-    plan.warnings = checks::all_groups_copied(admin.copy_offsets(&plan.topics, false).await?)?.warnings;
+    let inventory = admin.inventory(plan.pattern()).await?;
+    plan.warnings = plan.accept(admin.copy_offsets(&plan.topics, false).await?, inventory.omissions)?.warnings;
     for (group, checksum) in admin.offset_checksums(plan.pattern()).await? {
         if before.get(&group) != Some(&checksum) {
             plan.warnings
@@ -118,6 +130,16 @@ impl Plan {
 
     fn pattern(&self) -> &str {
         self.options.topics.as_deref().unwrap_or(TopicPattern::ALL)
+    }
+
+    /// Refuses what the administrator has not agreed to leave behind, and adds the rest to the warnings.
+    fn accept(&self, copied: CopiedOffsets, others: BTreeSet<Omission>) -> Result<CopiedOffsets, Failure> {
+        let mut copied = checks::all_groups_copied(copied)?;
+        copied.omissions.extend(others);
+        let checked = omissions::check(&copied.omissions, &self.options.leaves_behind);
+        checked.map_err(|failure| failure.context("nothing was promoted"))?;
+        copied.warnings.extend(omissions::describe(&copied.omissions));
+        Ok(copied)
     }
 
     /// Sets the topics to promote, and returns their partitions.
@@ -174,7 +196,8 @@ impl Plan {
         before: &Survey,
     ) -> Result<Promoted, Failure> {
         let partitions = self.enter(admin, phase).await?;
-        let copied = checks::all_groups_copied(admin.copy_offsets(&self.topics, true).await?)?;
+        let inventory = admin.inventory(self.pattern()).await?;
+        let copied = self.accept(admin.copy_offsets(&self.topics, true).await?, inventory.omissions)?;
         checks::still_complete(&partitions, before, &self.survey(admin).await?)?;
         Ok(Promoted { partitions, groups: copied.groups, warnings: copied.warnings })
     }
@@ -201,6 +224,7 @@ impl Plan {
             match admin.copy_offsets(&self.topics, false).await {
                 Ok(copied) => {
                     promoted.groups = copied.groups;
+                    promoted.warnings.extend(omissions::describe(&copied.omissions));
                     promoted.warnings.extend(copied.warnings.into_iter().chain(copied.refusals));
                 }
                 Err(failure) => _ = promoted.warnings.insert(format!("groups may repeat records: {failure}")),

@@ -9,7 +9,7 @@ use vltava_client::Admin;
 
 use super::messages::{Finding, Settings};
 use super::status::{MirrorStatus, PartitionStatus, State, Summary};
-use super::{MirrorAdmin, TopicPattern};
+use super::{MirrorAdmin, TopicPattern, omissions};
 use crate::Notices;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,11 +36,11 @@ pub async fn assess(admin: &mut MirrorAdmin, settings: Settings) -> anyhow::Resu
 
 pub async fn create(admin: &mut MirrorAdmin, settings: Settings, notices: &mut dyn Notices) -> anyhow::Result<()> {
     admin.create(settings).await?;
-    match admin.survey(TopicPattern::ALL).await {
+    match admin.inventory(TopicPattern::ALL).await {
         Ok(survey) => {
             let skipped =
                 survey.skipped.iter().map(|(topic, reason)| format!("topic {topic} is not followed: {reason}"));
-            warn(skipped.chain(survey.warnings), notices);
+            warn(skipped.chain(survey.warnings).chain(omissions::describe(&survey.omissions)), notices);
         }
         Err(failure) => warn([failure.message], notices),
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::inventory::Kind;
 use crate::mirrors::messages::Phase;
 
 /// One broker's report.
@@ -22,6 +23,8 @@ pub struct MirrorStatus {
     pub copies_acls: bool,
     pub copies_quotas: bool,
     pub skips_deleted: bool,
+    #[serde(default)]
+    pub leaves_behind: BTreeSet<Kind>,
     pub throttle: i64,
     pub is_paused: bool,
     pub is_finished: bool,

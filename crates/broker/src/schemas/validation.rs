@@ -21,6 +21,9 @@ pub trait Catalog: Send + Sync {
 
     /// Whether this cluster's registry has written a schema to `_schemas`. Fails if it cannot tell.
     fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>>;
+
+    /// The schema that each id stands for. Fails if the registry cannot tell.
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
 }
 
 /// A schema id in a record.

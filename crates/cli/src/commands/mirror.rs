@@ -20,7 +20,7 @@ pub enum Command {
     /// Show how far behind each topic is. Fails if there is no topic, or if anything but a pause hinders the copying.
     #[command(visible_alias = "describe")]
     Status(status::Arguments),
-    /// Compare the committed records on both sides by checksum.
+    /// Compare the committed records by checksum, compare the groups, and name what is left behind.
     Verify(verify::Arguments),
     /// Make the topics writable, once the source receives no writes and everything is copied.
     Promote(promote::Arguments),

@@ -12,6 +12,7 @@ wire_enum! {
         2 => Flag { partition, flag },
         3 => Promoted { mirror, topic, end_offsets },
         4 => Owned { mirror, item, is_owned },
+        5 => LeaveBehind { mirror, kinds },
     }
 }
 wire_struct! {
@@ -37,6 +38,7 @@ wire_enum! {
         6 => Flag { 0: flags },
         7 => SetPhase { topics, phase },
         8 => Promote { topics, phase, finishes_mirror },
+        9 => LeaveBehind { 0: kinds },
     }
 }
 wire_struct! { SourceTopic { name, source_topic_id, topic_id, partition_count, replication_factor, configs } }

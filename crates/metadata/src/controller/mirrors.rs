@@ -57,6 +57,8 @@ pub enum MirrorChange {
         phase: Phase,
         finishes_mirror: bool,
     },
+    /// Replaces the kinds of state that the mirror may leave behind.
+    LeaveBehind(Vec<String>),
 }
 
 /// A topic as the source has it.
@@ -87,6 +89,14 @@ pub fn check_enabled(image: &ClusterImage) -> Result<(), ControllerError> {
         return Ok(());
     }
     Err(error(ErrorCode::UnsupportedVersion, "mirrors need mirror.version 1; run `vltava features upgrade`"))
+}
+
+/// As [`check_enabled`], for tiering a mirrored topic and for [`MirrorChange::LeaveBehind`].
+pub fn check_level_2(image: &ClusterImage) -> Result<(), ControllerError> {
+    if MIRROR_VERSION.level(image) >= 2 {
+        return Ok(());
+    }
+    Err(error(ErrorCode::InvalidConfig, "this needs mirror.version 2; run `vltava features upgrade`"))
 }
 
 /// The settings of a mirror that must exist.
@@ -137,6 +147,7 @@ impl Controller {
             MirrorChange::Promote { topics, phase, finishes_mirror } => {
                 promote(&mut draft, name, topics, *phase, *finishes_mirror)
             }
+            MirrorChange::LeaveBehind(kinds) => leave_behind(&mut draft, name, kinds),
         });
         let decided = draft.decided();
         match outcome {
@@ -174,6 +185,15 @@ fn store(draft: &mut Draft<'_>, name: &str, settings: MirrorSettings) -> Result<
     }
     if settings_of(&draft.image, name).ok() != Some(&settings) {
         push(draft, MirrorRecord::Settings { mirror: name.to_owned(), settings: Some(settings.into()) });
+    }
+    Ok(())
+}
+
+fn leave_behind(draft: &mut Draft<'_>, name: &str, kinds: &[String]) -> Result<(), ControllerError> {
+    check_level_2(&draft.image)?;
+    unfinished(&draft.image, name)?;
+    if draft.image.mirrors.by_name[name].leaves_behind != kinds {
+        push(draft, MirrorRecord::LeaveBehind { mirror: name.to_owned(), kinds: kinds.to_vec() });
     }
     Ok(())
 }

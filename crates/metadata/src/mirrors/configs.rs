@@ -2,13 +2,20 @@
 
 use crate::image::ConfigImage;
 
-/// Whether a topic config is about this cluster's brokers. It is not copied, and can be set on a mirrored topic.
+/// Whether a topic config is about this cluster's brokers or its object store. It can be set on a mirrored topic, and the
+/// source can at most give it a first value.
 #[must_use]
 pub fn is_local_config(name: &str) -> bool {
     matches!(
         name,
         "leader.replication.throttled.replicas"
             | "follower.replication.throttled.replicas"
+            | "local.retention.bytes"
+            | "local.retention.ms"
+            | "remote.copy.lag.bytes"
+            | "remote.copy.lag.ms"
+            | "remote.log.copy.disable"
+            | "remote.storage.enable"
             | "vltava.durability"
             | "vltava.target.replication.factor"
     )

@@ -154,3 +154,64 @@ fn a_known_epoch_does_not_excuse_another_last_batch() {
     cursor.locate(Offset(0)..Offset(5), Offset(0)..Offset(5)).unwrap();
     assert!(cursor.accept(&local, fetched(0..5, &[batch(0..5, "x")])).unwrap().needs_verification);
 }
+
+/// Copies a remote log with a batch for each character, three to a fetch. A lower-case letter is a record of that
+/// producer's transaction, an upper-case one its marker, and `.` a plain record. `_` is a batch without records.
+fn copy_remote_log(log: &str, aborted: &str) -> (String, usize) {
+    let source = Vec::from_iter((0..).zip(log.chars()).map(|(offset, letter)| {
+        let producer = i64::from(letter.to_ascii_lowercase() as u8);
+        if letter.is_uppercase() {
+            return batches::abort(&open(producer), Offset(offset)).bytes;
+        }
+        let builder = BatchBuilder::new().base_offset(Offset(offset));
+        let builder = if letter == '.' { builder } else { builder.transactional() };
+        let mut builder = builder.producer(ProducerId(producer), ProducerEpoch(0), Sequence(0));
+        builder.append(TimestampMs(1), None, Some(b"value"), &[]);
+        builder.build()
+    }));
+    let end = Offset(source.len() as i64);
+    let mut cursor = Cursor { lookahead: Some(Lookahead::new(end, &(Offset(0)..end))), ..Cursor::default() };
+    cursor.locate(Offset(0)..Offset(0), Offset(0)..end).unwrap();
+    let (mut copy, mut read) = (Vec::<u8>::new(), 0);
+    while cursor.caught_up_at.is_none() {
+        let lookahead = cursor.lookahead.as_mut().unwrap();
+        if let Some((producer, _)) = lookahead.undecided() {
+            lookahead.decide(producer, aborted.contains(producer.0 as u8 as char));
+            continue;
+        }
+        let local = local(copy.clone().into(), None);
+        let response =
+            Vec::from_iter(source[cursor.fetch_offset(local.log_end_offset).0 as usize..].iter().take(3).cloned());
+        read += response.len();
+        let accepted = cursor.accept(&local, fetched(0..end.0, &response)).unwrap();
+        copy.extend(accepted.append);
+        cursor = accepted.cursor;
+    }
+    let shown =
+        batches::split(copy.into()).unwrap().into_iter().zip(log.chars()).map(|(Batch { header, .. }, letter)| {
+            if header.record_count == 0 {
+                '_'
+            } else if header.is_transactional() {
+                letter
+            } else {
+                '.'
+            }
+        });
+    (shown.collect(), read)
+}
+
+#[test]
+fn a_transaction_without_a_marker_is_stored_with_its_outcome() {
+    for (log, aborted, expected) in [
+        ("aaAbB..", "", "aaAbB.."),
+        ("abababAB.", "a", "abababAB."),
+        ("aAaa....", "", "aA......"),
+        ("aAaa....", "a", "aA__...."),
+        (".abab.cC", "b", ".._._.cC"),
+        ("a", "a", "_"),
+    ] {
+        let (copy, read) = copy_remote_log(log, aborted);
+        assert_eq!(copy, expected);
+        assert!(read <= 3 * log.len(), "{log}: {read} batches were read");
+    }
+}

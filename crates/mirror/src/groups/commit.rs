@@ -35,6 +35,8 @@ pub enum Outcome {
     Ahead(String),
     /// The group has members here, and other offsets than on the source.
     Refused(String),
+    /// Workers here would not get the jobs that are waiting on the source.
+    QueueDiffers(String),
 }
 
 pub async fn commit(

@@ -87,7 +87,7 @@ fn overrides(deny: &AclBinding, allow: &AclBinding) -> bool {
 }
 
 /// `None` if the ACL names one resource.
-fn prefix(acl: &AclBinding) -> Option<&str> {
+pub fn prefix(acl: &AclBinding) -> Option<&str> {
     match acl.pattern_type {
         PatternType::Prefixed => Some(&acl.resource_name),
         PatternType::Literal => (acl.resource_name == WILDCARD).then_some(""),

@@ -6,9 +6,13 @@ use vltava_acl::Operation;
 use vltava_admin::mirrors::Failure;
 use vltava_client::ClientError;
 use vltava_protocol::make;
+use vltava_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use vltava_protocol::messages::{DescribeClusterRequest, ListGroupsRequest, OffsetFetchRequest, StrBytes};
+use vltava_protocol::messages::{
+    DescribeClusterRequest, DescribeShareGroupOffsetsRequest, ListGroupsRequest, ListTransactionsRequest,
+    OffsetFetchRequest, StrBytes,
+};
 use vltava_protocol::versions::ApiKey;
 
 use super::partitions::Each;
@@ -64,6 +68,47 @@ impl Source {
     pub async fn groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>, Failure> {
         let response = self.call(Some(broker), 3..=5, &ListGroupsRequest::default()).await?;
         check(response.error_code, PERMISSION).map(|()| response.groups)
+    }
+
+    /// `None` before Kafka 3.0.
+    pub async fn transactional_ids(&mut self) -> Result<Option<Vec<String>>, Failure> {
+        if !self.supports(None, ApiKey::ListTransactions, 0).await? {
+            return Ok(None);
+        }
+        let mut ids = vec![];
+        for broker in self.broker_ids() {
+            let response = self.call(Some(broker), 0..=0, &ListTransactionsRequest::default()).await?;
+            check(response.error_code, "Describe on the transactional ids")?;
+            ids.extend(response.transaction_states.iter().map(|state| state.transactional_id.to_string()));
+        }
+        Ok(Some(ids))
+    }
+
+    /// The first unfinished offsets of share groups.
+    pub async fn start_offsets(&mut self, broker: i32, groups: &[ListedGroup]) -> Each<Vec<Committed>> {
+        if !self.supports(Some(broker), ApiKey::DescribeShareGroupOffsets, 0).await? {
+            return Ok(vec![Err(Failure::new("the source cannot describe its offsets")); groups.len()]);
+        }
+        let wanted = |group: &ListedGroup| {
+            make!(DescribeShareGroupOffsetsRequestGroup { group_id: group.group_id.clone(), topics: None })
+        };
+        let request = make!(DescribeShareGroupOffsetsRequest { groups: groups.iter().map(wanted).collect() });
+        let response = self.call(Some(broker), 0..=0, &request).await?;
+        let results = groups.iter().map(|group| {
+            let found = response.groups.iter().find(|found| found.group_id == group.group_id);
+            let found = found.ok_or(ClientError::Incomplete)?;
+            check(found.error_code, PERMISSION)?;
+            let partitions = found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+            let offsets = partitions.map(|(topic, partition)| Committed {
+                topic: topic.topic_name.clone(),
+                partition: partition.partition_index,
+                offset: partition.start_offset,
+                metadata: StrBytes::default(),
+                error_code: partition.error_code,
+            });
+            Ok(offsets.collect())
+        });
+        Ok(results.collect())
     }
 
     /// With `require_stable`, an offset that an open transaction may change has an error.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use vltava_admin::mirrors::Failure;
 use vltava_client::ClientError;
-use vltava_client::admin::{EARLIEST, LATEST};
+use vltava_client::admin::{EARLIEST, EARLIEST_LOCAL, LATEST};
 use vltava_protocol::make;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::fetch_response::PartitionData;
@@ -22,6 +22,9 @@ use crate::batches::MAX_OFFSET;
 
 /// The first version that names topics by id, so that it cannot read a recreated topic.
 const FETCH_BY_ID: i16 = 13;
+
+/// The first version of ListOffsets that knows tiered storage.
+const LIST_LOCAL_OFFSETS: i16 = 8;
 
 const MIN_PARTITION_BYTES: usize = 1 << 20;
 
@@ -65,6 +68,15 @@ impl Source {
         let starts = self.list_offsets(routes, EARLIEST, Isolation::ReadUncommitted).await?;
         let ends = self.list_offsets(routes, LATEST, Isolation::ReadUncommitted).await?;
         Ok(starts.into_iter().zip(ends).map(|(start, end)| Ok(start?..end?)).collect())
+    }
+
+    /// The offsets below which the records are only in an object store.
+    pub async fn remote_ends(&mut self, routes: &[&Route]) -> Each<Offset> {
+        let Some(leader) = routes.first().map(|route| route.leader) else { return Ok(vec![]) };
+        if !self.supports(Some(leader), ApiKey::ListOffsets, LIST_LOCAL_OFFSETS).await? {
+            return Ok(vec![Ok(Offset(0)); routes.len()]);
+        }
+        self.list_offsets(routes, EARLIEST_LOCAL, Isolation::ReadUncommitted).await
     }
 
     pub async fn last_stable_offsets(&mut self, routes: &[&Route]) -> Each<Offset> {
@@ -145,14 +157,17 @@ impl Source {
             by_topic.into_iter().map(|(name, partitions)| make!(ListOffsetsTopic { name, partitions })).collect();
         let isolation_level = i8::from(isolation == Isolation::ReadCommitted);
         let request = make!(ListOffsetsRequest { replica_id: -1, isolation_level, topics });
-        let response = self.call(Some(leader), 5..=7, &request).await?;
+        let versions = if timestamp == EARLIEST_LOCAL { LIST_LOCAL_OFFSETS..=LIST_LOCAL_OFFSETS } else { 5..=7 };
+        let response = self.call(Some(leader), versions, &request).await?;
         let mut found = BTreeMap::new();
         for topic in &response.topics {
             found.extend(topic.partitions.iter().map(|listed| ((&topic.name, listed.partition_index), listed)));
         }
         let results = routes.iter().map(|route| {
             let listed = found.get(&(&route.topic, route.partition)).ok_or(ClientError::Incomplete)?;
-            check(listed.error_code, "Describe on the topic").and_then(|()| valid(listed.offset))
+            // A source without tiered storage may know no local offset.
+            let offset = if timestamp == EARLIEST_LOCAL { listed.offset.max(0) } else { listed.offset };
+            check(listed.error_code, "Describe on the topic").and_then(|()| valid(offset))
         });
         Ok(results.collect())
     }

@@ -12,7 +12,11 @@ use vltava_protocol::messages::describe_acls_response::{AclDescription, Describe
 use vltava_protocol::messages::describe_client_quotas_response::EntityData;
 use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use vltava_protocol::messages::{DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest};
+use vltava_protocol::messages::{
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest, DescribeUserScramCredentialsRequest,
+    ListConfigResourcesRequest,
+};
+use vltava_protocol::versions::ApiKey;
 use vltava_types::ErrorCode;
 
 use super::{Source, check};
@@ -33,6 +37,23 @@ impl Source {
         });
         let request = make!(DescribeConfigsRequest { resources: resources.collect() });
         Ok(self.call(broker, 1..=4, &request).await?.results)
+    }
+
+    /// The groups that have configs, as far as the source can list them and lets the mirror's user do so.
+    pub async fn configured_groups(&mut self) -> Result<Vec<String>, Failure> {
+        if !self.supports(None, ApiKey::ListConfigResources, 1).await? {
+            return Ok(vec![]);
+        }
+        let request = make!(ListConfigResourcesRequest { resource_types: vec![ConfigResourceType::Group as i8] });
+        let listed = self.call(None, 1..=1, &request).await?.config_resources;
+        Ok(listed.iter().map(|group| group.resource_name.to_string()).collect())
+    }
+
+    /// The users with SCRAM credentials.
+    pub async fn users(&mut self) -> Result<Vec<String>, Failure> {
+        let response = self.call(None, 0..=0, &make!(DescribeUserScramCredentialsRequest { users: None })).await?;
+        check(response.error_code, "Describe on the cluster")?;
+        Ok(response.results.iter().map(|result| result.user.to_string()).collect())
     }
 
     /// `None` if the source has no authorizer. Adds a warning for each ACL that cannot exist here.

@@ -23,20 +23,46 @@ const INHERITED: [&str; 11] = [
     "retention.ms",
 ];
 
-/// Returns the configs to set, and those that cannot be set with the reasons.
-pub fn choose(source: &[DescribeConfigsResourceResult], here: &Configs<'_>) -> (ConfigImage, Vec<(String, String)>) {
+/// The local configs that a copy begins with. They decide how much of a tiered topic stays on the brokers' disks.
+const LOCAL_TIER: [&str; 4] =
+    ["local.retention.bytes", "local.retention.ms", "remote.copy.lag.bytes", "remote.copy.lag.ms"];
+
+/// The value of `local.retention.*` that keeps all records on the disks.
+const AS_RETENTION: &str = "-2";
+
+/// It would let this cluster lose the history of the copy.
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// Returns the configs to set, and those that cannot be set with the reasons. `tiering` fails with the reason why this
+/// cluster cannot tier a copy.
+pub fn choose(
+    source: &[DescribeConfigsResourceResult],
+    here: &Configs<'_>,
+    tiering: Result<(), &str>,
+) -> (ConfigImage, Vec<(String, String)>) {
     let (mut configs, mut dropped) = (ConfigImage::new(), vec![]);
-    for entry in source.iter().filter(|entry| !is_local_config(&entry.name)) {
+    let is_true = |value: Option<&str>| value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let is_tiered = source.iter().any(|it| it.name.as_str() == TieringConfig::ENABLE && is_true(it.value.as_deref()));
+    match tiering {
+        Ok(()) if is_tiered => _ = configs.insert(TieringConfig::ENABLE.to_owned(), "true".to_owned()),
+        Err(reason) if is_tiered => {
+            dropped
+                .push((TieringConfig::ENABLE.to_owned(), format!("all history goes to local disks, because {reason}")));
+        }
+        _ => {}
+    }
+    let is_copied = |name: &str| match LOCAL_TIER.contains(&name) {
+        true => is_tiered,
+        false => !is_local_config(name) && name != DELETE_ON_DISABLE,
+    };
+    for entry in source.iter().filter(|entry| is_copied(&entry.name)) {
         let (name, Some(value)) = (entry.name.as_str(), entry.value.as_deref()) else { continue };
         let default = || here.topic_value(TopicId::ZERO, name).and_then(|default| default.value).unwrap_or_default();
         let is_wanted = entry.config_source == ConfigSource::DynamicTopic.code()
             || (INHERITED.contains(&name) && value != default())
+            || (name.starts_with("local.retention.") && value != AS_RETENTION && default() == AS_RETENTION)
             || (name == "min.insync.replicas" && value.parse::<i32>().ok() > default().parse().ok());
         if !is_wanted {
-            continue;
-        }
-        if name == TieringConfig::ENABLE && value.trim().eq_ignore_ascii_case("true") {
-            dropped.push((name.to_owned(), "a mirrored topic can be tiered after its promotion".into()));
             continue;
         }
         match check_topic_operations(&[ConfigOperation::Set { name: name.to_owned(), value: value.to_owned() }]) {
@@ -75,7 +101,7 @@ mod tests {
         });
         let properties = [("min.insync.replicas".into(), "2".into())].into();
         let here = Configs { image: &Default::default(), broker_id: BrokerId(1), properties: &properties };
-        let (configs, dropped) = choose(&source, &here);
+        let (configs, dropped) = choose(&source, &here, Ok(()));
         assert_eq!(configs.keys().collect::<Vec<_>>(), ["retention.ms", "segment.ms"]);
         assert_eq!(dropped, [("confluent.tier.enable".into(), "Vltava does not have it".into())]);
     }

@@ -15,7 +15,11 @@ use super::{Acks, AppendError, AppendOptions, Appended, Partition, ReadSource, R
 #[non_exhaustive]
 pub struct MirrorPosition {
     pub phase: Phase,
+    /// Of the local log.
     pub offsets: LogOffsets,
+    /// The first offset in either tier.
+    pub log_start_offset: Offset,
+    pub is_tiered: bool,
     /// Oldest first.
     pub open_transactions: Vec<ActiveProducer>,
     /// No clean election can change the log: all of it is committed, and every replica that may lead has truncated what
@@ -38,6 +42,8 @@ impl Partition {
         Some(MirrorPosition {
             phase: state.config.mirror_phase?,
             offsets,
+            log_start_offset: state.log_start_offset(),
+            is_tiered: state.tier.is_some(),
             open_transactions: producers.open_transactions().filter_map(|(_, id)| producers.get(id)).collect(),
             is_settled: offsets.high_watermark == offsets.log_end_offset
                 && leader.low_watermark(state.durable_log_start()) >= Some(offsets.log_start_offset),

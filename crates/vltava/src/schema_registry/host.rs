@@ -97,4 +97,8 @@ impl Catalog for RegistryCatalog {
     fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(self.0.owns_topic())
     }
+
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        Box::pin(self.0.texts(ids))
+    }
 }

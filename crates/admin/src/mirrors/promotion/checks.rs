@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::mirrors::Failure;
+use crate::inventory::SCHEMAS_TOPIC;
 use crate::mirrors::messages::{CopiedOffsets, Phase, SourceOffsets, Survey};
 use crate::mirrors::status::{PartitionStatus, State, Summary};
+use crate::mirrors::{Failure, omissions};
 
 pub fn all_followed(survey: &Survey) -> Result<(), Failure> {
     let Some((topic, reason)) = survey.skipped.first_key_value() else { return Ok(()) };
@@ -128,6 +129,12 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
                  resume where they were then"
             ));
         }
+        if partition.topic == SCHEMAS_TOPIC && current.is_none_or(|source| end < source.high_watermark) {
+            losses.insert(format!(
+                "{name}: copied records may use schemas that are missing; import those with their ids before anything \
+                 is registered here"
+            ));
+        }
         if partition.is_unverified {
             losses.insert(format!("{name} may hold records that the source has deleted or aborted"));
         }
@@ -145,6 +152,7 @@ pub fn losses(partitions: &[PartitionStatus], survey: Option<&Survey>) -> BTreeS
             longest.unwrap_or_default()
         ));
     }
+    losses.extend(omissions::describe(survey.iter().flat_map(|survey| &survey.omissions)));
     losses
 }
 

@@ -4,30 +4,35 @@
 //! after a week, and the next run would send everything again.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::time::sleep;
 use vltava_client::{Admin, ProducerRecord};
-use vltava_types::TopicId;
+use vltava_types::{TimestampMs, TopicId};
 
 use super::clients::Clients;
 use super::reader::{Reader, log_ranges};
+use crate::inventory::REDRIVE_SUFFIX;
 use crate::queues::settings::{create_topic, topic_exists};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Positions {
     topic: String,
-    /// A key continues with the partition. It has the topic's id, so a recreated dead-letter topic is read from its start.
-    key_prefix: String,
+    /// A key has the dead-letter topic's id, the queue and the partition. A recreated topic is thus read from its start.
+    topic_id: String,
+    queue: String,
     offsets: BTreeMap<i32, i64>,
+    /// The last positions under other topic ids, and when they were written.
+    others: BTreeMap<i32, (i64, TimestampMs)>,
 }
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, key_prefix) = (format!("{dead_letter_topic}.redrive"), format!("{topic_id}:{queue}:"));
-        Self { topic, key_prefix, offsets: BTreeMap::new() }
+        let (topic, (offsets, others)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
+        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others }
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
@@ -48,24 +53,45 @@ impl Positions {
             Reader::new(clients, &self.topic, 0, ranges.remove(&0).context("a topic has no partition 0")?)?;
         while let Some((records, _)) = reader.next().await? {
             for record in records {
-                let key = record.key.as_ref().and_then(|key| key.strip_prefix(self.key_prefix.as_bytes()));
-                let Some(partition) = key.and_then(number) else { continue };
+                let Some((topic_id, partition)) = record.key.as_deref().and_then(|key| self.parse(key)) else {
+                    continue;
+                };
                 let offset = record.value.as_deref().map_or(Some(0), number).filter(|offset| *offset >= 0);
                 let malformed = || format!("offset {} of {} is not a position", record.offset, self.topic);
-                self.offsets.insert(partition, offset.with_context(malformed)?);
+                if topic_id == self.topic_id {
+                    self.offsets.insert(partition, offset.with_context(malformed)?);
+                } else {
+                    self.others.insert(partition, (offset.unwrap_or(0), record.timestamp));
+                }
             }
         }
         Ok(())
     }
 
     /// The first offset of a partition of the dead-letter topic that no earlier run has handled.
-    pub fn get(&self, partition: i32) -> i64 {
-        self.offsets.get(&partition).copied().unwrap_or(0)
+    ///
+    /// A mirror or a restore gives the topic a new id and keeps its offsets. A position under another id therefore counts
+    /// if the dead letter before it is older than it is. Those of a recreated topic are all newer.
+    pub async fn get(&self, clients: &Clients, topic: &str, partition: i32, log: &Range<i64>) -> anyhow::Result<i64> {
+        let other = self.others.get(&partition).filter(|(offset, _)| log.contains(&(offset - 1)));
+        let (None, Some(&(offset, written_at))) = (self.offsets.get(&partition), other) else {
+            return Ok(self.offsets.get(&partition).copied().unwrap_or(0));
+        };
+        let read = Reader::new(clients, topic, partition, offset - 1..offset)?.next().await?;
+        let is_copy = read.is_some_and(|(last, _)| last.first().is_some_and(|last| last.timestamp <= written_at));
+        Ok(if is_copy { offset } else { 0 })
     }
 
     pub fn record(&self, partition: i32, offset: i64) -> ProducerRecord {
-        let (key, value) = (Some(format!("{}{partition}", self.key_prefix).into()), Some(offset.to_string().into()));
+        let (key, value) =
+            (Some(format!("{}:{}:{partition}", self.topic_id, self.queue).into()), Some(offset.to_string().into()));
         ProducerRecord { topic: self.topic.clone(), partition: Some(0), key, value, ..ProducerRecord::default() }
+    }
+
+    /// The topic id and the partition in a key of this queue.
+    fn parse<'a>(&self, key: &'a [u8]) -> Option<(&'a str, i32)> {
+        let (topic_id, rest) = std::str::from_utf8(key).ok()?.split_once(':')?;
+        Some((topic_id, rest.strip_prefix(&self.queue)?.strip_prefix(':')?.parse().ok()?))
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::promotion::{DEFAULT_MAX_STALL_SECONDS, Options, prepare};
 use vltava_admin::mirrors::status::{MirrorStatus, PartitionStatus};
 
@@ -26,6 +27,9 @@ pub struct Arguments {
     /// For a source that is gone: keep what has been copied, abort open transactions, and list what may be missing.
     #[arg(long)]
     force: bool,
+    /// Promote although applications will miss these kinds of the source's state.
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    leave_behind: Vec<Kind>,
     /// How long the source must have received no write.
     #[arg(long, default_value_t = 5, value_name = "SECONDS")]
     quiet_period: u32,
@@ -42,6 +46,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         is_forced: arguments.force,
         quiet_period: Duration::from_secs(arguments.quiet_period.into()),
         max_stall: Duration::from_secs(arguments.wait.into()),
+        leaves_behind: arguments.leave_behind.iter().copied().collect(),
     };
     let (mirror, mut shown) = (&arguments.mirror, String::new());
     let mut admin = mirror.admin(console).await?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{bail, ensure};
 use clap::Args;
 use serde_json::json;
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::{Finding, Settings};
 use vltava_admin::mirrors::setup;
 use vltava_types::HostPort;
@@ -58,6 +59,9 @@ struct Options {
     /// Where the source's retention deletes records before they are copied, continue after them instead of stopping.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     skip_deleted: Option<bool>,
+    /// Copy, verify and promote although applications will miss these kinds of the source's state, such as schemas.
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',', num_args = 0..=1)]
+    leave_behind: Option<Vec<Kind>>,
     /// The bytes per second that each broker may read from the source, such as 10MB; 0 for no limit [default: 0].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     throttle: Option<i64>,
@@ -105,6 +109,7 @@ impl Options {
             copies_quotas: self.quotas,
             throttle: self.throttle,
             is_paused: None,
+            leaves_behind: self.leave_behind.map(|kinds| kinds.into_iter().collect()),
         })
     }
 }

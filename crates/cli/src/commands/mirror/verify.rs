@@ -41,8 +41,9 @@ pub async fn run(Arguments { topics, mirror }: Arguments, console: &mut Console<
         );
     }
     mirror.common.show(&report, console)?;
+    comparison.omissions.iter().try_for_each(|omission| console.complain(omission))?;
     if let Some(failure) = comparison.failure {
         bail!(failure);
     }
-    Ok(comparison.omissions.iter().try_for_each(|omission| console.complain(omission))?)
+    Ok(())
 }

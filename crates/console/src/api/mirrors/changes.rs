@@ -1,5 +1,6 @@
 //! Changing, verifying and promoting mirrors. Whatever waits for the source runs as a [job](crate::jobs).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use axum::extract::State;
 use serde::Deserialize;
 use serde_json::json;
 use vltava_acl::Operation;
+use vltava_admin::inventory::Kind as StateKind;
 use vltava_admin::mirrors::promotion::{self, DEFAULT_MAX_STALL_SECONDS, Options};
 use vltava_admin::mirrors::verification::{Compared, compare};
 use vltava_admin::mirrors::{MirrorAdmin, TopicPattern, setup};
@@ -37,6 +39,8 @@ pub struct Promotion {
     topics: Option<String>,
     force: bool,
     quiet_seconds: u16,
+    #[serde(default)]
+    leave_behind: BTreeSet<StateKind>,
 }
 
 #[derive(Deserialize)]
@@ -117,6 +121,7 @@ pub async fn preview_promotion(user: User, State(shared): State<Arc<Shared>>, Js
         is_forced: wanted.force,
         quiet_period: Duration::from_secs(wanted.quiet_seconds.into()),
         max_stall: Duration::from_secs(DEFAULT_MAX_STALL_SECONDS.into()),
+        leaves_behind: wanted.leave_behind,
     };
     let mut admin = admin(&user, &wanted.name).await?;
     let started = shared.jobs.start(&user, Kind::PromotionPreview, &wanted.name, |progress| async move {

@@ -4,10 +4,11 @@
 //! key store, a token file or a URL, and SASL without a user name would fall back on the broker's JAAS file. So the form
 //! has fixed fields with literal values, and this module chooses the settings' names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::messages::Settings;
 use vltava_admin::mirrors::status::MirrorStatus;
 use vltava_security::SecurityProtocol;
@@ -29,6 +30,7 @@ pub struct Form {
     quotas: Option<bool>,
     skip_deleted: Option<bool>,
     throttle: Option<Long>,
+    leave_behind: Option<BTreeSet<Kind>>,
 }
 
 /// The address and the credentials change together, so that stored credentials never go to a new address.
@@ -71,6 +73,7 @@ impl Form {
             skips_deleted: self.skip_deleted,
             throttle: self.throttle.map(|Long(bytes)| bytes),
             is_paused: None,
+            leaves_behind: self.leave_behind.clone(),
         })
     }
 }

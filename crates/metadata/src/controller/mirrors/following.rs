@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use vltava_acl::AclBinding;
 use vltava_types::{ErrorCode, PartitionIndex, TopicPartition};
 
-use super::{SourceTopic, mirrored, push, refusal, unfinished};
+use super::{SourceTopic, check_level_2, mirrored, push, refusal, unfinished};
+use crate::configs::TieringConfig;
 use crate::controller::configs::alter_resource;
 use crate::controller::draft::{Draft, error};
 use crate::controller::metric_names::MetricNames;
@@ -18,14 +19,20 @@ use crate::quotas::{QuotaEntity, QuotaKey, QuotaValues};
 use crate::record::{ConfigResource, MetadataRecord};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
-const COMPACTION_CONFIGS: [&str; 4] =
-    [CLEANUP_POLICY, "delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms"];
+
+/// Resuming could not bring back the records that these let a topic lose.
+const DELETING_CONFIGS: [&str; 5] = [
+    CLEANUP_POLICY,
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "remote.log.delete.on.disable",
+];
 
 /// Whether a config of a mirrored topic can be changed in this cluster.
 #[must_use]
 pub fn is_config_alterable(name: &str, is_paused: bool) -> bool {
-    // Resuming could not bring back what compaction has removed.
-    is_local_config(name) || (is_paused && !COMPACTION_CONFIGS.contains(&name))
+    is_local_config(name) || (is_paused && !DELETING_CONFIGS.contains(&name))
 }
 
 /// Refuses a change that the mirror would undo. A paused mirror allows it, so that an operator can handle an outage.
@@ -44,11 +51,12 @@ pub(in crate::controller) fn check_configs_alterable(
         is_config_alterable(name, is_paused)
     };
     if !replace_all && operations.iter().all(is_allowed) {
-        return Ok(());
+        let is_tiering = operations.iter().any(|it| matches!(it, Set { name, .. } if name == TieringConfig::ENABLE));
+        return if is_tiering { check_level_2(image) } else { Ok(()) };
     }
     let message = format!(
         "The topic's configs follow the source of mirror {}. Change them there, or pause the mirror to change any but \
-         those of compaction until it resumes.",
+         those that delete records until it resumes.",
         topic.mirror
     );
     Err(error(ErrorCode::PolicyViolation, message))

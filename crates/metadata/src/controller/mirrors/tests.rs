@@ -201,3 +201,12 @@ fn a_pause_does_not_allow_more_compaction() {
     };
     assert_eq!(["min.insync.replicas", "min.compaction.lag.ms"].map(is_allowed), [true, false]);
 }
+
+#[test]
+fn what_a_mirror_may_leave_behind_is_recorded_from_level_2_on() {
+    let (mut cluster, kinds) = (Cluster::new(), vec!["schemas".to_owned()]);
+    cluster.change(MirrorChange::LeaveBehind(kinds.clone())).unwrap();
+    assert_eq!(cluster.image.mirrors.by_name["m"].leaves_behind, kinds);
+    cluster.image.replay(&MetadataRecord::FeatureLevel { name: MIRROR_VERSION.name.into(), level: 1 });
+    assert!(cluster.change(MirrorChange::LeaveBehind(vec![])).unwrap_err().contains("mirror.version 2"));
+}

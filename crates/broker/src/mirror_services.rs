@@ -1,10 +1,12 @@
-//! Gives mirrors access to this broker's group coordinators.
+//! Gives mirrors access to this broker's group coordinators and its schema registry.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use vltava_coordinator::group::Caller;
+use vltava_mirror::QueuePosition;
 use vltava_protocol::make;
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -12,7 +14,7 @@ use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, StrBytes,
 };
-use vltava_types::{ErrorCode, PartitionIndex};
+use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition};
 
 use crate::Broker;
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
@@ -20,6 +22,8 @@ use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 const OFFSET_COMMIT_VERSION: i16 = 9;
 
 pub struct MirrorGroups(pub Weak<Broker>);
+
+pub struct MirrorRegistry(pub Weak<Broker>);
 
 impl MirrorGroups {
     fn broker(&self) -> Result<Arc<Broker>, ErrorCode> {
@@ -57,5 +61,37 @@ impl vltava_mirror::Groups for MirrorGroups {
 
     fn delete(&self, request: OffsetDeleteRequest) -> BoxFuture<'_, Result<OffsetDeleteResponse, ErrorCode>> {
         Box::pin(async { self.broker()?.groups.offset_delete(request).await })
+    }
+
+    fn queue<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, QueuePosition>, ErrorCode>> {
+        Box::pin(async move {
+            let positions = self.broker()?.groups.share_offsets(group).await?.into_iter().filter_map(|stored| {
+                let (start_offset, is_consumed) = (stored.summary?.start_offset, stored.owner != 0);
+                Some((stored.partition, QueuePosition { start_offset, is_consumed }))
+            });
+            Ok(positions.collect())
+        })
+    }
+
+    fn reset_queue<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: BTreeMap<TopicPartition, Offset>,
+    ) -> BoxFuture<'a, Result<(), ErrorCode>> {
+        Box::pin(async move {
+            self.broker()?.groups.alter_share_offsets(group, offsets).await.map(drop).map_err(|(code, _)| code)
+        })
+    }
+}
+
+impl vltava_mirror::Registry for MirrorRegistry {
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+        Box::pin(async move {
+            let broker = self.0.upgrade().ok_or("the broker is stopping")?;
+            broker.schemas.catalog()?.texts(ids).await
+        })
     }
 }

@@ -1,0 +1,187 @@
+//! Decides whether the schema ids in mirrored records mean the same schemas in this cluster's registry.
+//!
+//! They do if `_schemas` is mirrored too, because the registry is then read-only. Otherwise this registry must already
+//! have each id with the same schema: it would give a missing one to the next schema that is registered here.
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use serde_json::Value;
+use vltava_admin::inventory::SCHEMAS_TOPIC;
+use vltava_admin::mirrors::Failure;
+use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
+use vltava_protocol::messages::WireId as _;
+use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_replica::partition::Isolation;
+use vltava_types::{LeaderEpoch, Offset, TopicId};
+
+use crate::batches::{self, Batch};
+use crate::node::Node;
+use crate::partition::READ_BYTES;
+use crate::source::Source;
+use crate::source::partitions::{FetchLimits, routes};
+
+pub const ADVICE: &str = "mirror _schemas into an empty registry, import the schemas with their ids, or create or update \
+                          the mirror with --leave-behind schemas";
+
+const IDS_PER_LOOKUP: usize = 100;
+const MAX_VERSIONS: usize = 1_000_000;
+
+/// This broker's schema registry.
+pub trait Registry: Send + Sync + 'static {
+    /// The schema that each id stands for.
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
+}
+
+pub enum Verdict {
+    /// The topics need the source's `_schemas`, and this cluster can take it.
+    CopyRegistry,
+    /// The topics whose ids are not safe here, with the reasons.
+    Unsafe(BTreeMap<String, String>),
+}
+
+/// What has been read of the source's `_schemas`.
+#[derive(Default)]
+pub struct Subjects {
+    topic_id: Option<TopicId>,
+    next_offset: Offset,
+    /// By the topic that their subject names.
+    versions: BTreeMap<Option<String>, Versions>,
+}
+
+/// The id and the checksum of the schema, by subject and version.
+type Versions = BTreeMap<(String, i64), (i32, u32)>;
+
+/// For a mirror of `topics`, which do not include the source's `registry`.
+pub async fn judge(
+    node: &Node,
+    source: &mut Source,
+    registry: &MetadataResponseTopic,
+    topics: &[&str],
+    may_copy: bool,
+) -> Verdict {
+    let (image, source_id) = (node.image(), TopicId::from_wire(registry.topic_id));
+    let local = image.topic_id(SCHEMAS_TOPIC);
+    let copy = local.and_then(|id| image.mirrors.topics.get(&id));
+    let is_copied_by_another = copy.is_some_and(|copy| !source_id.is_zero() && copy.source_topic_id == source_id);
+    // Without a registry here, applications keep using the one that they have.
+    if is_copied_by_another || (local.is_none() && !matches!(node.config.schema_registry(), Ok(Some(_)))) {
+        return Verdict::Unsafe(BTreeMap::new());
+    }
+    let compared = async {
+        read(source, registry).await.map_err(|failure| failure.context("the source's _schemas"))?;
+        let subjects = &source.subjects;
+        if local.is_none() && may_copy && topics.iter().any(|topic| subjects.used_by(topic).next().is_some()) {
+            return Ok(Verdict::CopyRegistry);
+        }
+        let ids = Vec::from_iter(subjects.versions.values().flat_map(BTreeMap::values).map(|(id, _)| *id));
+        let mut ours = BTreeMap::new();
+        for ids in ids.chunks(IDS_PER_LOOKUP).filter(|_| local.is_some()) {
+            let texts = node.registry.texts(ids).await.map_err(Failure::new)?;
+            ours.extend(ids.iter().zip(texts).filter_map(|(id, text)| Some((*id, checksum(&text?)))));
+        }
+        let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &ours)?)));
+        Ok(Verdict::Unsafe(found.collect()))
+    };
+    compared.await.unwrap_or_else(|failure: Failure| {
+        let reason = format!("its schema ids cannot be compared: {failure}");
+        Verdict::Unsafe(topics.iter().map(|topic| ((*topic).to_owned(), reason.clone())).collect())
+    })
+}
+
+/// Brings [`Source::subjects`] up to date.
+async fn read(source: &mut Source, registry: &MetadataResponseTopic) -> Result<(), Failure> {
+    let route = routes(registry).remove(&0).ok_or_else(|| Failure::retriable("it has no partition"))?;
+    let offsets = source.offsets(&[&route]).await?.remove(0)?;
+    if source.subjects.topic_id != Some(route.topic_id) || offsets.end < source.subjects.next_offset {
+        source.subjects = Subjects { topic_id: Some(route.topic_id), ..Subjects::default() };
+    }
+    while let offset = source.subjects.next_offset.max(offsets.start)
+        && offset < offsets.end
+    {
+        let limits = FetchLimits { isolation: Isolation::ReadUncommitted, max_bytes: READ_BYTES, max_wait_ms: 0 };
+        let data = source.fetch(&[(&route, offset, LeaderEpoch::NONE)], limits).await?.pop().transpose()?;
+        let records = data.and_then(|data| data.records).unwrap_or_default();
+        for batch in batches::split(records).map_err(Failure::new)? {
+            source.subjects.replay(&batch)?;
+        }
+        if source.subjects.next_offset <= offset {
+            return Err(Failure::retriable(format!("it returned nothing at offset {offset}")));
+        }
+        if source.subjects.versions.values().map(BTreeMap::len).sum::<usize>() > MAX_VERSIONS {
+            source.subjects = Subjects::default();
+            return Err(Failure::new(format!("it has more than {MAX_VERSIONS} versions")));
+        }
+    }
+    Ok(())
+}
+
+impl Subjects {
+    fn replay(&mut self, Batch { header, bytes }: &Batch) -> Result<(), Failure> {
+        let malformed = |error: &dyn std::fmt::Display| Failure::new(format!("offset {}: {error}", header.base_offset));
+        for record in batch::records(bytes, MAX_DECOMPRESSED_BYTES).map_err(|error| malformed(&error))? {
+            let record = record.map_err(|error| malformed(&error))?;
+            self.apply(record.key.as_deref(), record.value.as_deref());
+        }
+        self.next_offset = header.next_offset();
+        Ok(())
+    }
+
+    /// Ignores every record that is not a version of a subject.
+    fn apply(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
+        let parse = |json: Option<&[u8]>| json.and_then(|json| vltava_json::from_slice::<Value>(json).ok());
+        let Some(key) = parse(key).filter(|key| key["keytype"] == "SCHEMA") else { return };
+        let Some((subject, version)) = key["subject"].as_str().zip(key["version"].as_i64()) else { return };
+        let topic = subject.strip_suffix("-value").or(subject.strip_suffix("-key"));
+        let versions = self.versions.entry(topic.map(str::to_owned)).or_default();
+        let schema = |value: Value| Some((value["id"].as_i64()?.try_into().ok()?, checksum(value["schema"].as_str()?)));
+        match parse(value).and_then(schema) {
+            Some(schema) => versions.insert((subject.to_owned(), version), schema),
+            None => versions.remove(&(subject.to_owned(), version)),
+        };
+    }
+
+    /// The schemas that a topic's records may name. A subject that is not named after a topic can belong to any, and
+    /// dead letters are copies of other topics' records.
+    fn used_by(&self, topic: &str) -> impl Iterator<Item = (i32, u32)> {
+        let owners: Vec<_> = match topic.starts_with("dlq.") {
+            true => self.versions.values().collect(),
+            false => [Some(topic.to_owned()), None].iter().filter_map(|owner| self.versions.get(owner)).collect(),
+        };
+        owners.into_iter().flat_map(|versions| versions.values().copied())
+    }
+
+    /// Why the topic's ids are not safe in a registry with these checksums.
+    fn conflict(&self, topic: &str, ours: &BTreeMap<i32, u32>) -> Option<String> {
+        let (id, _) = self.used_by(topic).find(|(id, checksum)| ours.get(id) != Some(checksum))?;
+        let fate = if ours.contains_key(&id) { "has" } else { "can give it to" };
+        Some(format!("its records may use schema id {id}, and this cluster's registry {fate} another schema"))
+    }
+}
+
+fn checksum(schema: &str) -> u32 {
+    crc32c::crc32c(schema.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_is_safe_if_every_id_that_it_may_use_is_the_same_here() {
+        let mut subjects = Subjects::default();
+        let mut unsafe_after = |subject: &str, id: Option<i32>| {
+            let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 }).to_string();
+            let value = id.map(|id| json!({ "id": id, "schema": "theirs" }).to_string());
+            subjects.apply(Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
+            let ours = [(1, checksum("theirs")), (2, checksum("ours"))].into();
+            Vec::from_iter(["a", "b", "dlq.q"].into_iter().filter(|topic| subjects.conflict(topic, &ours).is_some()))
+        };
+        assert_eq!(unsafe_after("a-value", Some(1)), [""; 0]);
+        assert_eq!(unsafe_after("b-key", Some(2)), ["b", "dlq.q"]);
+        assert_eq!(unsafe_after("b-key", None), [""; 0]);
+        assert_eq!(unsafe_after("com.example.Payment", Some(3)), ["a", "b", "dlq.q"]);
+    }
+}

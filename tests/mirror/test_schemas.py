@@ -1,0 +1,62 @@
+"""A mirrored record's schema id never means another schema."""
+
+import json
+
+import pytest
+from mirroring import PROMOTE, follow, run, wait_message
+
+PAYMENT = {"account": 7, "cents": 125000}
+
+
+@pytest.fixture
+def clusters(start, tmp_path):
+    source, target = (start(vltava_schema_registry_listener="127.0.0.1:0") for _ in range(2))
+    register(source, tmp_path, "payments", "account", "cents")
+    run(source, f"produce payments '{json.dumps(PAYMENT)}' --schema {registry(source)}")
+    return source, target
+
+
+def registry(cluster):
+    return f"--schema-registry {cluster.brokers[0].registry_url}"
+
+
+def register(cluster, directory, topic, *fields, code=0):
+    schema = {"type": "record", "name": "Payment", "fields": [{"name": name, "type": "long"} for name in fields]}
+    (directory / "schema.avsc").write_text(json.dumps(schema))
+    run(cluster, f"schemas register {topic}-value {directory}/schema.avsc {registry(cluster)}", code)
+
+
+def test_a_topic_brings_its_schemas_into_an_unused_registry(clusters, tmp_path):
+    source, target = clusters
+    run(target, f"mirror create m --source {source.bootstrap} --topics payments")
+    run(target, PROMOTE)
+    register(target, tmp_path, "payments", "cents", "account")
+    assert json.loads(run(target, f"consume payments {registry(target)}").stdout)["value"] == PAYMENT
+
+
+def test_a_registry_with_other_schemas_needs_the_flag(clusters, tmp_path):
+    source, target = clusters
+    register(target, tmp_path, "ours", "cents", "account")
+    run(source, "produce plain text")
+    create = f"mirror create m --source {source.bootstrap}"
+    for options in ["", "--topics payments", "--exclude _schemas"]:
+        assert "--leave-behind schemas" in run(target, f"{create} {options}", 1).stderr
+    run(target, f"{create} --topics plain")
+    run(target, "mirror update m --topics plain,payments")
+    wait_message(target, "payments is not followed: its records may use schema id 1")
+    assert not target.topic("payments")
+    run(target, "mirror update m --leave-behind schemas")
+    assert "left behind: schemas (payments" in run(target, PROMOTE).stderr
+
+
+@pytest.mark.long
+def test_equal_ids_need_no_flag_until_the_source_registers_another(clusters, tmp_path):
+    source, target = clusters
+    register(target, tmp_path, "payments", "account", "cents")
+    follow(source, target, "--exclude _schemas")
+    run(target, "mirror verify m")
+    register(source, tmp_path, "payments", "cents", "account")
+    wait_message(target, "schema id 2")
+    run(target, "mirror verify m", 1)
+    assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
+    run(target, f"{PROMOTE} --leave-behind schemas")
