@@ -11,8 +11,7 @@ use tokio::time::{Instant, sleep};
 use vltava_client::Admin;
 
 use crate::Monitor;
-use crate::inventory::{Kind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
-use crate::queues::redrive::{self, Clients};
+use crate::inventory::{Kind, SCHEMAS_TOPIC};
 use crate::tiering::restore::{Options, PartitionReport, RestoreAdmin, State};
 use scope::Scope;
 
@@ -55,8 +54,8 @@ struct Run<'a> {
 /// A second run continues the first.
 pub async fn run(
     admin: Admin,
-    clients: &Clients,
     request: Request,
+    max_stall: Duration,
     monitor: &mut dyn Monitor,
 ) -> anyhow::Result<Restored> {
     let mut admin = RestoreAdmin::new(admin);
@@ -68,12 +67,11 @@ pub async fn run(
     let begun = run.begin_topics().await?;
     if !begun.is_empty() {
         if !run.options.is_dry_run {
-            let waited = wait(&mut run.admin, &begun, clients.limit, run.monitor).await;
+            let waited = wait(&mut run.admin, &begun, max_stall, run.monitor).await;
             run.restored.partitions = waited.context(UNFINISHED)?;
         }
         run.restored.problems.extend(damage(&run.restored.partitions));
         run.groups(&begun).await;
-        run.redrive_positions(clients, &begun).await;
     }
     for kind in LATE_SETTINGS {
         run.settings(kind).await?;
@@ -127,20 +125,6 @@ impl Run<'_> {
                 }
             }
             Err(failure) => problems.push(format!("groups: {failure}\n{UNFINISHED}")),
-        }
-    }
-
-    async fn redrive_positions(&mut self, clients: &Clients, topics: &[String]) {
-        let restored = topics.iter().filter(|_| self.scope.is_from_backup && !self.options.is_dry_run);
-        for dead_letters in restored.filter_map(|topic| topic.strip_suffix(REDRIVE_SUFFIX)) {
-            let Some(former_id) = self.scope.point.topics.get(dead_letters) else { continue };
-            if topics.iter().any(|topic| topic == dead_letters)
-                && let Err(error) = redrive::carry_positions(self.admin.admin(), clients, dead_letters, former_id).await
-            {
-                self.restored
-                    .problems
-                    .push(format!("{} of {dead_letters}: {error:#}\n{UNFINISHED}", Kind::RedrivePositions));
-            }
         }
     }
 

@@ -21,7 +21,6 @@ use crate::Notices;
 pub use clients::Clients;
 use letter::{DUPLICATE_WINDOW, Duplicates, Letter};
 use positions::Positions;
-pub use positions::carry_positions;
 use reader::{Reader, log_ranges};
 use sender::Sender;
 use sources::Sources;
@@ -134,7 +133,7 @@ impl Redrive<'_> {
         }
         positions.load(self.clients, &mut self.admin, *dry_run).await?;
         for (index, log) in ranges {
-            let position = positions.get(index);
+            let position = positions.get(self.clients, topic, index, &log).await?;
             ensure!(
                 position <= log.end,
                 "{topic}-{index} ends before offset {position}, which another redrive reached"

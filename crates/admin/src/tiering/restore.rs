@@ -171,11 +171,6 @@ impl RestoreAdmin {
         self.channel.call(&Request::RestoreSettings { from, time: point.time, kind, is_dry_run }).await
     }
 
-    #[must_use]
-    pub fn admin(&self) -> Admin {
-        self.channel.admin.fork()
-    }
-
     /// `topic` must be one of the source's.
     pub async fn begin(&mut self, source: &Source, topic: &str, options: Options) -> Result<Plan, Failure> {
         let (from, generation) = (source.directory.clone(), source.topics[topic]);

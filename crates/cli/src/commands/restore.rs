@@ -3,10 +3,8 @@
 use clap::Args;
 use serde_json::json;
 use vltava_admin::inventory::Kind;
-use vltava_admin::queues::redrive::Clients;
 use vltava_admin::restore::{self, Request, time};
 use vltava_admin::tiering::restore::{Deleted, Options, PartitionReport, State};
-use vltava_client::Security;
 
 use super::report::Report;
 use super::{Common, Outcome, pair};
@@ -72,10 +70,9 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     };
     let (at, leave_behind) = (at.map(jiff::Timestamp::as_millisecond), leave_behind.into_iter().collect());
     let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, options };
-    let (admin, mut settings) = (common.admin(console).await?, common.client_settings(&[])?);
-    let clients = Clients { security: Security::from_settings(&mut settings)?, settings, limit: common.limit() };
+    let admin = common.admin(console).await?;
     let mut monitor = ConsoleMonitor(Progress::new("offsets restored", 0), console);
-    let restored = restore::run(admin, &clients, request, &mut monitor).await?;
+    let restored = restore::run(admin, request, common.limit(), &mut monitor).await?;
     if !restored.partitions.is_empty() {
         common.show(&report(&restored.partitions), console)?;
     }

@@ -67,7 +67,9 @@ impl<'a> Coordinator<'a> {
             node.problems.report(Job::Backup, failure.map(|error| format!("cannot take a backup point: {error}")));
             let is_due =
                 swept_at.is_none_or(|at| node.duration("vltava.remote.storage.sweep.interval.ms") <= at.elapsed());
-            if let Some(newest) = node.image().remote.backup.filter(|it| is_due && access.may_delete() && it.store_id == access.store_id) {
+            if let Some(newest) =
+                node.image().remote.backup.filter(|it| is_due && access.may_delete() && it.store_id == access.store_id)
+            {
                 let swept = expiry::sweep(node, self.store, newest).await.map(|damaged| self.damaged = damaged);
                 node.problems
                     .report(Job::BackupExpiry, swept.err().map(|it| format!("cannot delete old backup points: {it}")));
