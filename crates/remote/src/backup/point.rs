@@ -100,7 +100,9 @@ pub struct Saved {
 
 /// The point that was last loaded.
 #[derive(Default)]
-pub struct Cache(Mutex<Option<((StoreId, TimestampMs), Arc<Saved>)>>);
+pub struct Cache(Mutex<Option<(PointId, Arc<Saved>)>>);
+
+type PointId = (StoreId, TimestampMs);
 
 impl Cache {
     pub async fn load(
