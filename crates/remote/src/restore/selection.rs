@@ -1,5 +1,6 @@
 //! Chooses one history among the objects of a partition's directory, which may hold uploads that were never recorded.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use vltava_metadata::remote::SegmentId;
@@ -26,7 +27,10 @@ pub fn end_offset(segments: &[SegmentId], recorded_end: Offset) -> Offset {
 /// recorded one has the highest epoch: a later leader would have begun after it. A merged segment has the end and the
 /// epoch of its last part, and is preferred because it outlives its parts.
 pub fn choose(mut segments: Vec<SegmentId>, start: Offset, mut end: Offset) -> Vec<SegmentId> {
-    segments.sort_by_key(|id| (id.end_offset, id.leader_epoch, std::cmp::Reverse(id.base_offset), id.nonce));
+    let ends = BTreeSet::from_iter(segments.iter().map(|id| id.end_offset));
+    // An unrecorded merge may begin within a later one.
+    let is_joined = |id: &SegmentId| id.base_offset <= start || ends.contains(&id.base_offset);
+    segments.sort_by_key(|id| (id.end_offset, id.leader_epoch, is_joined(id), Reverse(id.base_offset), id.nonce));
     let mut chosen = vec![];
     for id in segments.into_iter().rev() {
         if start.max(id.base_offset) < id.end_offset && id.end_offset <= end {
@@ -79,6 +83,7 @@ mod tests {
     fn merged_segment_replaces_its_parts_however_many_are_left() {
         check("0-10@0 10-20@1 0-20@1 20-30@1", (0, 10), "0-20@1 20-30@1", &[]);
         check("0-20@1 10-20@1 10-30@0 20-30@2", (5, 0), "0-20@1 20-30@2", &[]);
+        check("0-20@0 10-30@0 20-30@0 30-40@0", (0, 0), "0-20@0 20-30@0 30-40@0", &[]);
     }
 
     #[test]

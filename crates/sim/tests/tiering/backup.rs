@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use tokio::join;
 use tokio::time::{sleep, timeout};
@@ -15,11 +16,13 @@ use crate::bucket::MAX_DELAY;
 use crate::clients::{admin, create, delete_records, eventually};
 use crate::ledger::Ledger;
 use crate::scenarios::{audit, random_faults, workload};
-use crate::{BROKERS, SECOND, World, check, up_to};
+use crate::{BROKERS, SECOND, World, for_each_seed, run, up_to};
 
 #[test]
 fn a_cluster_from_a_backup_leaves_the_old_directory_unchanged() {
-    check(async |world| {
+    // A merge after the backup would delete objects that the backup lists, because the grace period is short.
+    let properties = || vec![("vltava.remote.storage.merge.interval.ms", "0")];
+    let scenario = async |world: &World| {
         create(world, "t", &[]).await;
         let _ = timeout(15 * SECOND, workload(world, "t")).await;
         for _ in 0..2 {
@@ -40,7 +43,8 @@ fn a_cluster_from_a_backup_leaves_the_old_directory_unchanged() {
         join!(random_faults(world), workload(world, "t"), delete_records(world, "t"));
         eventually("the move ends", async || world.image().remote.former_stores.is_empty()).await;
         audit(world, &["t"]).await;
-    });
+    };
+    for_each_seed(|seed| run(seed, &Rc::new(World { properties: properties(), ..World::default() }), scenario));
 }
 
 /// The operator waits for the alert.
