@@ -24,11 +24,12 @@ def store(tmp_path):
     }
 
 
-def wait_only_remote(cluster, topic):
-    def local_bytes():
-        return json.loads(run(cluster, f"topics describe {topic} --sizes").stdout)[0]["local_bytes"]
+def sizes(cluster, topic):
+    return json.loads(run(cluster, f"topics describe {topic} --sizes").stdout)[0]
 
-    wait_for(f"{topic} to leave the disks", lambda: local_bytes() == 0, TIMEOUT, 0.3)
+
+def wait_only_remote(cluster, topic):
+    wait_for(f"{topic} to leave the disks", lambda: sizes(cluster, topic)["local_bytes"] == 0, TIMEOUT, 0.3)
 
 
 def test_the_copy_is_tiered_and_follows_the_deletions_of_the_source(start, store):
@@ -88,7 +89,7 @@ def test_transactions_that_lost_their_markers_keep_their_outcomes(start, store):
         write(client, "t", 2)
     committing.commit_transaction(TIMEOUT)
     aborting.abort_transaction(TIMEOUT)
-    wait_for("the upload", lambda: json.loads(run(source, "topics describe t --sizes").stdout)[0]["remote_bytes"], TIMEOUT)
+    wait_for("the upload", lambda: sizes(source, "t")["remote_bytes"], TIMEOUT, 0.3)
     time.sleep(2)
     source.broker(1).stop()
     source.broker(2).start()
