@@ -95,9 +95,14 @@ def test_a_share_group_of_kafka_moves(start):
     vltava = start()
     create(kafka, "jobs")
     run(kafka, "configs set group workers share.auto.offset.reset=earliest")
-    run(kafka, "produce jobs done")
-    work(kafka, 1)
+    for job in ["first", "second"]:
+        run(kafka, f"produce jobs {job}")
+        work(kafka, 1)
     run(kafka, "produce jobs waiting")
+    # Kafka can report a start offset from before its last acknowledgement.
+    offset = json.loads(run(kafka, "queues describe workers").stdout)[0]["start_offset"]
+    assert offset > 0
     follow(kafka, vltava)
     run(vltava, PROMOTE)
-    assert work(vltava, 1) == ["waiting"] and configs(vltava) == {"share.auto.offset.reset": "earliest"}
+    assert work(vltava, 3 - offset) == ["first", "second", "waiting"][offset:]
+    assert configs(vltava) == {"share.auto.offset.reset": "earliest"}

@@ -92,7 +92,7 @@ function topicsField(value) {
 }
 
 function kindsField() {
-  return field("State to leave behind", h("input", { name: "kinds", placeholder: "None" }), "The kinds that a refusal names, separated by commas.");
+  return field("State to leave behind", h("input", { name: "kinds", placeholder: "None" }), "The kinds that a refusal lists, separated by commas.");
 }
 
 function readKinds({ kinds }) {

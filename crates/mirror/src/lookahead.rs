@@ -1,8 +1,9 @@
 //! Finds the transactions that are decided on the source but have no marker there. Owns no file, socket or clock.
 //!
 //! A tiered partition continues at the end of its last upload after an unclean election, or after a restore by Vltava
-//! 0.1.2. That can lie within a transaction, and then only the source's index says how it ended.
-//! A copy of its batches would stay open forever, and no offset is free for a marker.
+//! 0.1.2. That can lie within a transaction, and then only the source's index says how it ended. A copy of its batches
+//! would stay open forever, and no offset is free for a marker.
+//!
 //! So a transaction in the source's remote log is appended only once its marker has been seen. If it has none, its
 //! batches are stored outside any transaction if it committed, and without their records if it aborted.
 //!
