@@ -92,12 +92,25 @@ pub async fn run(node: &Node, store: &dyn Store) {
                     node.problems.clear(Job::Sweep);
                     swept_at = Some(Instant::now());
                 }
-                Err(error) if sweep.access().is_ok() && node.problems.set(Job::Sweep, &error) => {
-                    tracing::warn!(%error, "cannot delete obsolete objects; retrying")
+                Err(error) => {
+                    // A lock can last for years, so it waits for the next regular sweep.
+                    if let StoreError::Refused(_) = error {
+                        swept_at = Some(Instant::now());
+                    }
+                    if sweep.access().is_ok() && node.problems.set(Job::Sweep, &error) {
+                        tracing::warn!(%error, "cannot delete obsolete objects; retrying");
+                    }
                 }
-                Err(_) => {}
             }
         }
+    }
+}
+
+/// Moves a refusal to the inner result, because a locked object must not end the sweep.
+fn refusal(result: Result<(), StoreError>) -> Result<Result<(), StoreError>, StoreError> {
+    match result {
+        Ok(()) | Err(StoreError::Refused(_)) => Ok(result),
+        Err(error) => Err(error),
     }
 }
 
@@ -177,7 +190,7 @@ impl Sweep<'_> {
             let listing = self.store.list(&path).await?;
             match topic_id {
                 Some(topic_id) => written = written.and(self.live_topic(&path, listing, topic_id, generation).await?),
-                None => self.ended_topic(&path, listing, generation).await?,
+                None => written = written.and(refusal(self.ended_topic(&path, listing, generation).await)?),
             }
         }
         let parent = layout::groups_directory(self.access.store_id);
@@ -197,6 +210,7 @@ impl Sweep<'_> {
                 .any(|restore| restore.source == source && !matches!(restore.state, RestoreState::Finished { .. }));
             Ok::<_, StoreError>(since <= self.times()?.1 && !is_restoring)
         };
+        let mut deleted = Ok(());
         for partition in partitions(&listing) {
             if !is_due()? {
                 return Ok(());
@@ -204,8 +218,9 @@ impl Sweep<'_> {
             let directory = format!("{path}/{partition}");
             let mut names = self.store.list(&directory).await?.objects;
             names.retain(|name| layout::parse_segment_object(name).is_some() || name == layout::NOTICE);
-            self.delete(&directory, &names).await?;
+            deleted = deleted.and(refusal(self.delete(&directory, &names).await)?);
         }
+        deleted?;
         if is_due()? {
             // The notice is last, or a restore would take the rest for a damaged topic.
             self.store.delete(catalog::keys(path, &listing.objects)).await?;
@@ -253,13 +268,14 @@ impl Sweep<'_> {
             Some((name.clone(), is_obsolete(&image, partition, generation, id)))
         });
         let mut next = before.review(unlisted, self.access.adoptions, now);
-        let mut names = next.take_due(due);
+        let (with_due, mut names) = (next.clone(), next.take_due(due));
         names.extend((next.since.is_empty() && notice::is_among(&objects)).then(|| layout::NOTICE.to_owned()));
-        self.delete(directory, &names).await?;
+        let deleted = refusal(self.delete(directory, &names).await)?;
+        let next = if deleted.is_ok() { next } else { with_due };
         if next.since.is_empty() || next == before {
-            return Ok(Ok(()));
+            return Ok(deleted);
         }
-        Ok(document::write(self.store, &layout::notice(directory), &next).await)
+        Ok(document::write(self.store, &layout::notice(directory), &next).await.and(deleted))
     }
 
     async fn delete(&self, directory: &str, names: &[String]) -> Result<(), StoreError> {

@@ -141,7 +141,8 @@ impl<'a> Checker<'a> {
             return Ok(false);
         }
         self.on_held(store_id, claim);
-        self.store.delete(claims::superseded(claim, &stored).map(|old| layout::claim(store_id, old)).collect()).await?;
+        let superseded = claims::superseded(claim, &stored).map(|old| layout::claim(store_id, old));
+        crate::catalog::discard(self.store, superseded.collect()).await?;
         Ok(true)
     }
 
