@@ -137,6 +137,9 @@ impl Run<'_> {
             let verb = if is_dry_run { "to restore" } else { "restored" };
             self.monitor.notice(format!("{kind}: {} {verb}, {} already set here", report.restored, report.kept))?;
         }
+        for difference in &report.differences {
+            self.monitor.notice(format!("warning: {kind}: {}", difference.escape_debug()))?;
+        }
         if report.is_ignored {
             self.monitor
                 .notice("warning: this cluster has no authorizer.class.name, so the ACLs have no effect".to_owned())?;

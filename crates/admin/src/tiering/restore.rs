@@ -62,6 +62,8 @@ pub struct SettingsReport {
     pub restored: usize,
     /// Those that this cluster already had, perhaps with another value.
     pub kept: usize,
+    /// Describes those with another value.
+    pub differences: BTreeSet<String>,
     /// They are ACLs, and this cluster has no authorizer.
     pub is_ignored: bool,
     pub problems: Vec<String>,

@@ -103,7 +103,11 @@ impl<'a> Coordinator<'a> {
                 .await;
         }
         let Some((head, covered)) = taken? else { return Ok(()) };
-        document::write(self.store, &point::head_key(point), &head).await.map_err(|error| error.to_string())?;
+        if let Err(error) = document::write(self.store, &point::head_key(point), &head).await {
+            // A restore would stop at a corrupt head.
+            let _ = self.store.delete(vec![point::head_key(point)]).await;
+            return Err(error.to_string());
+        }
         let change = RemoteChange::RecordBackup { previous: image.remote.backup, point };
         node.change(change).await.map_err(|error| error.message)?;
         self.damaged.clear();
@@ -207,7 +211,9 @@ fn describe(node: &Node, image: &ClusterImage, is_whole: bool) -> Head {
             _ => (None, false, false),
         };
         let name = name.map(String::as_str);
-        if !is_tiered && kind.carriage(Carrier::TieredTopics) != Carriage::Carried {
+        // Every cluster's controller sets this default (KIP-966).
+        let is_implicit = kind == Kind::ClusterConfigs && name == Some("min.insync.replicas");
+        if !is_tiered && !is_implicit && kind.carriage(Carrier::TieredTopics) != Carriage::Carried {
             head.left_without_backup.add(kind, name);
         }
         if is_secret || matches!(kind.carriage(Carrier::Backup), Carriage::Left(_) | Carriage::Replaced(_)) {

@@ -9,9 +9,9 @@ use vltava_metadata::remote::BackupPoint;
 use vltava_types::TimestampMs;
 
 use super::point::{self, Head, Saved, Segment};
-use crate::document;
 use crate::node::Node;
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, retry_if_corrupt};
+use crate::{catalog, document};
 
 /// Returns the directories in which an object of the newest point is missing.
 pub async fn sweep(node: &Node, store: &dyn Store, newest: BackupPoint) -> Result<BTreeSet<String>, StoreError> {
@@ -21,10 +21,16 @@ pub async fn sweep(node: &Node, store: &dyn Store, newest: BackupPoint) -> Resul
     let horizon = node.replicas.clock().deletion_time().0.saturating_sub(grace_ms);
     let points = point::heads(store_id, &documents);
     // A point with a head may never have been recorded, but the one that it builds on was.
-    let oldest = match points.iter().find(|it| horizon < it.time.0) {
-        Some(first) => TimestampMs(document::read::<Head>(store, &point::head_key(*first)).await?.previous),
-        None => newest.time,
-    };
+    let mut oldest = newest.time;
+    for first in points.iter().filter(|it| horizon < it.time.0) {
+        match retry_if_corrupt(|| async { document::read::<Head>(store, &point::head_key(*first)).await }).await {
+            Err(StoreError::Corrupt(_)) => {}
+            head => {
+                oldest = TimestampMs(head?.previous);
+                break;
+            }
+        }
+    }
     let oldest = points.iter().map(|it| it.time).find(|time| *time == oldest.min(newest.time));
     let current = objects(&Saved::load(store, store_id, newest.time).await?);
     let needed = match oldest {
@@ -64,5 +70,5 @@ async fn delete(node: &Node, store: &dyn Store, directory: &str, names: Vec<&Str
     if !names.is_empty() && !node.access().is_some_and(|access| access.may_delete()) {
         return Err(StoreError::Failed("deletions are suspended".to_owned()));
     }
-    store.delete(names.iter().map(|name| format!("{directory}/{name}")).collect()).await
+    catalog::discard(store, names.iter().map(|name| format!("{directory}/{name}")).collect()).await
 }

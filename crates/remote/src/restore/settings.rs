@@ -36,6 +36,7 @@ impl Restorer<'_> {
         let mut records = records.ok_or_else(|| Failure::new("the backup point is from a newer release"))?;
         records.retain(|record| Kind::of_metadata(record) == kind);
         let (image, saved_count) = (self.node.image(), records.len());
+        let differences = records.iter().filter_map(|record| difference(&image, record)).collect();
         records.retain(|record| !is_set(&image, record));
         let has_authorizer =
             self.node.config.properties.get("authorizer.class.name").is_some_and(|it| !it.trim().is_empty());
@@ -43,6 +44,7 @@ impl Restorer<'_> {
             restored: records.len(),
             kept: saved_count - records.len(),
             is_ignored: kind == Kind::Acls && saved_count > 0 && !has_authorizer,
+            differences,
             problems: vec![],
         };
         let requests = Vec::from_iter(records.chunks(CHANGES_PER_REQUEST).filter(|_| !is_dry_run).flat_map(requests));
@@ -66,6 +68,27 @@ fn is_set(image: &ClusterImage, record: &MetadataRecord) -> bool {
         MetadataRecord::ClientQuotas { entity, .. } => image.client_quotas.get(entity).is_some(),
         MetadataRecord::IpQuota(quota) => image.client_quotas.ip_rate(&quota.address).is_some(),
         _ => false,
+    }
+}
+
+/// Names a setting that stays as it is here, although it had another value.
+fn difference(image: &ClusterImage, record: &MetadataRecord) -> Option<String> {
+    match record {
+        MetadataRecord::Config { resource, name, value: Some(saved) } => {
+            let own = image.config(resource, name).filter(|own| own != saved)?;
+            Some(format!("{name} stays {own:.100}, and was {saved:.100}"))
+        }
+        MetadataRecord::ScramCredential { user, mechanism, credential } => {
+            let differs = is_set(image, record) && image.scram_credentials.get(user, *mechanism) != credential.as_ref();
+            differs.then(|| format!("{user} keeps the credentials that it has here"))
+        }
+        MetadataRecord::ClientQuotas { entity, values } => {
+            image.client_quotas.get(entity).filter(|own| *own != values)?;
+            let parts =
+                Vec::from_iter(entity.parts().map(|(kind, name)| format!("{kind} {}", name.unwrap_or("<default>"))));
+            Some(format!("{} keeps the quotas that it has here", parts.join(", ")))
+        }
+        _ => None,
     }
 }
 

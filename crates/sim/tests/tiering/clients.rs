@@ -158,9 +158,9 @@ pub async fn list_offset(topic: &str, timestamp: i64) -> Offset {
     retry(async || client.list_offset(topic, 0, timestamp).await).await
 }
 
-/// Creates a tiered topic with one partition and three replicas.
+/// Creates a topic with one partition and three replicas. It is tiered unless `configs` say otherwise.
 pub async fn create(world: &World, topic: &str, configs: &[(&str, &str)]) {
-    let configs = [configs, &[("remote.storage.enable", "true")]].concat();
+    let configs = Vec::from_iter(BTreeMap::from_iter([&[("remote.storage.enable", "true")], configs].concat()));
     eventually("the brokers register", async || world.image().brokers.len() == BROKERS.len()).await;
     let mut client = client();
     retry(async || match client.create_topic(topic, 1, 3, &configs).await {

@@ -10,6 +10,7 @@ mod nemesis;
 mod restore;
 mod scenarios;
 mod transactions;
+mod whole_backup;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
