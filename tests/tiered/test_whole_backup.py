@@ -105,7 +105,8 @@ def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
 @contextmanager
 def pipeline(cluster, name):
     """Each transaction copies the next record of `input` to all partitions of two topics. Every fourth one aborts."""
-    stop, settings = threading.Event(), {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+    # librdkafka waits for a paused broker's answer even after another has become the leader.
+    stop, settings = threading.Event(), {"bootstrap.servers": cluster.bootstrap, "log_level": 0, "socket.timeout.ms": 15_000}
     producer, consumer = Producer(settings | {"transactional.id": name}), Consumer(settings | {"group.id": name})
     producer.init_transactions(60)
     done = []
