@@ -161,7 +161,7 @@ def test_deleted_and_aborted_records_stay_hidden_and_queues_keep_their_place(sta
     wait_for("one document for each topic", lambda: sum("/topic-" in key for key in s3.objects()) == 2)
 
     new = start(s3)
-    rows, _ = restore(new)
+    rows, _ = restore(new, "--leave-behind", "topics,group-configs")
     assert [row["topic"] for row in rows] == [empty.name, topic.name]
     assert ranges(rows) == [(0, 0, "restored"), (3, 22, "restored")]
     new.broker(1).kill()

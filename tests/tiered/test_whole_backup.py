@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import threading
 import time
@@ -12,7 +13,7 @@ from datetime import UTC, datetime
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from test_restore import commit, committed, lose, moved, own_configs, restore
-from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, vltava, wait_finding
+from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, spawn, vltava, wait_finding
 
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import SecureCluster, password
@@ -48,6 +49,10 @@ def consume(cluster, topic, *arguments):
 
 def values(cluster, topic, *arguments):
     return [record["value"] for record in consume(cluster, topic, *arguments)]
+
+
+def set_default(cluster, setting):
+    vltava(cluster, "kafka-configs", "--entity-type=brokers", "--entity-default", "--alter", "--add-config", setting)
 
 
 def reject(cluster, count):
@@ -181,11 +186,11 @@ def test_compacted_table_returns_without_its_deleted_keys(start, files):
     put("deleted", "1")
     put("kept", "1")
     wait_point(files)
-    vltava(old, "kafka-configs", "--entity-type=brokers", "--entity-default", "--alter", "--add-config=vltava.backup.interval.ms=3600000")
+    set_default(old, "vltava.backup.interval.ms=3600000")
     put("deleted", None)
     put("kept", "2")
     wait_for("compaction", lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consume(old, "table")}, 60, 0.2)
-    vltava(old, "kafka-configs", "--entity-type=brokers", "--entity-default", "--alter", "--add-config=vltava.backup.interval.ms=300")
+    set_default(old, "vltava.backup.interval.ms=300")
     wait_point(files)
     kept = [it for it in consume(old, "table") if it["key"] == "kept"]
     lose(old)
@@ -285,6 +290,57 @@ def test_deleted_topic_returns_from_the_clusters_own_backup(start, files):
     wait_point(files)
     restore(cluster, "--topics", topic.name, "--at", at)
     topic.assert_readable()
+    (own,) = {key.split("/")[0] for key in files.objects()}
+    vltava(cluster, "topics", "delete", topic.name)
+    rehearsal = start(files, **BACKUP)
+    wait_for("its backup", lambda: any("-whole" in key and own not in key for key in files.objects()))
+    lose(rehearsal)
+    assert "--from must name one" in restore(cluster, "--topics", topic.name, "--at", at, code=1)[1]
+    restore(cluster, "--topics", topic.name, "--at", at, "--from", own)
+    topic.assert_readable()
+
+
+@pytest.mark.long
+def test_newest_point_outlives_the_grace_period_and_restores_a_stricter_minimum(start, files):
+    old = start(files, **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "0"}, vltava_remote_storage_sweep_interval_ms="200")
+    topic = Topic(old, min_insync_replicas=1)
+    topic.write(10, 100)
+    topic.wait_uploaded()
+    set_default(old, "min.insync.replicas=2")
+    wait_point(files)
+    set_default(old, "vltava.backup.interval.ms=3600000")
+    time.sleep(1)  # A point may be under way.
+    vltava(old, "topics", "delete", topic.name)
+    sweeps = metric(old.brokers[0], "vltava_remote_requests_total", "list")
+    wait_for("sweeps", lambda: metric(old.brokers[0], "vltava_remote_requests_total", "list") > sweeps + 150, 60)
+    lose(old)
+    new = start(files)
+    restore(new)
+    moved(topic, new).assert_readable()
+    assert "min.insync.replicas=2" in vltava(new, "kafka-configs", "--entity-type=brokers", "--entity-default", "--describe")
+
+
+@pytest.mark.long
+def test_adoption_discards_the_points_of_a_clone(start, files, tmp_path):
+    cluster = start(files, **BACKUP)
+    (broker,) = cluster.brokers
+    vltava(cluster, "produce", "orders", "original")
+    wait_point(files)
+    broker.stop()
+    shutil.copytree(broker.data, tmp_path / "original")
+    cluster.start()
+    vltava(cluster, "produce", "orders", "clone")
+    wait_point(files)
+    lose(cluster)
+    shutil.copytree(tmp_path / "original", broker.data, dirs_exist_ok=True)
+    cluster.start()
+    wait_for("the veto", lambda: any("/hold-" in key for key in files.objects()))
+    assert "has taken backup points" in spawn(cluster, "store adopt").communicate()[1]
+    vltava(cluster, "store", "adopt", "--discard-uploads")
+    lose(cluster)
+    new = start(files)
+    restore(new)
+    assert values(new, "orders") == ["original"]
 
 
 @pytest.mark.long

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 
 use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 use vltava_coordinator::group::Caller;
 use vltava_protocol::make;
@@ -18,18 +19,24 @@ use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 const OFFSET_COMMIT_VERSION: i16 = 9;
 
+/// A backup point holds commits while it reads the groups, and a shard answers waiting requests together.
+const CONCURRENT_READS: usize = 64;
+
 pub struct RemoteGroups(pub Weak<Broker>);
 
 impl Coordinators for RemoteGroups {
     fn groups(&self, partition: PartitionIndex) -> BoxFuture<'_, Result<Vec<Group<TopicId>>, ErrorCode>> {
         Box::pin(async move {
-            let (broker, mut groups) = (self.0.upgrade().ok_or(ErrorCode::NotCoordinator)?, vec![]);
+            let (broker, mut reads) = (&self.0.upgrade().ok_or(ErrorCode::NotCoordinator)?, vec![]);
             for listed in broker.groups.groups_of(partition).await? {
                 let (id, is_share_group) =
                     (listed.group_id.to_string(), listed.group_type.eq_ignore_ascii_case("share"));
-                groups.push(Group { positions: positions(&broker, &id, is_share_group).await?, id, is_share_group });
+                let read = async move {
+                    Ok(Group { positions: positions(broker, &id, is_share_group).await?, id, is_share_group })
+                };
+                reads.push(read.boxed());
             }
-            Ok(groups)
+            stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
         })
     }
 

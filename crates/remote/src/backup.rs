@@ -18,8 +18,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use vltava_admin::tiering::BackupStatus;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::ConfigValue;
-use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex};
+use vltava_metadata::remote::{BackupPoint, RestoreState};
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId};
 
 use crate::RemoteStorage;
 use crate::node::Node;
@@ -54,8 +56,7 @@ impl RemoteStorage {
     }
 
     pub(crate) fn backup_status(&self) -> BackupStatus {
-        let (node, image) = (&self.node, self.node.image());
-        let point = image.remote.backup.filter(|it| it.is_whole && image.remote.store_id == Some(it.store_id));
+        let (node, point) = (&self.node, newest(&self.node.image()));
         let age_ms = point.map(|it| (node.replicas.clock().read().now.0 - it.time.0).max(0).unsigned_abs());
         let (is_enabled, limit) = (is_true(node, ENABLE), node.duration(INTERVAL).saturating_mul(2));
         BackupStatus {
@@ -71,6 +72,21 @@ impl RemoteStorage {
             restore_problem: crate::restore::refill::problem(node),
         }
     }
+}
+
+/// The newest point in the cluster's directory, if it has the whole cluster.
+pub(crate) fn newest(image: &ClusterImage) -> Option<BackupPoint> {
+    image.remote.backup.filter(|it| it.is_whole && image.remote.store_id == Some(it.store_id))
+}
+
+/// As [`newest`], while backups are enabled. The point must stay restorable, however old it is.
+pub(crate) fn kept(node: &Node) -> Option<BackupPoint> {
+    newest(&node.image()).filter(|_| is_true(node, ENABLE))
+}
+
+/// A topic that is being restored serves no snapshot, so the points leave it out.
+fn is_restoring(image: &ClusterImage, topic_id: TopicId) -> bool {
+    image.remote.restores_of(topic_id).any(|(_, restore)| !matches!(restore.state, RestoreState::Finished { .. }))
 }
 
 fn is_true(node: &Node, setting: &str) -> bool {

@@ -14,6 +14,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{Generation, RemoteLog, RestoreSource, RestoreState, SegmentId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
 
+use crate::backup;
 use crate::catalog::{self, topics::TopicCatalog};
 use crate::node::{Access, Node};
 use crate::status::Job;
@@ -142,6 +143,7 @@ impl Sweep<'_> {
         }
         let grace_ms = self.node.number("vltava.remote.storage.deletion.grace.ms") as i64;
         let due = time.deletion_time.0.saturating_sub(if mutation::is_off("remote-grace") { 0 } else { grace_ms });
+        let due = backup::kept(self.node).map_or(due, |point| due.min(point.time.0 - 1));
         Ok((time.latest.0, if access.may_delete() { due } else { i64::MIN }))
     }
 

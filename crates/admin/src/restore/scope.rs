@@ -6,6 +6,7 @@ use anyhow::{bail, ensure};
 
 use super::{Request, time};
 use crate::Monitor;
+use crate::failures::some_of;
 use crate::inventory::{Carrier, Kind, LeftBehind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
 use crate::mirrors::TopicPattern;
 use crate::tiering::restore::{Point, RestoreAdmin, Schemas, Source};
@@ -64,6 +65,15 @@ impl Scope {
         if self.is_from_backup {
             let note = if self.point.has_newer { ", as in an earlier run; --at chooses a newer one" } else { "" };
             monitor.notice(format!("backup point: {}{note}", time(self.point.time).unwrap_or_default()))?;
+            if !self.source.topics.is_empty() {
+                let newer = Vec::from_iter(self.source.topics.keys().filter(|it| !self.point.topics.contains_key(*it)));
+                let topics = if newer.is_empty() {
+                    String::new()
+                } else {
+                    format!(", and all of {}", some_of(newer.into_iter().cloned()))
+                };
+                monitor.notice(format!("left behind: what tiered topics uploaded after this point{topics}; --tiered-only restores that instead"))?;
+            }
         } else if self.point.time == 0 {
             monitor.notice(
                 "warning: the source has saved only tiered topics and their groups. Its schemas, other topics, ACLs, quotas and \
@@ -101,6 +111,11 @@ impl Scope {
                     .to_owned(),
             )?;
         }
+        if self.point.is_whole && !self.is_from_backup && self.point.schemas == Schemas::Restorable {
+            left.add(Kind::Schemas, None);
+            let saved_at = time(self.point.time).unwrap_or_default();
+            monitor.notice(format!("left behind: any schemas from after {saved_at}, which later records may need"))?;
+        }
         Ok(left.check(carrier, &request.leave_behind))
     }
 }
@@ -112,22 +127,20 @@ async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(
         ensure!(!sources.is_empty(), "the object store holds no such deleted topic");
         let source = choose_source(sources, from)?;
         // Only the schemas matter, because the rest of the cluster was not asked for.
-        let Point { time, schemas, .. } = admin.point(&source, None).await?;
-        return Ok((source, Point { time, schemas, ..Point::default() }));
+        let Point { time, is_whole, schemas, .. } = admin.point(&source, None).await?;
+        return Ok((source, Point { time, is_whole, schemas, ..Point::default() }));
     }
     let mut sources = admin.sources().await?;
     let Some(backups) = admin.backups().await? else {
         ensure!(request.at.is_none(), "the brokers run a release without backups");
         return Ok((choose_source(sources, from)?, Point::default()));
     };
-    let is_own = from == Some(backups.own_directory.as_str())
-        || (request.at.is_some()
-            && from.is_none()
-            && sources.is_empty()
-            && backups.sources.iter().all(|it| it.directory == backups.own_directory));
-    ensure!(!is_own || request.topics.is_some(), "a restore from this cluster's own backup needs --topics");
+    let own = Some(backups.own_directory.as_str());
+    ensure!(from != own || request.topics.is_some(), "a restore from this cluster's own backup needs --topics");
+    // A rehearsal's directory must not stand in for the cluster's own.
+    let may_be_own = from == own || (request.at.is_some() && request.topics.is_some());
     for source in backups.sources {
-        if is_own == (source.directory == backups.own_directory)
+        if (may_be_own || source.directory != backups.own_directory)
             && sources.iter().all(|it| it.directory != source.directory)
         {
             sources.push(source);

@@ -19,7 +19,7 @@ use vltava_types::{BrokerId, TimestampMs};
 use super::participant::{Inbox, STEP_TIMEOUT, UPLOAD_TIMEOUT};
 use super::point::{self, Head, Topic};
 use super::steps::{Covered, Reply, Request, Stage, Step};
-use super::{ENABLE, Host, INTERVAL, expiry, is_true};
+use super::{ENABLE, Host, INTERVAL, expiry, is_restoring, is_true};
 use crate::catalog::topics::TopicDocument;
 use crate::document;
 use crate::node::Node;
@@ -27,6 +27,11 @@ use crate::status::Job;
 use crate::store::Store;
 
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Prefixes of cluster configs whose absence refuses no restore. Every controller sets the first (KIP-966), and the others
+/// concern only the object store.
+const UNNOTICED_CONFIGS: [&str; 4] =
+    ["min.insync.replicas", "remote.log.manager.", "vltava.backup.", "vltava.remote.storage."];
 
 pub struct Coordinator<'a> {
     node: &'a Node,
@@ -91,6 +96,9 @@ impl<'a> Coordinator<'a> {
         };
         if !is_due {
             return Ok(());
+        }
+        if is_whole && image.remote.has_unmoved() {
+            return Err("tiered segments are still being copied from a former directory".to_owned());
         }
         let previous = last.map_or(0, |last| last.time.0);
         let point = BackupPoint { store_id, time: now.max(TimestampMs(previous + 1)), is_whole };
@@ -167,17 +175,19 @@ impl Round<'_> {
     }
 }
 
-/// Exactly one broker must have answered for each partition.
+/// Each partition's current leader must have answered, and no former one.
 fn check_coverage(image: &ClusterImage, covered: &[Covered], is_whole: bool) -> Result<(), String> {
-    let mut answers: BTreeMap<(&str, i32), usize> = BTreeMap::new();
+    let mut epochs: BTreeMap<(&str, i32), Vec<i32>> = BTreeMap::new();
     for it in covered {
-        *answers.entry((it.topic_id.as_str(), it.partition)).or_default() += 1;
+        epochs.entry((it.topic_id.as_str(), it.partition)).or_default().push(it.leader_epoch);
     }
-    for topic in image.topics.values().filter(|topic| is_whole || topic.name == SCHEMAS_TOPIC) {
+    let topics = image.topics.values().filter(|topic| is_whole || topic.name == SCHEMAS_TOPIC);
+    for topic in topics.filter(|topic| !is_restoring(image, topic.topic_id)) {
         let id = topic.topic_id.to_string();
-        if let Some((index, _)) = topic.indexed_partitions().find(|it| answers.get(&(id.as_str(), it.0.0)) != Some(&1))
-        {
-            return Err(format!("{}-{index} has no leader, or has just got one", topic.name));
+        for (index, state) in topic.indexed_partitions() {
+            if epochs.get(&(id.as_str(), index.0)).is_none_or(|epochs| *epochs != [state.leader_epoch.0]) {
+                return Err(format!("{}-{index} has no leader, or has just got one", topic.name));
+            }
         }
     }
     Ok(())
@@ -189,7 +199,10 @@ fn describe(node: &Node, image: &ClusterImage, is_whole: bool) -> Head {
     let has_users = is_true(node, "vltava.backup.users.enable");
     for record in inventory::records(image) {
         let kind = Kind::of_metadata(&record);
-        let (name, is_tiered, is_secret) = match &record {
+        let (name, is_tiered, is_withheld) = match &record {
+            MetadataRecord::Topic { topic_id, name } if is_restoring(image, *topic_id) => {
+                (Some(name), image.remote.topics.contains_key(topic_id), true)
+            }
             MetadataRecord::Topic { topic_id, name } if Stage::of(name).is_some() => {
                 let generation = image.remote.topics.get(topic_id).map(|it| it.0);
                 if is_whole || kind == Kind::Schemas {
@@ -211,12 +224,12 @@ fn describe(node: &Node, image: &ClusterImage, is_whole: bool) -> Head {
             _ => (None, false, false),
         };
         let name = name.map(String::as_str);
-        // Every cluster's controller sets this default (KIP-966).
-        let is_implicit = kind == Kind::ClusterConfigs && name == Some("min.insync.replicas");
-        if !is_tiered && !is_implicit && kind.carriage(Carrier::TieredTopics) != Carriage::Carried {
+        let is_unnoticed = kind == Kind::ClusterConfigs
+            && UNNOTICED_CONFIGS.iter().any(|it| name.is_some_and(|name| name.starts_with(it)));
+        if !is_tiered && !is_unnoticed && kind.carriage(Carrier::TieredTopics) != Carriage::Carried {
             head.left_without_backup.add(kind, name);
         }
-        if is_secret || matches!(kind.carriage(Carrier::Backup), Carriage::Left(_) | Carriage::Replaced(_)) {
+        if is_withheld || matches!(kind.carriage(Carrier::Backup), Carriage::Left(_) | Carriage::Replaced(_)) {
             head.left_behind.add(kind, name);
         } else if is_whole && !matches!(record, MetadataRecord::Topic { .. }) {
             settings.push(record);

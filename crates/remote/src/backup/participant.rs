@@ -15,10 +15,10 @@ use vltava_metadata::remote::StoreId;
 use vltava_replica::partition::{Cut, Partition};
 use vltava_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
 
-use super::Host;
 use super::copy::Copier;
 use super::point::{self, Entry, Part};
 use super::steps::{Covered, Reply, Request, Stage, Step};
+use super::{Host, is_restoring};
 use crate::node::Node;
 use crate::store::{Store, StoreError};
 use crate::uploader::Uploader;
@@ -261,7 +261,9 @@ impl<'a> Participant<'a> {
 
     fn led(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Arc<Partition>>, String> {
         let (image, mut led) = (self.node.image(), vec![]);
-        for topic in image.topics.values().filter(|topic| is_chosen(&topic.name)) {
+        for topic in
+            image.topics.values().filter(|topic| is_chosen(&topic.name) && !is_restoring(&image, topic.topic_id))
+        {
             for (partition, _) in topic.indexed_partitions().filter(|it| it.1.leader == Some(self.node.config.node_id))
             {
                 let found = self.node.replicas.partition(TopicPartition { topic_id: topic.topic_id, partition });

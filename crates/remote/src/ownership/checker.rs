@@ -8,10 +8,10 @@ use vltava_metadata::remote::{Claim, StoreId};
 
 use super::claims::{self, Standing};
 use super::{create_directory, describe_others, interval, list_claims, record};
-use crate::layout;
 use crate::node::{Access, Node};
 use crate::status::Job;
 use crate::store::{Store, StoreError};
+use crate::{backup, layout};
 
 /// After this many intervals without a renewal, another broker replaces a running holder.
 const TAKEOVER_INTERVALS: u32 = 2;
@@ -182,7 +182,7 @@ impl<'a> Checker<'a> {
     /// An unused store may be exchanged. A lost mount or one broker's wrong URL must not look like that.
     async fn replace_missing_directory(&self, image: &ClusterImage, store_id: StoreId) -> Result<(), StoreError> {
         let is_unused = image.remote.topics.is_empty() || (!self.had_tiered_topics && image.remote.segment_count == 0);
-        let may_replace = is_unused && !self.has_seen_marker;
+        let may_replace = is_unused && !self.has_seen_marker && backup::kept(self.node).is_none();
         if may_replace && self.has_waited(image, TAKEOVER_INTERVALS + 1) {
             return create_directory(self.node, self.store, image, self.proposal, None).await.map(drop);
         }
@@ -192,7 +192,7 @@ impl<'a> Checker<'a> {
             "a new directory is created within 90 s, unless other brokers still use another vltava.remote.storage.url"
         } else {
             "all brokers must have the same vltava.remote.storage.url as before, or a copy of that directory; only a cluster \
-             that starts without tiered topics accepts a new store"
+             that starts without tiered topics or a backup accepts a new store"
         };
         Err(StoreError::Failed(format!(
             "the store does not hold this cluster's {}{others}; {advice}",

@@ -13,6 +13,7 @@ use vltava_types::{PartitionIndex, TopicPartition};
 
 use super::claims::{self, Standing};
 use super::{create_directory, holder, list_claims};
+use crate::backup::point;
 use crate::catalog::{self, topics::TopicCatalog};
 use crate::layout::{self, SegmentKeys};
 use crate::store::Store;
@@ -72,12 +73,21 @@ impl RemoteStorage {
             )));
         }
 
+        let mut points = point::list(store, store_id).await?;
+        points.retain(|it| image.remote.backup.is_none_or(|own| own.store_id != store_id || own.time < it.time));
+        if !discards_uploads && points.iter().any(|it| it.is_whole) {
+            return Err(Failure::new(
+                "the other cluster has taken backup points; `vltava store fork` keeps them, and --discard-uploads deletes them",
+            ));
+        }
+
         let claim = claims::adoption(stored.into_iter().fold(image.remote.claim, Ord::max));
         store.put(&layout::claim(store_id, claim), vec![]).await?;
         // A restore must find neither the other cluster's segments nor its documents, whose names may be greater.
         for Unlisted { directory, names, .. } in unlisted.into_iter().filter(|it| !it.names.is_empty()) {
             document::write(store, &layout::notice(&directory), &Notice::of_foreign(names)).await?;
         }
+        store.delete(points.into_iter().map(point::head_key).collect()).await?;
         TopicCatalog::default().update(node, store, store_id, &image).await?;
         let groups = layout::groups_directory(store_id);
         versioned.extend(store.list(&groups).await?.directories.iter().map(|name| format!("{groups}/{name}")));

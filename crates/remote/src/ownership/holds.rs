@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::remote::StoreId;
 
-use crate::layout;
 use crate::node::Node;
 use crate::store::{Store, StoreError};
+use crate::{backup, layout};
 
 /// The directory and the name of each hold that this broker may have to remove.
 #[derive(Default)]
@@ -23,7 +23,8 @@ impl Holds {
         wanted.extend(remote.former_stores.iter().map(|former| ((*former, store_id), is_moving)));
         if is_second_writer {
             // It has no directory of its own to name the hold after.
-            wanted.insert((store_id, StoreId(remote.claim.nonce)), remote.segment_count > 0);
+            let needs_objects = remote.segment_count > 0 || backup::kept(node).is_some();
+            wanted.insert((store_id, StoreId(remote.claim.nonce)), needs_objects);
         }
         self.0.extend(wanted.keys());
         // A fork places its new hold before it removes the old one.

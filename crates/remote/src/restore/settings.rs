@@ -15,7 +15,7 @@ use vltava_metadata::controller::security::{QuotaAlteration, ScramAlteration};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse,
 };
-use vltava_metadata::{ClusterImage, MetadataRecord, codec};
+use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord, codec};
 
 use super::Restorer;
 
@@ -60,6 +60,13 @@ impl Restorer<'_> {
 
 fn is_set(image: &ClusterImage, record: &MetadataRecord) -> bool {
     match record {
+        // Every cluster's controller sets this default, so the stricter value wins.
+        MetadataRecord::Config { resource: resource @ ConfigResource::ClusterDefault, name, value }
+            if name == "min.insync.replicas" =>
+        {
+            let number = |text: &str| text.trim().parse::<i32>().ok();
+            image.config(resource, name).and_then(number) >= value.as_deref().and_then(number)
+        }
         MetadataRecord::Config { resource, name, .. } => {
             image.configs.get(resource).is_some_and(|it| it.contains_key(name))
         }
@@ -75,7 +82,7 @@ fn is_set(image: &ClusterImage, record: &MetadataRecord) -> bool {
 fn difference(image: &ClusterImage, record: &MetadataRecord) -> Option<String> {
     match record {
         MetadataRecord::Config { resource, name, value: Some(saved) } => {
-            let own = image.config(resource, name).filter(|own| own != saved)?;
+            let own = image.config(resource, name).filter(|own| own != saved && is_set(image, record))?;
             Some(format!("{name} stays {own:.100}, and was {saved:.100}"))
         }
         MetadataRecord::ScramCredential { user, mechanism, credential } => {
