@@ -1,6 +1,7 @@
 """Workers skip no job when their queue moves."""
 
 import json
+import subprocess
 
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
@@ -8,7 +9,7 @@ from mirroring import PROMOTE, TIMEOUT, create, follow, read, run
 from sources import jars
 
 from harness.kafka import KafkaCluster
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 
 
 def work(cluster, count, rejected=()):
@@ -54,6 +55,24 @@ def test_waiting_jobs_dead_letters_and_redrives_move(start):
     wait_for("the second dead letter", lambda: len(read(target, "dlq.workers")) == 2, TIMEOUT)
     run(target, "queues redrive workers")
     assert [job[2] for job in read(target, "jobs").values()] == [b"done", b"failed", b"failed", b"waiting", b"waiting"]
+
+
+@pytest.mark.long
+def test_a_redrive_from_a_fast_clock_does_not_hide_the_letters_of_a_recreated_topic(start):
+    cluster = start()
+    start_queue(cluster)
+    run(cluster, "produce jobs first")
+    work(cluster, 1, ["first"])
+    wait_for("the dead letter", lambda: read(cluster, "dlq.workers"), TIMEOUT)
+    redrive = [binary(), "queues", "redrive", "workers", "-b", cluster.bootstrap]
+    subprocess.run(["faketime", "--exclude-monotonic", "-f", "+10m", *redrive], check=True, timeout=TIMEOUT)
+    run(cluster, "topics delete dlq.workers")
+    create(cluster, "dlq.workers", configs={"errors.deadletterqueue.group.enable": "true"})
+    run(cluster, "produce jobs second")
+    work(cluster, 2, ["second"])
+    wait_for("the dead letter", lambda: read(cluster, "dlq.workers"), TIMEOUT)
+    run(cluster, "queues redrive workers")
+    assert [job[2] for job in read(cluster, "jobs").values()] == [b"first", b"first", b"second", b"second"]
 
 
 @pytest.mark.long

@@ -151,7 +151,7 @@ impl Redrive<'_> {
             while let Some((records, next)) = reader.next().await? {
                 let verdicts = self.judge(&records, position, &mut duplicates).await?;
                 if position < next {
-                    self.send(verdicts, positions.record(index, next), notices).await?;
+                    self.send(verdicts, positions.record(index, next, records.last()), notices).await?;
                 }
             }
         }

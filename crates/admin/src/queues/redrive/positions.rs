@@ -4,12 +4,12 @@
 //! after a week, and the next run would send everything again.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::time::sleep;
-use vltava_client::{Admin, ProducerRecord};
+use vltava_client::{Admin, ConsumerRecord, ProducerRecord, RecordHeader};
 use vltava_types::{TimestampMs, TopicId};
 
 use super::clients::Clients;
@@ -19,14 +19,23 @@ use crate::queues::settings::{create_topic, topic_exists};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// The header of a position with `OFFSET:TIMESTAMP` of the last dead letter before it.
+const LAST_LETTER: &str = "last-letter";
+
 pub struct Positions {
     topic: String,
     /// A key has the dead-letter topic's id, the queue and the partition. A recreated topic is thus read from its start.
     topic_id: String,
     queue: String,
     offsets: BTreeMap<i32, i64>,
-    /// The last positions under other topic ids, and when they were written.
-    others: BTreeMap<i32, (i64, TimestampMs)>,
+    /// The last positions under other topic ids.
+    others: BTreeMap<i32, (i64, LastLetter)>,
+}
+
+/// Tells a copy of the dead-letter topic from a recreated one.
+struct LastLetter {
+    offset: i64,
+    timestamps: RangeInclusive<TimestampMs>,
 }
 
 impl Positions {
@@ -61,7 +70,8 @@ impl Positions {
                 if topic_id == self.topic_id {
                     self.offsets.insert(partition, offset.with_context(malformed)?);
                 } else {
-                    self.others.insert(partition, (offset.unwrap_or(0), record.timestamp));
+                    let offset = offset.unwrap_or(0);
+                    self.others.insert(partition, (offset, LastLetter::of(&record, offset)));
                 }
             }
         }
@@ -71,27 +81,45 @@ impl Positions {
     /// The first offset of a partition of the dead-letter topic that no earlier run has handled.
     ///
     /// A mirror or a restore gives the topic a new id and keeps its offsets. A position under another id therefore counts
-    /// if the dead letter before it is older than it is. Those of a recreated topic are all newer.
+    /// if the topic has the same dead letter before it.
     pub async fn get(&self, clients: &Clients, topic: &str, partition: i32, log: &Range<i64>) -> anyhow::Result<i64> {
-        let other = self.others.get(&partition).filter(|(offset, _)| log.contains(&(offset - 1)));
-        let (None, Some(&(offset, written_at))) = (self.offsets.get(&partition), other) else {
+        let other =
+            self.others.get(&partition).filter(|(offset, last)| *offset <= log.end && log.contains(&last.offset));
+        let (None, Some((offset, last))) = (self.offsets.get(&partition), other) else {
             return Ok(self.offsets.get(&partition).copied().unwrap_or(0));
         };
-        let read = Reader::new(clients, topic, partition, offset - 1..offset)?.next().await?;
-        let is_copy = read.is_some_and(|(last, _)| last.first().is_some_and(|last| last.timestamp <= written_at));
-        Ok(if is_copy { offset } else { 0 })
+        let read = Reader::new(clients, topic, partition, last.offset..last.offset + 1)?.next().await?;
+        let is_copy =
+            read.is_some_and(|(found, _)| found.first().is_some_and(|it| last.timestamps.contains(&it.timestamp)));
+        Ok(if is_copy { *offset } else { 0 })
     }
 
-    pub fn record(&self, partition: i32, offset: i64) -> ProducerRecord {
+    pub fn record(&self, partition: i32, offset: i64, last: Option<&ConsumerRecord>) -> ProducerRecord {
         let (key, value) =
             (Some(format!("{}:{}:{partition}", self.topic_id, self.queue).into()), Some(offset.to_string().into()));
-        ProducerRecord { topic: self.topic.clone(), partition: Some(0), key, value, ..ProducerRecord::default() }
+        let last = last.map(|last| format!("{}:{}", last.offset.0, last.timestamp.0));
+        let headers =
+            Vec::from_iter(last.map(|last| RecordHeader { key: LAST_LETTER.into(), value: Some(last.into()) }));
+        ProducerRecord { topic: self.topic.clone(), partition: Some(0), timestamp: None, key, value, headers }
     }
 
     /// The topic id and the partition in a key of this queue.
     fn parse<'a>(&self, key: &'a [u8]) -> Option<(&'a str, i32)> {
         let (topic_id, rest) = std::str::from_utf8(key).ok()?.split_once(':')?;
         Some((topic_id, rest.strip_prefix(&self.queue)?.strip_prefix(':')?.parse().ok()?))
+    }
+}
+
+impl LastLetter {
+    /// Without the header, only the clocks of the command and the brokers show that a dead letter is newer.
+    fn of(position: &ConsumerRecord, offset: i64) -> Self {
+        let named = || {
+            let value = position.headers.iter().find(|header| header.key == LAST_LETTER)?.value.as_deref()?;
+            let (offset, timestamp) = std::str::from_utf8(value).ok()?.split_once(':')?;
+            let timestamp = TimestampMs(timestamp.parse().ok()?);
+            Some(Self { offset: offset.parse().ok()?, timestamps: timestamp..=timestamp })
+        };
+        named().unwrap_or(Self { offset: offset - 1, timestamps: TimestampMs(0)..=position.timestamp })
     }
 }
 
