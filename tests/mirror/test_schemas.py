@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from mirroring import PROMOTE, follow, run, wait_message
+from mirroring import PROMOTE, follow, read, run, wait_message, wait_status
 
 PAYMENT = {"account": 7, "cents": 125000}
 
@@ -60,3 +60,21 @@ def test_equal_ids_need_no_flag_until_the_source_registers_another(clusters, tmp
     run(target, "mirror verify m", 1)
     assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
     run(target, f"{PROMOTE} --leave-behind schemas")
+
+
+@pytest.mark.long
+def test_a_record_with_a_later_conflicting_id_is_not_copied(clusters, tmp_path):
+    source, target = clusters
+    register(target, tmp_path, "payments", "account", "cents")
+    register(target, tmp_path, "ours", "cents", "account", "fee")
+    run(source, "produce plain first")
+    follow(source, target, "--exclude _schemas")
+    register(source, tmp_path, "payments", "cents", "account")
+    run(source, f"produce payments '{json.dumps(PAYMENT)}' --schema {registry(source)}")
+    run(source, "produce plain second")
+    wait_status(target, "plain", end_offset=2)
+    wait_message(target, "schema id 2")
+    assert list(read(target, "payments")) == [0]
+    wait_status(target, "payments", state="failing")
+    run(target, "mirror update m --leave-behind schemas")
+    wait_status(target, "payments", end_offset=2)

@@ -74,19 +74,16 @@ def test_a_new_leader_compares_an_uploaded_batch_and_only_the_source_deletes(sta
     wait_for("the deletion", lambda: list(read(target, "t")) == list(range(25, 30)), TIMEOUT, 0.3)
 
 
-@pytest.mark.long
-def test_transactions_that_lost_their_markers_keep_their_outcomes(start, store):
+def lose_markers(source, before_ends=lambda: None):
     """An unclean election cuts a tiered log at its last upload, as a restore by release 0.1.2 did."""
-    source, target = start(brokers=3, **store), start()
-    configs = TIERED | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
-    admin = AdminClient({"bootstrap.servers": source.bootstrap})
-    admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]], config=configs)])["t"].result(TIMEOUT)
-    source.wait_in_sync("t")
     committing, aborting, lost = (producer(source, name) for name in ["committing", "aborting", "lost"])
     source.broker(2).stop()
-    for client in [committing, aborting, lost]:
+    for client in [committing, aborting]:
         client.begin_transaction()
         write(client, "t", 2)
+    before_ends()
+    lost.begin_transaction()
+    write(lost, "t", 2)
     committing.commit_transaction(TIMEOUT)
     aborting.abort_transaction(TIMEOUT)
     wait_for("the upload", lambda: sizes(source, "t")["remote_bytes"], TIMEOUT, 0.3)
@@ -94,11 +91,59 @@ def test_transactions_that_lost_their_markers_keep_their_outcomes(start, store):
     source.broker(1).stop()
     source.broker(2).start()
     wait_for("the election", lambda: source.topic("t").get(0, {}).get("leader") == 2, TIMEOUT)
+    # A source lists a stopped broker for a few seconds, and `mirror create` must reach every listed one.
+    wait_for("the broker list", lambda: all(1 not in source.live_brokers(it) for it in source.running()), TIMEOUT, 0.3)
     assert write(producer(source), "t", 2) == [4, 5]
     assert list(read(source, "t")) == [0, 1, 4, 5]
 
+
+@pytest.fixture
+def unclean(start, store):
+    source = start(brokers=3, **store)
+    configs = TIERED | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
+    admin = AdminClient({"bootstrap.servers": source.bootstrap})
+    admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]], config=configs)])["t"].result(TIMEOUT)
+    source.wait_in_sync("t")
+    return source
+
+
+@pytest.mark.long
+def test_transactions_that_lost_their_markers_keep_their_outcomes(start, unclean):
+    source, target = unclean, start()
+    lose_markers(source)
     follow(source, target)
     wait_message(target, "all history goes to local disks")
     run(target, "mirror verify m")
     run(target, PROMOTE)
     assert read(target, "t") == read(target, "t", "read_uncommitted") == read(source, "t")
+
+
+@pytest.mark.long
+def test_a_later_marker_does_not_end_a_transaction_that_lost_its_own(start, unclean):
+    """The copies end before the transactions, within them, or do not exist yet."""
+    source, before, within, new = unclean, start(), start(), start()
+
+    def pause(target, end_offset):
+        wait_status(target, "t", end_offset=end_offset)
+        run(target, "mirror pause m")
+        wait_status(target, "t", state="paused")
+
+    for target in [before, within]:
+        follow(source, target)
+    pause(before, 0)
+    lose_markers(source, lambda: pause(within, 4))
+    for name, end in [("aborting", "commit_transaction"), ("committing", "abort_transaction")]:
+        client = producer(source, name)
+        client.begin_transaction()
+        write(client, "t", 1)
+        getattr(client, end)(TIMEOUT)
+    wait_for("the markers", lambda: list(read(source, "t")) == [0, 1, 4, 5, 6], TIMEOUT, 0.3)
+    follow(source, new)
+    for target in [before, within]:
+        run(target, "mirror resume m")
+    for target in [new, before]:
+        wait_status(target, "t", end_offset=10)
+        assert list(read(target, "t")) == [0, 1, 4, 5, 6]
+        run(target, "mirror verify m")
+    wait_status(within, "t", state="stopped")
+    assert not read(within, "t")

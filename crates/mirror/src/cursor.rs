@@ -93,6 +93,8 @@ pub enum Divergence {
     Overtaken(Range<Offset>),
     #[error("the source's compaction removed the end of the transaction at offset {0} before it was copied")]
     MissedMarker(Offset),
+    #[error("an election on the source lost the marker of the transaction at offset {0} before it was copied")]
+    LostMarker(Offset),
     #[error("the source's batch at offset {0} is corrupt: {1}")]
     Corrupt(Offset, String),
     #[error("the topic was deleted on the source")]
@@ -105,7 +107,7 @@ impl Divergence {
     /// Whether the copy is only incomplete: no offset in it has another meaning on the source.
     pub const fn leaves_a_prefix(&self) -> bool {
         match self {
-            Self::Overtaken(_) | Self::MissedMarker(_) | Self::Corrupt(..) => true,
+            Self::Overtaken(_) | Self::MissedMarker(_) | Self::LostMarker(_) | Self::Corrupt(..) => true,
             Self::Truncated { .. } | Self::Rewritten(_) | Self::Deleted | Self::Recreated => false,
         }
     }
@@ -120,7 +122,6 @@ impl Cursor {
     /// Compares the source's offsets with those of the log here.
     pub fn locate(&mut self, local: Range<Offset>, source: Range<Offset>) -> Result<(), Divergence> {
         (self.source, self.skip_to) = (Some(source.clone()), Offset(0));
-        self.lookahead.iter_mut().for_each(|lookahead| lookahead.on_log_start(source.start));
         if source.end < local.end && !mutation::is_off("mirror-divergence") {
             return Err(Divergence::Truncated { to: source.end, copied: local.end });
         }
@@ -167,7 +168,7 @@ impl Cursor {
         let mut all = batches::split(fetched.records).map_err(|cause| Divergence::Corrupt(end, cause))?;
         let mut cursor = Self { source: Some(source.clone()), ..self.clone() };
         if let Some(lookahead) = cursor.lookahead.as_mut().filter(|_| self.search_offset().is_some()) {
-            lookahead.search(&all);
+            lookahead.search(&all)?;
             return Ok(Accepted { append: Bytes::new(), needs_verification: false, cursor });
         }
         let is_skipping = end < self.skip_to;
@@ -175,7 +176,7 @@ impl Cursor {
         let markers = next.filter(|_| is_skipping).map(|next| skipped_markers(local, next, &all)).unwrap_or_default();
         if let Some(lookahead) = &mut cursor.lookahead {
             let copied = all.partition_point(|batch| batch.header.base_offset < end);
-            all.truncate(copied + lookahead.admit(&all[copied..]));
+            all.truncate(copied + lookahead.admit(&all[copied..])?);
         }
         all.splice(..0, markers);
         if all.is_empty() && (end == Offset(0) || is_skipping) && source.is_empty() && end < source.start {

@@ -1,5 +1,6 @@
 //! Copies partitions from one broker of the source. [`Cursor`] makes the decisions.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +11,17 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use vltava_admin::mirrors::Failure;
 use vltava_host::task;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
-use vltava_protocol::batch::BatchHeader;
+use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_protocol::messages::fetch_response::PartitionData;
 use vltava_replica::partition::{Acks, Appended, Isolation, MirrorPosition, ReadRequest};
-use vltava_types::{LeaderEpoch, Offset};
+use vltava_types::{LeaderEpoch, Offset, ProducerId};
 
+use crate::batches::source_producer_id;
 use crate::cursor::{Cursor, Divergence, Fetched, Local, Step};
 use crate::link::Link;
 use crate::lookahead::Lookahead;
 use crate::partition::{BACKOFF, LedPartition};
+use crate::schemas;
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, Route};
 use crate::topics::is_repartition;
@@ -44,6 +47,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 pub type Assignment = Vec<(Arc<LedPartition>, Route)>;
 
 type Appends = Vec<(Arc<LedPartition>, Appended)>;
+
+type Responses = Vec<(Wanted, Result<PartitionData, Failure>)>;
 
 /// A partition as it was when its request was built.
 struct Wanted {
@@ -101,10 +106,10 @@ fn due(assignment: &Assignment, source: &Source) -> Vec<Wanted> {
 
 async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Result<(), Failure> {
     let mut all = due(assignment, source);
-    all.retain(|wanted| wanted.cursor.step == Step::Locate || !wanted.is_copied);
+    all.retain(|wanted| !wanted.is_ready());
     let routes: Vec<&Route> = all.iter().map(|wanted| &wanted.route).collect();
     // Before the high watermarks, so that those are beyond the markers of the remote records.
-    let remote_ends = match all.iter().any(|wanted| wanted.cursor.lookahead.is_none()) {
+    let remote_ends = match all.iter().any(|wanted| wanted.is_copied) {
         true => source.remote_ends(&routes).await?,
         false => vec![Ok(Offset(0)); routes.len()],
     };
@@ -112,8 +117,15 @@ async fn locate(link: &Link, source: &mut Source, assignment: &Assignment) -> Re
         let (partition, local) = (&wanted.partition, &wanted.position);
         let locate = |(remote_end, offsets): (Offset, Range<Offset>)| {
             let cursor = &mut partition.state.lock().cursor;
-            if wanted.cursor.lookahead.is_none() {
-                cursor.lookahead = Some(Lookahead::new(remote_end, &offsets));
+            let is_stale = wanted.lookahead().is_none_or(|it| it.is_overtaken(offsets.start));
+            if wanted.is_copied && (is_stale || local.offsets.log_end_offset < offsets.start) {
+                // Once the source has deleted all of the copy's records, their outcomes do not matter.
+                let open = local.open_transactions.iter().filter(|_| offsets.start < local.offsets.log_end_offset);
+                let open = open.filter_map(|it| {
+                    Some((ProducerId(source_producer_id(it.producer_id)), it.current_txn_first_offset?))
+                });
+                cursor.lookahead =
+                    Some(Lookahead::new(remote_end, &offsets).continuing(wanted.route.leader_epoch, open));
             }
             match cursor.locate(local.log_start_offset..local.offsets.log_end_offset, offsets) {
                 Err(Divergence::Overtaken(purged))
@@ -159,9 +171,9 @@ async fn decide_unmarked(source: &mut Source, assignment: &Assignment) -> Result
             Some(Ok(data)) if data.records.as_ref().is_some_and(|records| !records.is_empty()) => {
                 let mut aborted = data.aborted_transactions.iter().flatten();
                 let is_aborted = aborted.any(|it| it.producer_id == producer.0 && it.first_offset <= first.0);
-                tracing::info!(partition = %partition.replica.name(), %first, is_aborted, "a transaction has no marker on the source");
+                tracing::info!(partition = %partition.replica.name(), %first, is_aborted, "a transaction may lack its marker on the source");
                 if let Some(lookahead) = &mut partition.state.lock().cursor.lookahead {
-                    lookahead.decide(producer, is_aborted);
+                    lookahead.decide((producer, first), is_aborted);
                 }
             }
             _ => {}
@@ -172,7 +184,7 @@ async fn decide_unmarked(source: &mut Source, assignment: &Assignment) -> Result
 
 async fn copy(link: &Link, source: &mut Source, assignment: &Assignment) -> Result<Appends, Failure> {
     let mut all = due(assignment, source);
-    all.retain(|wanted| wanted.cursor.step != Step::Locate && wanted.is_copied);
+    all.retain(Wanted::is_ready);
     if all.is_empty() {
         sleep(BACKOFF / 4).await;
         return Ok(vec![]);
@@ -191,8 +203,9 @@ async fn copy(link: &Link, source: &mut Source, assignment: &Assignment) -> Resu
     }
     let bytes: usize = results.iter().flatten().flat_map(|data| &data.records).map(|records| records.len()).sum();
     let interval = (INTERVAL_PER_PARTITION * all.len() as u32).clamp(MIN_INTERVAL, BACKOFF);
+    let safe = check_schemas(link, source, all.into_iter().zip(results).collect()).await?;
     let appends = task::blocking(move || {
-        let appends = all.into_iter().zip(results).filter_map(|(wanted, data)| {
+        let appends = safe.into_iter().filter_map(|(wanted, data)| {
             let appended = data.and_then(|data| wanted.append(fetched(data, requested_at)));
             let appended = appended.inspect_err(|failure| wanted.partition.fail(failure)).ok()??;
             Some((wanted.partition, appended))
@@ -207,6 +220,28 @@ async fn copy(link: &Link, source: &mut Source, assignment: &Assignment) -> Resu
     Ok(appends)
 }
 
+/// Holds back the partitions whose new records may use a schema id that is not safe here. A schema is registered before it
+/// is used, so a check after a fetch covers everything below that fetch's high watermark.
+async fn check_schemas(link: &Link, source: &mut Source, mut responses: Responses) -> Result<Responses, Failure> {
+    let mut topics = BTreeSet::new();
+    for (wanted, data) in &responses {
+        if data.as_ref().is_ok_and(|data| wanted.has_unchecked_records(data)) {
+            topics.insert(wanted.partition.topic_name());
+        }
+    }
+    let conflicts = schemas::conflicts(&link.node, &link.name, source, Vec::from_iter(topics)).await?;
+    responses.retain(|(wanted, data)| {
+        let Some(data) = data.as_ref().ok().filter(|data| wanted.has_unchecked_records(data)) else { return true };
+        let conflict = conflicts.get(wanted.partition.topic_name());
+        match conflict {
+            Some(reason) => wanted.partition.hold(format!("{reason}; {}", schemas::ADVICE)),
+            None => wanted.partition.state.lock().schemas_checked_end = Offset(data.high_watermark),
+        }
+        conflict.is_none()
+    });
+    Ok(responses)
+}
+
 fn fetched(data: PartitionData, requested_at: Instant) -> Fetched {
     Fetched {
         requested_at,
@@ -219,6 +254,22 @@ fn fetched(data: PartitionData, requested_at: Instant) -> Fetched {
 }
 
 impl Wanted {
+    /// `None` unless it began under the source's current leader.
+    fn lookahead(&self) -> Option<&Lookahead> {
+        self.cursor.lookahead.as_ref().filter(|it| it.leader_epoch == self.route.leader_epoch)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_copied && self.cursor.step != Step::Locate && self.lookahead().is_some()
+    }
+
+    fn has_unchecked_records(&self, data: &PartitionData) -> bool {
+        let Some(records) = data.records.as_ref().filter(|records| !records.is_empty()) else { return false };
+        let last = batches(records).map_while(Result::ok).last();
+        let end = last.map_or(Offset(data.high_watermark), |last| last.header.next_offset());
+        self.position.offsets.log_end_offset.max(self.partition.state.lock().schemas_checked_end) < end
+    }
+
     /// Appends what the cursor accepts, and follows the source's log start offset. Waits for the disk.
     fn append(&self, fetched: Fetched) -> Result<Option<Appended>, Failure> {
         let Self { partition, position: MirrorPosition { offsets, .. }, .. } = self;

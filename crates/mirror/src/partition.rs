@@ -21,6 +21,9 @@ const DIVERGENCE_GRACE: Duration = Duration::from_secs(10);
 /// The time before a partition is tried again, and between the offset queries of one that is not being copied.
 pub const BACKOFF: Duration = Duration::from_millis(500);
 
+/// The time before records that were held back are fetched again.
+const HOLD_BACKOFF: Duration = Duration::from_secs(3);
+
 /// A partition counts as caught up for this long after the fetch that showed it.
 const FRESHNESS: Duration = Duration::from_secs(3);
 
@@ -56,6 +59,8 @@ pub struct Progress {
     pub unverified_end: Offset,
     /// The source has deleted the records below this offset, and the remote log here must follow.
     pub trim_to: Offset,
+    /// The schema ids of the source's records below this offset are safe here.
+    pub schemas_checked_end: Offset,
     pub requested_run: Option<i64>,
     pub verification: Option<Verification>,
     pub verified_offsets: i64,
@@ -112,8 +117,16 @@ impl LedPartition {
     pub fn fail(&self, error: impl ToString) {
         let mut state = self.state.lock();
         state.cursor.interrupt();
+        state.schemas_checked_end = Offset(0);
         state.error = Some(error.to_string());
         state.retry_at = Some(Instant::now() + BACKOFF);
+    }
+
+    /// Records why fetched records are not appended. The other partitions go first in the next fetch.
+    pub fn hold(&self, reason: String) {
+        self.fail(reason);
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        (state.served_at, state.retry_at) = (Some(now), Some(now + HOLD_BACKOFF));
     }
 
     /// Stops the partition if the source has looked diverged for long enough.
@@ -121,7 +134,9 @@ impl LedPartition {
         self.fail(divergence);
         let mut state = self.state.lock();
         state.is_suspect |= !divergence.leaves_a_prefix();
-        if state.diverged_since.get_or_insert_with(Instant::now).elapsed() >= DIVERGENCE_GRACE {
+        // Stale metadata cannot explain a lost marker.
+        let is_certain = matches!(divergence, Divergence::LostMarker(_));
+        if is_certain || state.diverged_since.get_or_insert_with(Instant::now).elapsed() >= DIVERGENCE_GRACE {
             state.stop(divergence.to_string(), divergence.leaves_a_prefix());
         }
     }

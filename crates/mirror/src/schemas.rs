@@ -3,20 +3,21 @@
 //! They do if `_schemas` is mirrored too, because the registry is then read-only. Otherwise this registry must already
 //! have each id with the same schema: it would give a missing one to the next schema that is registered here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use serde_json::Value;
-use vltava_admin::inventory::SCHEMAS_TOPIC;
+use vltava_admin::inventory::{Kind, SCHEMAS_TOPIC};
 use vltava_admin::mirrors::Failure;
+use vltava_metadata::controller::mirrors::check_level_2;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_replica::partition::Isolation;
-use vltava_types::{LeaderEpoch, Offset, TopicId};
+use vltava_types::{ErrorCode, LeaderEpoch, Offset, TopicId};
 
 use crate::batches::{self, Batch};
-use crate::node::Node;
+use crate::node::{Node, leaves_behind};
 use crate::partition::READ_BYTES;
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, routes};
@@ -47,6 +48,8 @@ pub struct Subjects {
     next_offset: Offset,
     /// By the topic that their subject names.
     versions: BTreeMap<Option<String>, Versions>,
+    /// The topics that [`conflicts`] has found safe with these versions.
+    safe_topics: BTreeSet<String>,
 }
 
 /// The id and the checksum of the schema, by subject and version.
@@ -65,7 +68,7 @@ pub async fn judge(
     let copy = local.and_then(|id| image.mirrors.topics.get(&id));
     let is_copied_by_another = copy.is_some_and(|copy| !source_id.is_zero() && copy.source_topic_id == source_id);
     // Without a registry here, applications keep using the one that they have.
-    if is_copied_by_another || (local.is_none() && !matches!(node.config.schema_registry(), Ok(Some(_)))) {
+    if is_copied_by_another || (local.is_none() && !serves_registry(node)) {
         return Verdict::Unsafe(BTreeMap::new());
     }
     let compared = async {
@@ -87,6 +90,43 @@ pub async fn judge(
         let reason = format!("its schema ids cannot be compared: {failure}");
         Verdict::Unsafe(topics.iter().map(|topic| ((*topic).to_owned(), reason.clone())).collect())
     })
+}
+
+/// Those of a mirror's topics whose records must not be copied now, with the reasons.
+pub async fn conflicts(
+    node: &Node,
+    mirror: &str,
+    source: &mut Source,
+    mut topics: Vec<&str>,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let image = node.image();
+    let has_other_registry = match image.topic_id(SCHEMAS_TOPIC) {
+        Some(id) => image.mirrors.topics.get(&id).is_none_or(|copy| copy.mirror != mirror),
+        None => serves_registry(node),
+    };
+    // At level 1 nobody could agree to leave the schemas behind.
+    let is_accepted = check_level_2(&image).is_err() || leaves_behind(&image, mirror).contains(&Kind::Schemas);
+    if topics.is_empty() || !has_other_registry || is_accepted {
+        return Ok(BTreeMap::new());
+    }
+    let hidden = [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::TopicAuthorizationFailed.code()];
+    let registry = source.metadata(Some(vec![SCHEMAS_TOPIC])).await?.remove(SCHEMAS_TOPIC);
+    let Some(registry) = registry.filter(|topic| !hidden.contains(&topic.error_code)) else {
+        return Ok(BTreeMap::new());
+    };
+    if read(source, &registry).await.is_ok() && topics.iter().all(|it| source.subjects.safe_topics.contains(*it)) {
+        return Ok(BTreeMap::new());
+    }
+    let Verdict::Unsafe(conflicts) = judge(node, source, &registry, &topics, false).await else {
+        unreachable!("copying the registry was not allowed");
+    };
+    topics.retain(|topic| !conflicts.contains_key(*topic));
+    source.subjects.safe_topics.extend(topics.into_iter().map(str::to_owned));
+    Ok(conflicts)
+}
+
+fn serves_registry(node: &Node) -> bool {
+    matches!(node.config.schema_registry(), Ok(Some(_)))
 }
 
 /// Brings [`Source::subjects`] up to date.
@@ -132,6 +172,7 @@ impl Subjects {
         let parse = |json: Option<&[u8]>| json.and_then(|json| vltava_json::from_slice::<Value>(json).ok());
         let Some(key) = parse(key).filter(|key| key["keytype"] == "SCHEMA") else { return };
         let Some((subject, version)) = key["subject"].as_str().zip(key["version"].as_i64()) else { return };
+        self.safe_topics.clear();
         let topic = subject.strip_suffix("-value").or(subject.strip_suffix("-key"));
         let versions = self.versions.entry(topic.map(str::to_owned)).or_default();
         let schema = |value: Value| Some((value["id"].as_i64()?.try_into().ok()?, checksum(value["schema"].as_str()?)));

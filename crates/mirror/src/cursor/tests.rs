@@ -163,7 +163,7 @@ fn copy_remote_log(log: &str, aborted: &str) -> (String, usize) {
         if letter.is_uppercase() {
             return batches::abort(&open(producer), Offset(offset)).bytes;
         }
-        let builder = BatchBuilder::new().base_offset(Offset(offset));
+        let builder = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch::NONE);
         let builder = if letter == '.' { builder } else { builder.transactional() };
         let mut builder = builder.producer(ProducerId(producer), ProducerEpoch(0), Sequence(0));
         builder.append(TimestampMs(1), None, Some(b"value"), &[]);
@@ -175,8 +175,8 @@ fn copy_remote_log(log: &str, aborted: &str) -> (String, usize) {
     let (mut copy, mut read) = (Vec::<u8>::new(), 0);
     while cursor.caught_up_at.is_none() {
         let lookahead = cursor.lookahead.as_mut().unwrap();
-        if let Some((producer, _)) = lookahead.undecided() {
-            lookahead.decide(producer, aborted.contains(producer.0 as u8 as char));
+        if let Some((producer, first)) = lookahead.undecided() {
+            lookahead.decide((producer, first), aborted.contains(producer.0 as u8 as char));
             continue;
         }
         let local = local(copy.clone().into(), None);

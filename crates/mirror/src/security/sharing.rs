@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD_PRINCIPAL};
+use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
 use vltava_admin::mirrors::Failure;
 use vltava_metadata::controller::security::MAX_STORED;
 
@@ -72,7 +72,9 @@ pub fn narrow(
     let mut narrowed = BTreeSet::new();
     for acl in too_wide {
         let covers = |name: &&String| prefix(acl).map_or(**name == acl.resource_name, |it| name.starts_with(it));
-        let covered = Vec::from_iter(names.get(&acl.resource_type).into_iter().flatten().filter(covers));
+        // An ACL for a group that is named `*` would cover all groups.
+        let literal = names.get(&acl.resource_type).into_iter().flatten().filter(|name| *name != WILDCARD);
+        let covered = Vec::from_iter(literal.filter(covers));
         if prefix(acl).is_some() || covered.is_empty() {
             let count = covered.len();
             warnings.push(format!("the ACL {acl} is copied only for the {count} name(s) that move with the mirror"));
@@ -128,7 +130,7 @@ mod tests {
         ] {
             let mut kept = acls(source);
             let too_wide = sharing.take_too_wide(&mut kept, &mut vec![]);
-            let names = [(ResourceType::Group, ["app".to_owned()].into())].into();
+            let names = [(ResourceType::Group, ["app", "*"].map(str::to_owned).into())].into();
             kept.extend(narrow(&too_wide, &names, &mut vec![]).unwrap());
             assert_eq!(kept, acls(expected), "{source}");
         }
