@@ -18,8 +18,12 @@ from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import SecureCluster, password
 
-BACKUP = {"vltava_backup_enable": "true", "vltava_backup_interval_ms": "300", "vltava_backup_max_pause_ms": "10000",
-          "vltava_remote_storage_deletion_grace_ms": "3600000"}
+BACKUP = {
+    "vltava_backup_enable": "true",
+    "vltava_backup_interval_ms": "300",
+    "vltava_backup_max_pause_ms": "10000",
+    "vltava_remote_storage_deletion_grace_ms": "3600000",
+}
 UNTIERED = {"remote_storage_enable": "false", "local_retention_bytes": -2}
 
 
@@ -56,7 +60,17 @@ def set_default(cluster, setting):
 
 
 def reject(cluster, count):
-    vltava(cluster, "kafka-console-share-consumer", "--topic", "jobs", "--group", "workers", "--reject", "--max-messages", count)
+    vltava(
+        cluster,
+        "kafka-console-share-consumer",
+        "--topic",
+        "jobs",
+        "--group",
+        "workers",
+        "--reject",
+        "--max-messages",
+        count,
+    )
 
 
 def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
@@ -93,7 +107,11 @@ def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
     for _ in range(2):
         assert {row["result"] for row in restore(new)[0]} == {"restored"}
     plain, tiered, emptied = (moved(topic, new) for topic in (plain, tiered, emptied))
-    assert [(topic.offset(EARLIEST), topic.offset(LATEST)) for topic in (plain, tiered, emptied)] == [(7, 20), (0, 25), (20, 20)]
+    assert [(topic.offset(EARLIEST), topic.offset(LATEST)) for topic in (plain, tiered, emptied)] == [
+        (7, 20),
+        (0, 25),
+        (20, 20),
+    ]
     for topic in (plain, tiered, emptied):
         topic.write(1, 100)
         topic.assert_readable()
@@ -111,7 +129,10 @@ def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
 def pipeline(cluster, name):
     """Each transaction copies the next record of `input` to all partitions of two topics. Every fourth one aborts."""
     # librdkafka waits for a paused broker's answer even after another has become the leader.
-    stop, settings = threading.Event(), {"bootstrap.servers": cluster.bootstrap, "log_level": 0, "socket.timeout.ms": 15_000}
+    stop, settings = (
+        threading.Event(),
+        {"bootstrap.servers": cluster.bootstrap, "log_level": 0, "socket.timeout.ms": 15_000},
+    )
     producer, consumer = Producer(settings | {"transactional.id": name}), Consumer(settings | {"group.id": name})
     producer.init_transactions(60)
     done = []
@@ -161,8 +182,17 @@ def test_each_point_has_whole_transactions_and_their_offsets(start, files, broke
     (directory,) = {key.split("/")[0] for key in files.objects()}
     for at in times:
         new = start(files)
-        restore(new, "--from", directory, "--replication-factor=1", "--at", datetime.fromtimestamp((at + 0.5) / 1000, UTC).isoformat())
-        expected = [f"{name} {index}".encode() for name in names for index in range(committed(moved(source, new), name)[0][0])]
+        restore(
+            new,
+            "--from",
+            directory,
+            "--replication-factor=1",
+            "--at",
+            datetime.fromtimestamp((at + 0.5) / 1000, UTC).isoformat(),
+        )
+        expected = [
+            f"{name} {index}".encode() for name in names for index in range(committed(moved(source, new), name)[0][0])
+        ]
         assert len(expected) > 15
         for topic in (moved(topic, new) for topic in topics):
             found = topic.read(isolation_level="read_committed")
@@ -175,8 +205,15 @@ def test_each_point_has_whole_transactions_and_their_offsets(start, files, broke
 @pytest.mark.long
 def test_compacted_table_returns_without_its_deleted_keys(start, files):
     old = start(files, **BACKUP, log_cleaner_backoff_ms="100")
-    table = Topic(old, "table", cleanup_policy="compact", segment_ms=100, delete_retention_ms=100,
-                  min_cleanable_dirty_ratio=0, **UNTIERED)
+    table = Topic(
+        old,
+        "table",
+        cleanup_policy="compact",
+        segment_ms=100,
+        delete_retention_ms=100,
+        min_cleanable_dirty_ratio=0,
+        **UNTIERED,
+    )
     producer = table.producer()
 
     def put(key, value):
@@ -189,7 +226,12 @@ def test_compacted_table_returns_without_its_deleted_keys(start, files):
     set_default(old, "vltava.backup.interval.ms=3600000")
     put("deleted", None)
     put("kept", "2")
-    wait_for("compaction", lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consume(old, "table")}, 60, 0.2)
+    wait_for(
+        "compaction",
+        lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consume(old, "table")},
+        60,
+        0.2,
+    )
     set_default(old, "vltava.backup.interval.ms=300")
     wait_point(files)
     kept = [it for it in consume(old, "table") if it["key"] == "kept"]
@@ -210,7 +252,9 @@ def test_rights_and_quotas_return_and_users_on_request(start, files, tmp_path, h
         return {kind: vltava(cluster, kind, "list", "-o", "json", *admin) for kind in ("acls", "quotas", "users")}
 
     old, admin = secure(**BACKUP, vltava_backup_users_enable=str(has_users))
-    subprocess.run([binary(), "users", "set", "carol", "-b", old.bootstrap, *admin], input=password("carol"), text=True, check=True)
+    subprocess.run(
+        [binary(), "users", "set", "carol", "-b", old.bootstrap, *admin], input=password("carol"), text=True, check=True
+    )
     vltava(old, "produce", "orders", "one", *admin)
     vltava(old, "acls", "allow", "carol", "read", "--topic", "orders", *admin)
     vltava(old, "quotas", "set", "--user", "carol", "consumer_byte_rate=123456", *admin)
@@ -224,7 +268,9 @@ def test_rights_and_quotas_return_and_users_on_request(start, files, tmp_path, h
         carol = new.access("carol", "SCRAM-SHA-512").write(tmp_path / "carol")
         assert values(new, "orders", "--command-config", str(carol)) == ["one"]
     else:
-        assert re.search(r"users \(carol.*vltava.backup.users.enable(?s:.*)--leave-behind users", restore(new, *admin, code=1)[1])
+        assert re.search(
+            r"users \(carol.*vltava.backup.users.enable(?s:.*)--leave-behind users", restore(new, *admin, code=1)[1]
+        )
         assert "orders" not in vltava(new, "topics", "list", *admin)
         restore(new, "--leave-behind", "users", *admin)
         wait_for("the same rights", lambda: state(new)["acls"] == before["acls"])
@@ -238,7 +284,9 @@ def test_tiered_topics_keep_their_schemas_and_the_rest_is_named(start, files, tm
     register(old, tmp_path, "account", "cents")
     vltava(old, "produce", "payments", '{"account":7,"cents":125000}', "--schema")
     payments.wait_uploaded()
-    wait_for("the schemas", lambda: any(b"Payment" in files.get(key) for key in files.objects() if "/backup/logs/" in key))
+    wait_for(
+        "the schemas", lambda: any(b"Payment" in files.get(key) for key in files.objects() if "/backup/logs/" in key)
+    )
     saved = max(key for key in files.objects() if "/backup/logs/" in key)
     wait_for("their point", lambda: points(files, "schemas")[-1] > int(saved.split("-")[-2]))
     lose(old)
@@ -302,7 +350,11 @@ def test_deleted_topic_returns_from_the_clusters_own_backup(start, files):
 
 @pytest.mark.long
 def test_newest_point_outlives_the_grace_period_and_restores_a_stricter_minimum(start, files):
-    old = start(files, **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "0"}, vltava_remote_storage_sweep_interval_ms="200")
+    old = start(
+        files,
+        **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "0"},
+        vltava_remote_storage_sweep_interval_ms="200",
+    )
     topic = Topic(old, min_insync_replicas=1)
     topic.write(10, 100)
     topic.wait_uploaded()
@@ -317,7 +369,9 @@ def test_newest_point_outlives_the_grace_period_and_restores_a_stricter_minimum(
     new = start(files)
     restore(new)
     moved(topic, new).assert_readable()
-    assert "min.insync.replicas=2" in vltava(new, "kafka-configs", "--entity-type=brokers", "--entity-default", "--describe")
+    assert "min.insync.replicas=2" in vltava(
+        new, "kafka-configs", "--entity-type=brokers", "--entity-default", "--describe"
+    )
 
 
 @pytest.mark.long
@@ -345,7 +399,11 @@ def test_adoption_discards_the_points_of_a_clone(start, files, tmp_path):
 
 @pytest.mark.long
 def test_old_points_expire_and_lost_objects_are_uploaded_again(start, files):
-    old = start(files, **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "2000"}, vltava_remote_storage_sweep_interval_ms="300")
+    old = start(
+        files,
+        **BACKUP | {"vltava_remote_storage_deletion_grace_ms": "2000"},
+        vltava_remote_storage_sweep_interval_ms="300",
+    )
     topic, gone = Topic(old, **UNTIERED), Topic(old, "gone", **UNTIERED)
     gone.write(1, 10)
     for _ in range(12):
@@ -356,7 +414,11 @@ def test_old_points_expire_and_lost_objects_are_uploaded_again(start, files):
     def logs():
         return [key for key in files.objects() if "/backup/logs/" in key and key.endswith(".log")]
 
-    wait_for("expiry", lambda: points(files)[0] > first and len({key.split("/")[-2] for key in logs()}) == 1 and len(logs()) < 8, 60)
+    wait_for(
+        "expiry",
+        lambda: points(files)[0] > first and len({key.split("/")[-2] for key in logs()}) == 1 and len(logs()) < 8,
+        60,
+    )
     lost = min(logs())
     files.delete(lost)
     wait_for("a new upload", lambda: any(f"/{0:020}.{60:020}-" in key for key in logs()), 60)
