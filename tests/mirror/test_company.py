@@ -1,0 +1,44 @@
+"""After every move, the applications of a whole company see the same values and rights, and skip nothing."""
+
+import random
+from contextlib import closing
+
+import pytest
+from company import Company
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def company(tmp_path):
+    with closing(Company(tmp_path)) as company:
+        company.open()
+        yield company
+
+
+def test_promotion_and_failback(company):
+    company.promote()
+    company.fail_back()
+
+
+def test_total_loss_and_restore(company):
+    company.lose_and_restore()
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_seeded_moves(company, seed):
+    """Every kind of move in a seeded order. A seed repeats the moves, not the timing."""
+    moves = [company.promote, company.fail_over, company.fail_back, company.lose_and_restore]
+    order = random.Random(seed)
+    while moves:
+        move = order.choice([move for move in moves if company.former or move != company.fail_back])
+        moves.remove(move)
+        print(move.__name__)
+        move()
+
+
+def test_migration_from_kafka_and_back(tmp_path):
+    """Without the registry, tiering and redrives, which this Kafka lacks."""
+    with closing(Company(tmp_path, on_kafka=True)) as company:
+        company.open()
+        company.return_to_kafka(company.migrate())
