@@ -1,6 +1,7 @@
 """Applications on both clusters keep their rights."""
 
 import json
+import re
 
 import pytest
 from mirroring import PROMOTE, commit, create, follow, run
@@ -43,3 +44,30 @@ def test_a_promotion_without_acls_needs_the_same_rights_or_the_flag(start):
     run(target, f"{PROMOTE} --topics clicks --leave-behind acls")
     run(target, "acls allow analyst read --topic '*'")
     run(target, PROMOTE)
+
+
+@pytest.mark.long
+def test_failback_names_the_rights_that_were_revoked_meanwhile(start):
+    old, new = start(**AUTHORIZER), start(**AUTHORIZER)
+    create(old, "orders")
+    run(old, "acls allow eve read --topic orders")
+    for user in ["eve", "bob"]:
+        run(old, f"quotas set --user {user} producer_byte_rate=1000")
+    follow(old, new, "--acls --quotas")
+    assert "the source lacks" not in run(new, PROMOTE).stderr
+    run(new, "mirror delete m")
+    run(new, "acls delete --principal eve --operation read --topic orders")
+    run(new, "quotas set --user eve producer_byte_rate=9000")
+    run(new, "quotas unset --user bob")
+    run(old, "topics delete orders")
+    follow(new, old, "--acls --quotas")
+    warnings = run(old, "mirror verify m").stderr
+    assert re.search(r"ACLs that the source lacks stay.*User:eve", warnings), warnings
+    assert "stay in effect here: bob" in warnings and "quotas of eve are not copied" in warnings
+    assert "only with --quotas" not in warnings
+    run(old, "acls delete --principal eve --operation read --topic orders")
+    for user in ["eve", "bob"]:
+        run(old, f"quotas unset --user {user}")
+    assert "the source lacks" not in run(old, PROMOTE).stderr
+    assert not may(old, "eve read --topic orders")
+    assert run(old, "quotas list").stdout == run(new, "quotas list").stdout

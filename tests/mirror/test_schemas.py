@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from confluent_kafka import Producer
 from mirroring import PROMOTE, follow, read, run, wait_message, wait_status
 
 PAYMENT = {"account": 7, "cents": 125000}
@@ -78,3 +79,24 @@ def test_a_record_with_a_later_conflicting_id_is_not_copied(clusters, tmp_path):
     wait_status(target, "payments", state="failing")
     run(target, "mirror update m --leave-behind schemas")
     wait_status(target, "payments", end_offset=2)
+
+
+@pytest.mark.long
+def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
+    source = start(vltava_schema_registry_listener="127.0.0.1:0", allow_everyone_if_no_acl_found="true",
+                   authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+    target = start(vltava_schema_registry_listener="127.0.0.1:0")
+    register(source, tmp_path, "payments", "account", "cents")
+    run(source, f"produce payments '{json.dumps(PAYMENT)}' --schema {registry(source)}")
+    run(source, "produce plain text")
+    run(source, "acls allow registry all --topic _schemas")
+    refused = run(target, f"mirror create m --source {source.bootstrap} --topics payments", 1)
+    assert "needs Read on the source's _schemas" in refused.stdout + refused.stderr
+    follow(source, target, "--topics plain")
+    run(target, "mirror verify m")
+    producer = Producer({"bootstrap.servers": source.bootstrap})
+    for _ in range(10):
+        producer.produce("plain", b"\0\0\0\0\1\2\4", partition=0)
+    assert producer.flush(30) == 0
+    assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
+    run(target, f"{PROMOTE} --leave-behind schemas")

@@ -343,7 +343,8 @@ def test_deleted_topic_returns_from_the_clusters_own_backup(start, files):
     rehearsal = start(files, **BACKUP)
     wait_for("its backup", lambda: any("-whole" in key and own not in key for key in files.objects()))
     lose(rehearsal)
-    assert "--from must name one" in restore(cluster, "--topics", topic.name, "--at", at, code=1)[1]
+    for arguments in ([], ["--at", at], ["--topics", topic.name], ["--topics", topic.name, "--at", at]):
+        assert "--from must name one" in restore(cluster, *arguments, code=1)[1]
     restore(cluster, "--topics", topic.name, "--at", at, "--from", own)
     topic.assert_readable()
 
@@ -478,3 +479,16 @@ def test_paused_broker_holds_no_commit_for_long_and_an_overdue_backup_is_reporte
             broker.resume()
             cluster.wait_in_sync(*(topic.name for topic in topics))
     wait_point(files)
+
+
+@pytest.mark.long
+def test_last_point_of_a_disabled_backup_is_named(start, files):
+    old = start(files, **BACKUP)
+    vltava(old, "produce", "orders", "one")
+    wait_point(files)
+    set_default(old, "vltava.backup.enable=false")
+    wait_for("a point without the topics", lambda: points(files, "schemas"))
+    lose(old)
+    new = start(files)
+    restore(new, "--at", re.search(r"add --at (\S+)", restore(new, code=1)[1])[1])
+    assert values(new, "orders") == ["one"]

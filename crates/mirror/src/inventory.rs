@@ -14,7 +14,8 @@ use vltava_metadata::configs::ConfigSource;
 
 use crate::link::Link;
 use crate::node::Node;
-use crate::security::wanted_acls;
+use crate::schemas::hidden;
+use crate::security::{quota_name, wanted_acls};
 use crate::source::{Source, check};
 use crate::topics::{BROKER_TOPICS, Selection, some};
 
@@ -34,7 +35,7 @@ pub async fn take(link: &Link, source: &mut Source, selection: &Selection, surve
     for &kind in Kind::ALL {
         let found = match kind {
             Kind::Topics => Ok(inventory.topics()),
-            Kind::Schemas => Ok(inventory.schemas()),
+            Kind::Schemas => inventory.schemas().await,
             Kind::RedrivePositions => Ok(inventory.redrive_positions()),
             Kind::ClusterConfigs => inventory.cluster_configs().await,
             Kind::Acls => inventory.acls().await,
@@ -60,14 +61,19 @@ impl Inventory<'_> {
         named(Kind::Topics, absent.map(|(name, _)| name.clone()))
     }
 
-    fn schemas(&self) -> Vec<Omission> {
+    async fn schemas(&mut self) -> Result<Vec<Omission>, Failure> {
         let copied = self.selection.unsafe_schemas.iter().filter(|(topic, _)| self.survey.topics.contains_key(*topic));
         let mut found =
             Vec::from_iter(copied.map(|(topic, why)| Omission::noticed(Kind::Schemas, format!("{topic}: {why}"))));
         if self.selection.metadata.contains_key(SCHEMAS_TOPIC) && self.image.topic_id(SCHEMAS_TOPIC).is_none() {
             found.push(Omission::named(Kind::Schemas, SCHEMAS_TOPIC));
         }
-        found
+        if !self.selection.metadata.contains_key(SCHEMAS_TOPIC) {
+            let topics = Vec::from_iter(self.survey.topics.keys().filter_map(|it| self.selection.metadata.get(it)));
+            let users = hidden::users(self.node, self.source, &topics).await?;
+            found.extend(users.iter().map(|(topic, why)| Omission::noticed(Kind::Schemas, format!("{topic}: {why}"))));
+        }
+        Ok(found)
     }
 
     /// Without its positions, a redrive sends all of a topic's dead letters again.
@@ -109,9 +115,9 @@ impl Inventory<'_> {
     async fn quotas(&mut self) -> Result<Vec<Omission>, Failure> {
         let (quotas, image) = (self.source.quotas(&mut vec![]).await?, self.node.image());
         let different = quotas.iter().filter(|(entity, values)| image.client_quotas.get(entity) != Some(values));
-        let names = different
-            .map(|(entity, _)| Vec::from_iter(entity.parts().map(|(_, it)| it.unwrap_or("<default>"))).join("/"));
-        Ok(named(Kind::Quotas, names))
+        // A mirror that copies quotas warns of those that it does not replace.
+        let is_own = |entity| self.source.settings.copies_quotas && image.client_quotas.get(entity).is_some();
+        Ok(named(Kind::Quotas, different.filter(|(entity, _)| !is_own(*entity)).map(|(entity, _)| quota_name(entity))))
     }
 
     async fn users(&mut self) -> Result<Vec<Omission>, Failure> {

@@ -75,6 +75,9 @@ impl Mirrors {
                 let mut survey =
                     topics::survey(&link, &mut source, &TopicPattern::new(&pattern)?, takes_inventory).await?;
                 survey.warnings.extend(warnings.into_iter().chain(source.hidden_groups().await?));
+                if takes_inventory {
+                    survey.warnings.extend(security::own_rights(&link, &mut source).await?);
+                }
                 return Ok(json!(survey));
             }
             Action::CopyOffsets { topics, follows_deletions, is_comparison } => {

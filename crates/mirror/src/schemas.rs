@@ -3,6 +3,8 @@
 //! They do if `_schemas` is mirrored too, because the registry is then read-only. Otherwise this registry must already
 //! have each id with the same schema: it would give a missing one to the next schema that is registered here.
 
+pub mod hidden;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;

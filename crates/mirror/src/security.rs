@@ -18,7 +18,7 @@ use crate::groups;
 use crate::link::{Link, Notes};
 use crate::node::Node;
 use crate::source::Source;
-use crate::topics::BROKER_TOPICS;
+use crate::topics::{BROKER_TOPICS, some};
 use scope::Scope;
 use sharing::{Names, Sharing};
 
@@ -56,6 +56,47 @@ pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Fai
         }
     }
     Ok(warnings)
+}
+
+/// Names the ACLs and quotas that this cluster has and the source lacks. In a failback, the source has revoked them.
+pub async fn own_rights(link: &Link, source: &mut Source) -> Result<Vec<String>, Failure> {
+    let (image, settings, mut warnings) = (link.node.image(), Arc::clone(&source.settings), vec![]);
+    let Some(mirror) = image.mirrors.by_name.get(&link.name) else { return Ok(warnings) };
+    let is_whole = settings.topics.trim() == TopicPattern::ALL;
+    if settings.copies_acls
+        && let Some(theirs) = source.acls(&mut vec![]).await?
+    {
+        let topics = Vec::from_iter(image.mirrors.topics_of(&link.name).filter_map(|(id, _)| image.topic_name(id)));
+        let is_on_copy = |acl: &AclBinding| {
+            let covers =
+                |topic: &&str| scope::prefix(acl).map_or(acl.resource_name == *topic, |it| topic.starts_with(it));
+            acl.resource_type == ResourceType::Topic && topics.iter().any(covers)
+        };
+        let own = image
+            .acls
+            .iter()
+            .filter(|acl| !theirs.contains(acl) && !mirror.owned.contains_key(&Owned::Acl((*acl).clone())));
+        let own = Vec::from_iter(own.filter(|acl| is_whole || is_on_copy(acl)).map(|acl| acl.to_string()));
+        if !own.is_empty() {
+            warnings.push(format!(
+                "ACLs that the source lacks stay in effect here; delete those that it has revoked: {}",
+                some(&own)
+            ));
+        }
+    }
+    if settings.copies_quotas && is_whole {
+        let theirs = source.quotas(&mut vec![]).await?;
+        let own = image.client_quotas.iter().filter(|(entity, _)| !theirs.contains_key(*entity));
+        let own = Vec::from_iter(own.map(|(entity, _)| quota_name(entity)));
+        if !own.is_empty() {
+            warnings.push(format!("quotas that the source lacks stay in effect here: {}", some(&own)));
+        }
+    }
+    Ok(warnings)
+}
+
+pub fn quota_name(entity: &QuotaEntity) -> String {
+    Vec::from_iter(entity.parts().map(|(_, name)| name.unwrap_or("<default>"))).join("/")
 }
 
 /// The ACLs that a mirror, which need not exist yet, gives this cluster. `None` if the source has no authorizer.
@@ -133,8 +174,7 @@ fn quota_changes(
     source.retain(|entity, values| match image.client_quotas.get(entity) {
         Some(current) if current == values => false,
         Some(_) if !mirror.owned.contains_key(&Owned::Quota(entity.clone())) => {
-            let names: Vec<_> = entity.parts().map(|(_, name)| name.unwrap_or("<default>")).collect();
-            warnings.push(format!("the quotas of {} are not copied: it has its own here", names.join("/")));
+            warnings.push(format!("the quotas of {} are not copied: it has its own here", quota_name(entity)));
             false
         }
         _ => true,

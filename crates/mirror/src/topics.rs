@@ -148,12 +148,15 @@ pub async fn select(
             schemas::Verdict::CopyRegistry => names.insert(0, SCHEMAS_TOPIC),
             schemas::Verdict::Unsafe(topics) => selection.unsafe_schemas = topics,
         }
-        // At level 1 nobody could agree to leave the schemas behind.
-        if !leaves_schemas && check_level_2(&image).is_ok() {
-            let new = selection.unsafe_schemas.iter().filter(|(topic, _)| image.topic_id(topic).is_none());
-            selection.skipped.extend(new.map(|(topic, why)| (topic.clone(), format!("{why}; {}", schemas::ADVICE))));
-            names.retain(|topic| !selection.skipped.contains_key(*topic));
-        }
+    } else if !metadata.contains_key(SCHEMAS_TOPIC) && !leaves_schemas {
+        let new = Vec::from_iter(names.iter().filter(|it| image.topic_id(it).is_none()).map(|it| &metadata[*it]));
+        selection.unsafe_schemas = schemas::hidden::users(node, source, &new).await?;
+    }
+    // At level 1 nobody could agree to leave the schemas behind.
+    if !leaves_schemas && check_level_2(&image).is_ok() {
+        let new = selection.unsafe_schemas.iter().filter(|(topic, _)| image.topic_id(topic).is_none());
+        selection.skipped.extend(new.map(|(topic, why)| (topic.clone(), format!("{why}; {}", schemas::ADVICE))));
+        names.retain(|topic| !selection.skipped.contains_key(*topic));
     }
     let tiering = can_tier(node, &image);
     for chunk in names.chunks(TOPICS_PER_REQUEST) {

@@ -32,6 +32,11 @@ impl Scope {
         let pattern = TopicPattern::new(request.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
         let (source, point) = source(admin, request).await?;
         let is_from_backup = point.is_whole && !request.is_tiered_only && request.options.deleted.is_none();
+        if let Some(at) = point.last_whole.filter(|_| !point.is_whole && !request.is_tiered_only).and_then(time) {
+            monitor.notice(format!(
+                "warning: the source's backups were disabled; to restore the last one, add --at {at}"
+            ))?;
+        }
         let saved = BTreeSet::from_iter(if is_from_backup {
             Vec::from_iter(point.topics.keys())
         } else {
@@ -135,18 +140,23 @@ async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(
         ensure!(request.at.is_none(), "the brokers run a release without backups");
         return Ok((choose_source(sources, from)?, Point::default()));
     };
-    let own = Some(backups.own_directory.as_str());
-    ensure!(from != own || request.topics.is_some(), "a restore from this cluster's own backup needs --topics");
-    // A rehearsal's directory must not stand in for the cluster's own.
-    let may_be_own = from == own || (request.at.is_some() && request.topics.is_some());
-    for source in backups.sources {
-        if (may_be_own || source.directory != backups.own_directory)
-            && sources.iter().all(|it| it.directory != source.directory)
-        {
+    let (own, others): (Vec<_>, _) = backups.sources.into_iter().partition(|it| it.directory == backups.own_directory);
+    for source in others {
+        if sources.iter().all(|it| it.directory != source.directory) {
             sources.push(source);
         }
     }
+    // A younger directory may be a rehearsal's, which must not stand in for the cluster's own backup.
+    let is_candidate = |own: &Source| {
+        request.at.is_some()
+            || from == Some(own.directory.as_str())
+            || sources.iter().any(|it| own.created_at < it.created_at)
+    };
+    let own = own.into_iter().find(is_candidate);
+    sources.extend(own);
     let source = choose_source(sources, from)?;
+    let is_own = source.directory == backups.own_directory;
+    ensure!(!is_own || request.topics.is_some(), "a restore from this cluster's own backup needs --topics");
     let point = admin.point(&source, request.at).await?;
     Ok((source, point))
 }

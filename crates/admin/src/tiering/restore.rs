@@ -37,6 +37,8 @@ pub struct Point {
     pub time: i64,
     /// Otherwise it has only the schemas.
     pub is_whole: bool,
+    /// The time of the source's last point with the whole cluster.
+    pub last_whole: Option<i64>,
     /// An earlier run has chosen it.
     pub has_newer: bool,
     /// With their ids, and without `_schemas`.

@@ -35,6 +35,8 @@ impl Joiner {
                 self.manifest.leader_epochs.push((epoch, start));
             }
         }
+        let ends = part.aborted.iter().copied().map(AbortedTransaction::from);
+        let ends = BTreeSet::from_iter(ends.map(|entry| (entry.last_offset, entry.producer_id.0)));
         for block in &blocks {
             // A restored segment may begin with batches that its predecessor has.
             for batch in batches(block).map_while(Result::ok).filter(|batch| base < batch.header.next_offset()) {
@@ -42,6 +44,12 @@ impl Joiner {
                     self.close_block();
                 }
                 self.open_block.extend_from_slice(batch.bytes);
+                // An entry that ends without its marker ends at the seam of an earlier merge.
+                let (header, last) = (batch.header, batch.header.last_offset());
+                let mut ended = ends.range((last, i64::MIN)..=(last, i64::MAX));
+                if ended.any(|(_, producer_id)| !header.is_control() || *producer_id != header.producer_id.0) {
+                    self.close_block();
+                }
             }
         }
     }
@@ -90,8 +98,8 @@ impl Joiner {
 mod tests {
     use std::ops::Range;
 
-    use vltava_protocol::batch::BatchBuilder;
-    use vltava_types::{ProducerId, TimestampMs};
+    use vltava_protocol::batch::{BatchBuilder, ControlKind};
+    use vltava_types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
     use super::*;
 
@@ -99,7 +107,13 @@ mod tests {
     fn part(base_offset: i64, offsets: Range<i64>, epoch: i32, aborted: &[(i64, i64)]) -> Upload {
         let block = Bytes::from_iter(offsets.flat_map(|offset| {
             let mut builder = BatchBuilder::new().base_offset(Offset(offset));
-            builder.append(TimestampMs(offset), None, None, &[]);
+            if let Some((first, _)) = aborted.iter().find(|(_, last)| *last == offset) {
+                builder =
+                    builder.producer(ProducerId(*first), ProducerEpoch(0), Sequence::NONE).transactional().control();
+                builder.append_control(TimestampMs(offset), ControlKind::Abort, &[]);
+            } else {
+                builder.append(TimestampMs(offset), None, None, &[]);
+            }
             builder.build()
         }));
         let aborted = aborted.iter().map(|&(first, last)| AbortedTransaction {
@@ -137,5 +151,12 @@ mod tests {
             Vec::from_iter(manifest.aborted_within(Offset(start)..Offset(end)).iter().map(|it| it.producer_id.0))
         };
         assert_eq!([producers(0, 4), producers(4, 9)], [[2], [1]]);
+    }
+
+    #[test]
+    fn a_later_merge_keeps_that_seam() {
+        let merged = join([part(0, 0..4, 1, &[(2, 7)]), part(4, 4..9, 2, &[])]);
+        let manifest = join([merged, part(9, 9..12, 2, &[])]).manifest;
+        assert_eq!(Vec::from_iter(manifest.blocks.iter().map(|block| block.end_offset)), [4, 12]);
     }
 }

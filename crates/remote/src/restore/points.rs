@@ -53,6 +53,7 @@ impl Restorer<'_> {
         Ok(Point {
             time: chosen.time.0,
             is_whole: chosen.is_whole,
+            last_whole: points.iter().rfind(|point| point.is_whole).map(|point| point.time.0),
             has_newer: at.is_none() && points.last().is_some_and(|last| chosen.time < last.time),
             topics: topics.map(|(name, topic)| (name.clone(), topic.id.clone())).collect(),
             schemas: self.schemas(&image, chosen, &saved),
