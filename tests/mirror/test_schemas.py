@@ -100,3 +100,13 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     assert producer.flush(30) == 0
     assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
     run(target, f"{PROMOTE} --leave-behind schemas")
+
+
+@pytest.mark.long
+def test_a_forced_promotion_gives_out_no_id_that_the_source_may_have_used(clusters, tmp_path):
+    source, target = clusters
+    follow(source, target)
+    source.brokers[0].kill()
+    run(target, f"{PROMOTE} --force")
+    register(target, tmp_path, "payments", "cents", "account")
+    assert [row["id"] for row in json.loads(run(target, f"schemas list {registry(target)}").stdout)] == [10_002]

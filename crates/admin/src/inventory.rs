@@ -7,12 +7,15 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use vltava_coordinator::records::GroupRecord;
 use vltava_coordinator::records::consumer_group::ConsumerGroupRecord;
 use vltava_coordinator::records::share_group::ShareGroupRecord;
 use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord};
+use vltava_protocol::batch::BatchBuilder;
+use vltava_types::TimestampMs;
 
 /// The schema registry's topic.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -210,6 +213,16 @@ impl FromStr for Kind {
         let found = Self::ALL.iter().find(|kind| kind.name() == name.trim());
         found.copied().ok_or_else(|| format!("it must be one of {}", names()))
     }
+}
+
+/// The batch for `_schemas` that makes its registry skip ids. The source may have given them out after the copy ended, and
+/// records or surviving producers may have them.
+#[must_use]
+pub fn skipped_schema_ids(now: TimestampMs) -> BytesMut {
+    let (key, value) = (br#"{"keytype":"NOOP","subject":"__vltava_skipped_ids","magic":0}"#, br#"{"count":10000}"#);
+    let mut builder = BatchBuilder::new();
+    builder.append(now, Some(key), Some(value), &[]);
+    builder.build_mut()
 }
 
 /// The records that make up an image, without its remote segments, which may be millions.

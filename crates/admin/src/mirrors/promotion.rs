@@ -9,16 +9,16 @@ mod checks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::rpc::POLL_INTERVAL;
-use tokio::time::{sleep, timeout};
-use vltava_host::random;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_host::{clock, random};
 
-use crate::inventory::Kind;
+use crate::inventory::{Kind, SCHEMAS_TOPIC, skipped_schema_ids};
 use crate::mirrors::client::Stall;
 use crate::mirrors::messages::{Action, CopiedOffsets, Phase, Survey};
 use crate::mirrors::omissions::{self, Omission};
 use crate::mirrors::status::{MirrorStatus, PartitionStatus};
 use crate::mirrors::{Failure, MirrorAdmin, TopicPattern};
+use crate::rpc::{LOCAL_TIMEOUT, POLL_INTERVAL};
 
 /// How long a forced promotion waits for the source.
 const FORCED_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,9 +103,20 @@ pub async fn prepare(
     Ok(Some(plan))
 }
 
+/// The leader refuses the record until it has learned of the promotion.
+async fn skip_schema_ids(admin: &mut MirrorAdmin) -> Result<(), Failure> {
+    let (batch, deadline) = (skipped_schema_ids(clock::now()).freeze(), Instant::now() + LOCAL_TIMEOUT);
+    loop {
+        match admin.channel.admin.client().produce(SCHEMAS_TOPIC, 0, batch.clone(), -1, LOCAL_TIMEOUT).await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            produced => return Ok(produced.map(drop)?),
+        }
+    }
+}
+
 impl Plan {
     pub async fn complete(&self, admin: &mut MirrorAdmin) -> Result<Promoted, Failure> {
-        let (phase, promoted) = match &self.survey {
+        let (phase, mut promoted) = match &self.survey {
             Some(survey) if !self.options.is_forced => {
                 let phase = Phase::Frozen { attempt: random::u64().cast_signed() };
                 let checked = self.freeze_and_check(admin, phase, survey).await;
@@ -121,8 +132,16 @@ impl Plan {
         for partition in &promoted.partitions {
             topics.entry(partition.topic.clone()).or_default().push(partition.high_watermark);
         }
+        let may_lack_schemas = phase == Phase::Aborting && topics.contains_key(SCHEMAS_TOPIC);
         match admin.change(Action::Promote { topics, phase, finishes_mirror }).await {
-            Ok(()) => Ok(promoted),
+            Ok(()) => {
+                if may_lack_schemas && let Err(failure) = skip_schema_ids(admin).await {
+                    promoted
+                        .warnings
+                        .insert(format!("the registry may give the source's last ids to other schemas: {failure}"));
+                }
+                Ok(promoted)
+            }
             Err(failure) if phase == Phase::Aborting => Err(with_losses(failure, &promoted)),
             Err(failure) => Err(failure),
         }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use vltava_admin::inventory::SCHEMAS_TOPIC;
+use vltava_admin::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
 use vltava_host::task;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::remote::RestoreState;
-use vltava_protocol::batch::{BatchBuilder, stamp};
+use vltava_protocol::batch::stamp;
 use vltava_replica::copied_batches::{self, Batch};
 use vltava_replica::partition::{Acks, Partition, RefillPosition};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
@@ -23,10 +23,6 @@ use crate::node::Node;
 use crate::status::Job;
 use crate::store::{Store, StoreError};
 use crate::uploader::Uploader;
-
-/// The registry's record that skips ids. Surviving producers and newer tiered records may have ids that the backup lacks.
-const SKIPPED_IDS: [&[u8]; 2] =
-    [br#"{"keytype":"NOOP","subject":"__vltava_skipped_ids","magic":0}"#, br#"{"count":10000}"#];
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -118,9 +114,7 @@ impl Log {
         }
         self.abort_open_transactions(copied_batches::MAX_OFFSET).await?;
         if task.name.topic == SCHEMAS_TOPIC {
-            let mut builder = BatchBuilder::new();
-            builder.append(self.partition.clock().read().now, Some(SKIPPED_IDS[0]), Some(SKIPPED_IDS[1]), &[]);
-            let mut batch = builder.build_mut();
+            let mut batch = skipped_schema_ids(self.partition.clock().read().now);
             stamp::set_base_offset(&mut batch, task.end_offset.plus(-1));
             self.append(copied_batches::split(batch.freeze())?).await?;
         }
