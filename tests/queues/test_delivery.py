@@ -305,7 +305,7 @@ def test_metrics_account_for_every_record(make_cluster):
     wait_for("the share partition to be unloaded", lambda: metrics()["partitions"] == 0, interval=0.2)
 
 
-def test_a_mirrors_dry_run_says_that_a_share_group_is_not_copied(group, make_cluster):
+def test_a_mirrors_dry_run_says_that_a_share_group_is_copied(group, make_cluster):
     line = f"mirror create old --source {group.cluster.bootstrap} --dry-run --output json"
     rows = json.loads(command(make_cluster().brokers[0], *line.split()))
-    assert ("share group", group.name, False) in [(row["kind"], row["name"], row["carries_over"]) for row in rows]
+    assert ("share group", group.name, True) in [(row["kind"], row["name"], row["carries_over"]) for row in rows]

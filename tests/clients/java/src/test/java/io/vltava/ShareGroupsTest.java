@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -116,7 +117,8 @@ class ShareGroupsTest extends ClientFixture {
             KafkaShareConsumer<String, String> member, String... deliveries) throws Exception {
         List<ConsumerRecord<String, String>> records = new ArrayList<>();
         waitFor("records", () -> {
-            member.poll(POLL).forEach(records::add);
+            // A poll that begins while a response arrives can make the client acquire further records.
+            member.poll(Duration.ofSeconds(10)).forEach(records::add);
             return records.size() >= deliveries.length;
         });
         var found = records.stream().map(record -> record.value() + ":" + record.deliveryCount().orElseThrow());
