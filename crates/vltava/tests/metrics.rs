@@ -23,6 +23,8 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
         ("log.dirs".to_owned(), directory.path().display().to_string()),
         ("offsets.topic.num.partitions".to_owned(), "1".to_owned()),
         ("remote.log.storage.system.enable".to_owned(), "true".to_owned()),
+        ("remote.log.manager.task.interval.ms".to_owned(), "100".to_owned()),
+        ("vltava.backup.enable".to_owned(), "true".to_owned()),
         ("vltava.remote.storage.url".to_owned(), format!("file://{}", store.path().display())),
     ]);
     let config = BrokerConfig::from_properties(&properties, "localhost").expect("valid settings").config;
@@ -45,6 +47,10 @@ async fn every_metric_is_documented_and_every_documented_metric_is_published() {
     let address = format!("127.0.0.1:{sasl_port}");
     Connection::connect_with_security(&address, Options::default(), &security).await.expect("a login");
 
+    while !metrics::encode(Some(&view)).contains("vltava_backup_age_seconds") {
+        assert!(Instant::now() < give_up, "still no backup point");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     let text = metrics::encode(Some(&view));
     let published: BTreeSet<String> =
         text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).map(series_name).collect();

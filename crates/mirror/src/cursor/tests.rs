@@ -15,7 +15,8 @@ fn batch(offsets: Range<i64>, value: &str) -> Bytes {
 
 /// A log that has copied these bytes.
 fn local(copied: Bytes, delete_retention: Option<Duration>) -> Local {
-    let last_batch = BatchHeader::parse(&batches::translate(&batches::split(copied).unwrap(), LeaderEpoch(1))).ok();
+    let last = Vec::from_iter(batches::split(copied).unwrap().pop());
+    let last_batch = BatchHeader::parse(&batches::translate(&last, LeaderEpoch(1))).ok();
     let log_end_offset = last_batch.map_or(Offset(0), |header| header.next_offset());
     Local { leader_epoch: LeaderEpoch(2), log_end_offset, last_batch, open_transactions: vec![], delete_retention }
 }
