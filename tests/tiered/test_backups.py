@@ -15,6 +15,7 @@ from harness.recovery import offline
 
 MOVED = "no longer needs its former directories"
 STOPPED = "critical: uploads have stopped, because a cluster from the same disks has written to cluster-.*"
+COPIED = "warning: no objects are deleted, because a broker has started from a copy of its log directory"
 
 
 def directories(store):
@@ -164,7 +165,7 @@ def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start,
     wait_for("the notice", lambda: any(key.endswith("-0/deletion.json") for key in files.objects()), 60)
     original.cluster.start()
     wait_finding(original.cluster, STOPPED)
-    wait_finding(clone.cluster, "warning: no objects are deleted while .*")
+    wait_finding(clone.cluster, f"warning: no objects are deleted while .*\n{COPIED}")
     set_grace(clone.cluster, 0)
     wait_renewed(files, 6)
     original.assert_readable()
@@ -181,6 +182,27 @@ def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start,
     vltava(restored.cluster, "restore", "--timeout", "60")
     restored.assert_readable()
     original.assert_readable()
+
+
+@pytest.mark.parametrize("is_move", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, files, is_move):
+    """The grace period is over long before the original returns."""
+    original = offloaded(start(files))
+    start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
+    original.cluster.destroy()
+    clone = start_clone(files, vltava_remote_storage_deletion_grace_ms=0)
+    vltava(clone.cluster, "topics", "delete", clone.name)
+    wait_for("the notice", lambda: any(key.endswith("-0/deletion.json") for key in files.objects()), 60)
+    wait_renewed(files, 8)
+    assert original.objects(files) == uploaded
+    wait_finding(clone.cluster, COPIED)
+    if is_move:
+        vltava(clone.cluster, "store", "adopt")
+        wait_for("the sweep", lambda: not original.objects(files), 60)
+        wait_finding(clone.cluster, "")
+    else:
+        original.cluster.start()
+        original.assert_readable()
 
 
 def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, files):

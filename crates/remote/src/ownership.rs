@@ -4,11 +4,13 @@
 //! marker is written before the name is recorded. A broker that finds the marker therefore has the same store as the others.
 //!
 //! A backup or a copy of the disks has the same name (ADR 19). [`claims`] detects a second writer, which stops, and `holds`
-//! vetoes the deletion of its segments. It continues only after one of the operator's `commands`.
+//! vetoes the deletion of its segments. It continues only after one of the operator's `commands`. `disks` protects an
+//! original that is stopped.
 
 mod checker;
 mod claims;
 mod commands;
+mod disks;
 mod holds;
 
 use std::time::Duration;
@@ -47,7 +49,8 @@ pub struct Marker {
 
 pub async fn run(node: &Node, store: &dyn Store) {
     let url = node.config.values().text("vltava.remote.storage.url").unwrap_or_default();
-    let (mut checker, mut holds, mut images) = (Checker::new(node, store), Holds::default(), node.controller.images());
+    let mut checker = Checker::new(node, store, disks::Marks::read(node).await);
+    let (mut holds, mut images) = (Holds::default(), node.controller.images());
     let mut has_greeted = false;
     loop {
         let image = node.image();
@@ -109,11 +112,10 @@ async fn record(node: &Node, store_id: StoreId, claim: Claim, moves_segments: bo
     node.change(RemoteChange::ClaimStore { store_id, claim, holder: holder(node), moves_segments }).await.is_ok()
 }
 
-/// A directory's claims, and one of its holds.
-async fn list_claims(store: &dyn Store, store_id: StoreId) -> Result<(Vec<Claim>, Option<StoreId>), StoreError> {
+/// A directory's claims, and the names of all objects beside them.
+async fn list_claims(store: &dyn Store, store_id: StoreId) -> Result<(Vec<Claim>, Vec<String>), StoreError> {
     let names = store.list(&layout::claims_directory(store_id)).await?.objects;
-    let claims = names.iter().filter_map(|name| layout::parse_claim(name)).collect();
-    Ok((claims, names.iter().find_map(|name| layout::parse_hold(name))))
+    Ok((names.iter().filter_map(|name| layout::parse_claim(name)).collect(), names))
 }
 
 /// Returns whether the directory is known to be recorded. A failure may leave two small objects, which nothing reads.

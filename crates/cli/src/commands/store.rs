@@ -12,7 +12,7 @@ use crate::console::Console;
 pub enum Command {
     /// Continue in a new directory, and copy the history there. The old directory keeps all its records.
     Fork(Common),
-    /// Take the directory back from another cluster from the same disks. Stop or fork that cluster first.
+    /// Become the directory's only writer, instead of another cluster from the same disks. Stop or fork that cluster first.
     Adopt {
         /// Delete the records that only the other cluster has uploaded, after the grace period.
         #[arg(long)]

@@ -7,6 +7,7 @@ use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::remote::{Claim, StoreId};
 
 use super::claims::{self, Standing};
+use super::disks::Marks;
 use super::{create_directory, describe_others, interval, list_claims, record};
 use crate::node::{Access, Node};
 use crate::status::Job;
@@ -27,6 +28,7 @@ pub enum Role {
 pub struct Checker<'a> {
     node: &'a Node,
     store: &'a dyn Store,
+    marks: Marks,
     /// The claim when this process started. Another cluster may have it too, so it allows nothing.
     initial: Claim,
     /// The newest claim, and when this broker first saw it.
@@ -41,11 +43,12 @@ pub struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    pub fn new(node: &'a Node, store: &'a dyn Store) -> Self {
+    pub fn new(node: &'a Node, store: &'a dyn Store, marks: Marks) -> Self {
         let remote = &node.image().remote;
         Self {
             node,
             store,
+            marks,
             initial: remote.claim,
             newest: (remote.claim, Instant::now()),
             claimed: None,
@@ -75,7 +78,7 @@ impl<'a> Checker<'a> {
 
     /// `known` was the newest claim before the listing. The holder may renew it meanwhile.
     async fn check_claim(&mut self, store_id: StoreId, known: Claim) -> Result<Role, StoreError> {
-        let (stored, hold) = list_claims(self.store, store_id).await?;
+        let (stored, names) = list_claims(self.store, store_id).await?;
         let image = self.node.image();
         if image.remote.store_id != Some(store_id) {
             return Ok(Role::Waiting);
@@ -100,12 +103,17 @@ impl<'a> Checker<'a> {
         if stored.contains(&known) {
             self.on_held(store_id, known);
         }
-        let failure = self.renew_if_due(&image, store_id, standing).await.err();
+        let mut failure = self.renew_if_due(&image, store_id, standing).await.err();
         // A full store needs a sweeper, and its holder may be gone.
         let is_on_duty = self.is_holder(&self.node.image()) || failure.is_some();
+        if self.claimed == Some(store_id) && failure.is_none() {
+            failure = self.marks.write(self.store, store_id, &names).await.err();
+        }
         let problem = failure.map(|error| format!("cannot renew the claim to the object store: {error}"));
         self.node.problems.report(Job::Claim, problem);
-        let access = Access { store_id, is_on_duty, hold, adoptions: claims::adoptions(claim) };
+        let (hold, has_copied_disk) =
+            (names.iter().find_map(|name| layout::parse_hold(name)), self.marks.show_copy(&names));
+        let access = Access { store_id, is_on_duty, hold, has_copied_disk, adoptions: claims::adoptions(claim) };
         Ok(if self.claimed == Some(store_id) { Role::Writer(access) } else { Role::Waiting })
     }
 

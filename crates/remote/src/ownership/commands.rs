@@ -12,7 +12,7 @@ use vltava_metadata::remote::{Generation, RemoteLog, StoreId};
 use vltava_types::{PartitionIndex, TopicPartition};
 
 use super::claims::{self, Standing};
-use super::{create_directory, holder, list_claims};
+use super::{create_directory, disks, holder, list_claims};
 use crate::backup::point;
 use crate::catalog::{self, topics::TopicCatalog};
 use crate::layout::{self, SegmentKeys};
@@ -45,13 +45,14 @@ impl RemoteStorage {
         is_recorded.then(|| layout::cluster_directory(created)).ok_or_else(changed)
     }
 
-    /// Makes this cluster the writer of its directory again, and returns that.
+    /// Makes this cluster the only writer of its directory, and returns that.
     pub async fn adopt(&self, discards_uploads: bool) -> Result<String, Failure> {
         let (node, (store, store_id)) = (&*self.node, self.directory()?);
         store.get(&layout::marker(store_id), None).await?;
-        let ((stored, _), image) = (list_claims(store, store_id).await?, node.image());
+        let ((stored, names), image) = (list_claims(store, store_id).await?, node.image());
         let name = layout::cluster_directory(store_id);
         if claims::standing(image.remote.claim, &stored) != Standing::Lost {
+            disks::forget(store, store_id, &names).await?;
             return Ok(name);
         }
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
@@ -83,6 +84,7 @@ impl RemoteStorage {
 
         let claim = claims::adoption(stored.into_iter().fold(image.remote.claim, Ord::max));
         store.put(&layout::claim(store_id, claim), vec![]).await?;
+        disks::forget(store, store_id, &names).await?;
         // A restore must find neither the other cluster's segments nor its documents, whose names may be greater.
         for Unlisted { directory, names, .. } in unlisted.into_iter().filter(|it| !it.names.is_empty()) {
             document::write(store, &layout::notice(&directory), &Notice::of_foreign(names)).await?;
