@@ -492,3 +492,21 @@ def test_last_point_of_a_disabled_backup_is_named(start, files):
     new = start(files)
     restore(new, "--at", re.search(r"add --at (\S+)", restore(new, code=1)[1])[1])
     assert values(new, "orders") == ["one"]
+
+
+@pytest.mark.long
+def test_records_that_cannot_be_committed_stop_no_point(start, files):
+    old = start(files, 3, **BACKUP)
+    vltava(old, "topics", "create", "strict", "--partitions=1", "--replication-factor=3", "-c", "min.insync.replicas=3")
+    vltava(old, "produce", "strict", "committed")
+    old.brokers[2].stop()
+    wait_for("the smaller ISR", lambda: len(old.topic("strict")[0]["isr"]) == 2, 60)
+    producer = Producer({"bootstrap.servers": old.bootstrap, "acks": 1})
+    producer.produce("strict", b"uncommitted")
+    assert producer.flush(30) == 0
+    vltava(old, "produce", "others", "later")
+    wait_point(files)
+    lose(old)
+    new = start(files)
+    restore(new, "--replication-factor=1", "--config", "min.insync.replicas=1")
+    assert [values(new, topic) for topic in ("strict", "others")] == [["committed"], ["later"]]

@@ -31,7 +31,15 @@ pub struct Request {
     /// Ignores the backup, and takes the newest uploads of the tiered topics.
     pub is_tiered_only: bool,
     pub leave_behind: BTreeSet<Kind>,
+    /// Chooses deleted topics instead of the others.
+    pub deleted: Option<Deleted>,
     pub options: Options,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Deleted {
+    /// `None` for the newest of each name.
+    pub generation: Option<u64>,
 }
 
 #[derive(Default)]

@@ -135,7 +135,7 @@ impl Broker {
                 Box::new(MirrorRegistry(broker.clone())),
                 authorizer::configured_authorizer(&config),
             ),
-            remote: remote::RemoteStorage::start(
+            remote: remote::RemoteStorage::start_on(
                 Arc::clone(&config),
                 Arc::clone(&controller),
                 Arc::clone(&replicas),

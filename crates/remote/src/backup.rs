@@ -45,6 +45,23 @@ pub trait Host: Send + Sync {
     fn is_committing(&self, partition: PartitionIndex, epoch: LeaderEpoch) -> BoxFuture<'_, Result<bool, ErrorCode>>;
 }
 
+/// Fails each point that needs a host.
+pub(crate) struct NoHost;
+
+impl Host for NoHost {
+    fn call(&self, _: BrokerId, _: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async { Err("tiered storage was started without a host for backups".to_owned()) })
+    }
+
+    fn hold_commits(&self) -> BoxFuture<'_, Box<dyn Any + Send + Sync>> {
+        Box::pin(async { Box::new(()) as _ })
+    }
+
+    fn is_committing(&self, _: PartitionIndex, _: LeaderEpoch) -> BoxFuture<'_, Result<bool, ErrorCode>> {
+        Box::pin(async { Err(ErrorCode::UnsupportedVersion) })
+    }
+}
+
 impl RemoteStorage {
     /// Takes one step of another broker's backup point.
     pub async fn backup_step(&self, step: &[u8]) -> Bytes {

@@ -63,9 +63,20 @@ struct Running {
 }
 
 impl RemoteStorage {
-    /// Starts no task unless `remote.log.storage.system.enable` is true.
+    /// [`RemoteStorage::start_on`] for a broker that cannot take part in backups.
     #[must_use]
     pub fn start(
+        config: Arc<BrokerConfig>,
+        controller: Arc<dyn Controller>,
+        replicas: Arc<ReplicaManager>,
+        coordinators: Arc<dyn Coordinators>,
+    ) -> Self {
+        Self::start_on(config, controller, replicas, coordinators, Arc::new(backup::NoHost))
+    }
+
+    /// Starts no task unless `remote.log.storage.system.enable` is true.
+    #[must_use]
+    pub fn start_on(
         config: Arc<BrokerConfig>,
         controller: Arc<dyn Controller>,
         replicas: Arc<ReplicaManager>,

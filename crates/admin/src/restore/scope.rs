@@ -30,8 +30,8 @@ impl Scope {
         monitor: &mut dyn Monitor,
     ) -> anyhow::Result<Self> {
         let pattern = TopicPattern::new(request.topics.as_deref().unwrap_or(TopicPattern::ALL))?;
-        let (source, point) = source(admin, request).await?;
-        let is_from_backup = point.is_whole && !request.is_tiered_only && request.options.deleted.is_none();
+        let (source, point) = source(admin, request, monitor).await?;
+        let is_from_backup = point.is_whole && !request.is_tiered_only && request.deleted.is_none();
         if let Some(at) = point.last_whole.filter(|_| !point.is_whole && !request.is_tiered_only).and_then(time) {
             monitor.notice(format!(
                 "warning: the source's backups were disabled; to restore the last one, add --at {at}"
@@ -96,7 +96,11 @@ impl Scope {
         let mut left: LeftBehind =
             if is_whole { self.point.left_behind.clone() } else { self.point.left_without_backup.clone() };
         if request.topics.is_some() {
-            left.retain(|kind| !matches!(kind, Kind::Topics | Kind::RedrivePositions | Kind::BrokerConfigs));
+            left.retain(|kind| match kind {
+                Kind::Topics | Kind::BrokerConfigs => false,
+                Kind::RedrivePositions => !self.is_from_backup,
+                _ => true,
+            });
             if !left.kinds().is_empty() {
                 monitor.notice(format!(
                     "left behind, because --topics restores only topics and their groups: {}",
@@ -125,9 +129,13 @@ impl Scope {
     }
 }
 
-async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(Source, Point)> {
+async fn source(
+    admin: &mut RestoreAdmin,
+    request: &Request,
+    monitor: &mut dyn Monitor,
+) -> anyhow::Result<(Source, Point)> {
     let from = request.from.as_deref();
-    if let Some(deleted) = request.options.deleted {
+    if let Some(deleted) = request.deleted {
         let sources = admin.deleted_sources(deleted.generation).await?;
         ensure!(!sources.is_empty(), "the object store holds no such deleted topic");
         let source = choose_source(sources, from)?;
@@ -152,6 +160,12 @@ async fn source(admin: &mut RestoreAdmin, request: &Request) -> anyhow::Result<(
             || from == Some(own.directory.as_str())
             || sources.iter().any(|it| own.created_at < it.created_at)
     };
+    if let Some(own) = own.iter().find(|it| from.is_none() && request.topics.is_some() && !is_candidate(it)) {
+        monitor.notice(format!(
+            "warning: this cluster's own backup is not used; for a topic that was deleted here, add --from {} --at TIME",
+            own.directory
+        ))?;
+    }
     let own = own.into_iter().find(is_candidate);
     sources.extend(own);
     let source = choose_source(sources, from)?;

@@ -77,14 +77,6 @@ pub struct Options {
     pub configs: BTreeMap<String, String>,
     pub skips_damaged: bool,
     pub is_dry_run: bool,
-    /// Chooses deleted topics instead of the others, of one generation or the newest. Brokers do not need it.
-    #[serde(skip)]
-    pub deleted: Option<Deleted>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Deleted {
-    pub generation: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

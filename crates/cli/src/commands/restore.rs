@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 use vltava_admin::inventory::Kind;
 use vltava_admin::restore::{self, Request, time};
-use vltava_admin::tiering::restore::{Deleted, Options, PartitionReport, State};
+use vltava_admin::tiering::restore::{Options, PartitionReport, State};
 
 use super::report::Report;
 use super::{Common, Outcome, pair};
@@ -66,10 +66,10 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         configs: config.into_iter().collect(),
         skips_damaged: skip_damaged,
         is_dry_run: dry_run,
-        deleted: deleted.map(|generation| Deleted { generation }),
     };
+    let deleted = deleted.map(|generation| restore::Deleted { generation });
     let (at, leave_behind) = (at.map(jiff::Timestamp::as_millisecond), leave_behind.into_iter().collect());
-    let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, options };
+    let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, deleted, options };
     let admin = common.admin(console).await?;
     let mut monitor = ConsoleMonitor(Progress::new("offsets restored", 0), console);
     let restored = restore::run(admin, request, common.limit(), &mut monitor).await?;

@@ -16,7 +16,7 @@ use crate::uploader::{self, Uploader};
 
 /// A larger backlog is uploaded before the cut, whose snapshots keep deleted segments on the disk.
 const MAX_BACKLOG_BYTES: u64 = 64 << 20;
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy)]
@@ -38,17 +38,28 @@ impl Copier<'_> {
         self.extend(partition, &cut, cut.high_watermark, entry).await
     }
 
-    /// Makes the entry describe the cut, once the cut's records are committed.
-    pub async fn save(self, partition: &Arc<Partition>, taken: &Cut, entry: &mut Entry) -> Result<(), String> {
-        let (end, deadline) = (taken.reader.log_end_offset(), Instant::now() + REPLICATION_TIMEOUT);
+    /// Makes the entry describe the cut, as far as its records are committed by the deadline.
+    pub async fn save(
+        self,
+        partition: &Arc<Partition>,
+        taken: &Cut,
+        deadline: Instant,
+        entry: &mut Entry,
+    ) -> Result<(), String> {
+        let (mut end, mut open_transactions) = (taken.reader.log_end_offset(), taken.open_transactions.as_slice());
         let mut high_watermark = taken.high_watermark;
         while high_watermark < end {
+            sleep(POLL_INTERVAL).await;
             let now = cut(partition).await?;
-            if now.leader_epoch != taken.leader_epoch || deadline < Instant::now() {
+            high_watermark = now.high_watermark;
+            let is_late = high_watermark < end && deadline < Instant::now();
+            if now.leader_epoch != taken.leader_epoch || (is_late && now.last_stable_offset < high_watermark) {
                 return Err("its last records were not replicated".to_owned());
             }
-            high_watermark = now.high_watermark;
-            sleep(POLL_INTERVAL).await;
+            // No consumer has seen the rest, no producer with acks=all was answered, and no transaction spans this end.
+            if is_late {
+                (end, open_transactions) = (high_watermark, &[]);
+            }
         }
         let tiered_end = taken.tier.as_ref().map_or(Offset(0), Tier::end_offset);
         if end < tiered_end {
@@ -56,7 +67,7 @@ impl Copier<'_> {
         }
         self.extend(partition, taken, end, entry).await?;
         (entry.start_offset, entry.tiered_end) = (taken.log_start_offset.0, tiered_end.0);
-        entry.open_transactions = Vec::from_iter(taken.open_transactions.iter().filter_map(|open| {
+        entry.open_transactions = Vec::from_iter(open_transactions.iter().filter_map(|open| {
             let first_offset = open.current_txn_first_offset?.0;
             Some(OpenTransaction {
                 producer_id: open.producer_id.0,

@@ -15,7 +15,7 @@ use vltava_metadata::remote::StoreId;
 use vltava_replica::partition::{Cut, Partition};
 use vltava_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
 
-use super::copy::Copier;
+use super::copy::{Copier, REPLICATION_TIMEOUT};
 use super::point::{self, Entry, Part};
 use super::steps::{Covered, Reply, Request, Stage, Step};
 use super::{Host, is_restoring};
@@ -127,7 +127,10 @@ impl<'a> Participant<'a> {
             }
             _ => {}
         }
-        let covered = timeout_at(attempt.deadline, self.take(&step, &mut attempt)).await.map_err(|_| late)??;
+        let unfinished = "a commit did not finish within vltava.backup.max.pause.ms; one of its partitions may be offline or \
+                          below min.insync.replicas";
+        let cause = if matches!(step, Step::Hold { .. }) { unfinished } else { late };
+        let covered = timeout_at(attempt.deadline, self.take(&step, &mut attempt)).await.map_err(|_| cause)??;
         if attempt.hold.is_none() {
             attempt.deadline = Instant::now() + STEP_TIMEOUT;
         }
@@ -220,7 +223,7 @@ impl<'a> Participant<'a> {
 
     /// Saves each cut, or catches up without one.
     async fn upload(&mut self, work: Vec<(Arc<Partition>, Option<Cut>)>) -> Result<Vec<Entry>, String> {
-        let copier = self.copier();
+        let (copier, deadline) = (self.copier(), Instant::now() + REPLICATION_TIMEOUT);
         let mut work = BTreeMap::from_iter(work.into_iter().map(|it| (key(it.0.id()), it)));
         let keys = Vec::from_iter(work.keys().cloned());
         for (topic_id, partition) in keys.iter().cloned() {
@@ -232,7 +235,7 @@ impl<'a> Participant<'a> {
             let Some((partition, cut)) = work.remove(key) else { continue };
             let upload = async move {
                 let uploaded = match &cut {
-                    Some(cut) => copier.save(&partition, cut, entry).await,
+                    Some(cut) => copier.save(&partition, cut, deadline, entry).await,
                     None => copier.catch_up(&partition, entry).await,
                 };
                 uploaded.map_err(|error| format!("{}: {error}", partition.name()))

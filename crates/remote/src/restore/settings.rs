@@ -38,8 +38,7 @@ impl Restorer<'_> {
         let (image, saved_count) = (self.node.image(), records.len());
         let differences = records.iter().filter_map(|record| difference(&image, record)).collect();
         records.retain(|record| !is_set(&image, record));
-        let has_authorizer =
-            self.node.config.properties.get("authorizer.class.name").is_some_and(|it| !it.trim().is_empty());
+        let has_authorizer = self.node.config.values().text("authorizer.class.name").is_some();
         let mut report = SettingsReport {
             restored: records.len(),
             kept: saved_count - records.len(),

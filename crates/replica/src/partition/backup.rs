@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use vltava_protocol::batch::Origin;
-use vltava_replication::{ActiveProducer, LogOffsets};
+use vltava_replication::{ActiveProducer, LeaderState, LogOffsets};
 use vltava_storage::{Log, LogReader};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};
 
+use super::read::last_stable_offset;
 use super::role::current_epoch;
 use super::{Acks, AppendError, AppendOptions, Appended, Partition, Role, State, Tier};
 
@@ -20,6 +21,7 @@ pub struct Cut {
     /// The first offset in either tier.
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
     /// At the log end offset. Oldest first.
     pub open_transactions: Vec<ActiveProducer>,
     pub tier: Option<Tier>,
@@ -41,6 +43,13 @@ pub struct RefillPosition {
 }
 
 impl State {
+    /// All of the log is committed, and every replica that may lead has the same log start offset.
+    pub(super) fn is_settled(&self, leader: &LeaderState) -> bool {
+        let offsets = leader.offsets();
+        offsets.high_watermark == offsets.log_end_offset
+            && leader.low_watermark(self.durable_log_start()) >= Some(offsets.log_start_offset)
+    }
+
     /// Compares epochs, because `restored_in` changes before the role does, and only the new role moves the local log.
     pub(super) fn is_restoring(&self) -> bool {
         self.restored_in.is_some_and(|epoch| current_epoch(self) < epoch)
@@ -52,12 +61,13 @@ impl Partition {
     pub fn cut(&self) -> Result<Cut, ErrorCode> {
         let state = self.state.lock();
         let log = self.readable(&state, None, false)?;
-        let topic = &state.config.topic;
+        let (topic, high_watermark) = (&state.config.topic, state.role.offsets().high_watermark);
         Ok(Cut {
             leader_epoch: current_epoch(&state),
             reader: log.reader(),
             log_start_offset: state.log_start_offset(),
-            high_watermark: state.role.offsets().high_watermark,
+            high_watermark,
+            last_stable_offset: last_stable_offset(log, high_watermark),
             open_transactions: open_transactions(log),
             tier: state.tier.clone(),
             local_bytes: log.size_bytes(),
@@ -102,12 +112,11 @@ impl Partition {
         (is_refilling && self.is_serving() && !self.is_unusable()).then(|| RefillPosition {
             offsets,
             open_transactions: open_transactions(log),
-            is_settled: offsets.high_watermark == offsets.log_end_offset
-                && leader.low_watermark(state.durable_log_start()) >= Some(offsets.log_start_offset),
+            is_settled: state.is_settled(leader),
         })
     }
 }
 
-fn open_transactions(log: &Log) -> Vec<ActiveProducer> {
+pub(super) fn open_transactions(log: &Log) -> Vec<ActiveProducer> {
     log.producers().open_transactions().filter_map(|(_, id)| log.producers().get(id)).collect()
 }

@@ -39,15 +39,14 @@ impl Partition {
         if leader.leader_epoch() != leader_epoch || !self.is_serving() || self.is_unusable() {
             return None;
         }
-        let (offsets, producers, topic) = (leader.offsets(), log.producers(), &state.config.topic);
+        let (offsets, topic) = (leader.offsets(), &state.config.topic);
         Some(MirrorPosition {
             phase: state.config.mirror_phase?,
             offsets,
             log_start_offset: state.log_start_offset(),
             is_tiered: state.tier.is_some(),
-            open_transactions: producers.open_transactions().filter_map(|(_, id)| producers.get(id)).collect(),
-            is_settled: offsets.high_watermark == offsets.log_end_offset
-                && leader.low_watermark(state.durable_log_start()) >= Some(offsets.log_start_offset),
+            open_transactions: super::backup::open_transactions(log),
+            is_settled: state.is_settled(leader),
             delete_retention_ms: topic.is_compacted.then_some(topic.delete_retention_ms),
         })
     }
@@ -67,10 +66,21 @@ impl Partition {
         log_end_offset: Offset,
         batches: &Bytes,
     ) -> Result<Option<Appended>, AppendError> {
+        self.append_in_phase(Phase::Mirroring, leader_epoch, log_end_offset, batches)
+    }
+
+    /// As [`Partition::append_mirrored`], but only in this phase.
+    pub fn append_in_phase(
+        self: &Arc<Self>,
+        phase: Phase,
+        leader_epoch: LeaderEpoch,
+        log_end_offset: Offset,
+        batches: &Bytes,
+    ) -> Result<Option<Appended>, AppendError> {
         let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: Some(leader_epoch) };
         let state = self.state.lock();
         let offsets = self.admit(&state, &options, batches.len())?.offsets();
-        if state.config.mirror_phase != Some(Phase::Mirroring) || offsets.log_end_offset != log_end_offset {
+        if state.config.mirror_phase != Some(phase) || offsets.log_end_offset != log_end_offset {
             return Ok(None);
         }
         self.append_copied(state, leader_epoch, batches).map(Some)
