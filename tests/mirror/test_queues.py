@@ -76,6 +76,28 @@ def test_a_redrive_from_a_fast_clock_does_not_hide_the_letters_of_a_recreated_to
 
 
 @pytest.mark.long
+def test_a_redrive_repeats_no_dead_letter_if_its_position_is_ahead_of_the_copy(start):
+    source, target = start(), start()
+    start_queue(source)
+
+    def fail(cluster, job, waiting, letters):
+        run(cluster, f"produce jobs {job}")
+        work(cluster, waiting, [job])
+        wait_for("the dead letter", lambda: len(read(cluster, "dlq.workers")) == letters, TIMEOUT)
+
+    fail(source, "first", 1, 1)
+    follow(source, target)
+    run(target, f"{PROMOTE} --topics dlq.workers --leave-behind redrive-positions")
+    fail(source, "second", 1, 2)
+    run(source, "queues redrive workers")
+    work(source, 2)
+    run(target, PROMOTE)
+    fail(target, "third", 1, 2)
+    assert "incomplete copy" in run(target, "queues redrive workers").stderr
+    assert [job[2] for job in read(target, "jobs").values()] == [b"first", b"second"] * 2 + [b"third"] * 2
+
+
+@pytest.mark.long
 def test_a_failback_after_a_forced_promotion_resumes_the_queue(start):
     old, new = start(), start()
     start_queue(old)

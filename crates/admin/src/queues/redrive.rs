@@ -133,7 +133,7 @@ impl Redrive<'_> {
         }
         positions.load(self.clients, &mut self.admin, *dry_run).await?;
         for (index, log) in ranges {
-            let position = positions.get(self.clients, topic, index, &log).await?;
+            let position = positions.get(self.clients, (topic, index), &log, notices).await?;
             ensure!(
                 position <= log.end,
                 "{topic}-{index} ends before offset {position}, which another redrive reached"

@@ -14,6 +14,7 @@ use vltava_types::{TimestampMs, TopicId};
 
 use super::clients::Clients;
 use super::reader::{Reader, log_ranges};
+use crate::Notices;
 use crate::inventory::REDRIVE_SUFFIX;
 use crate::queues::settings::{create_topic, topic_exists};
 
@@ -81,17 +82,41 @@ impl Positions {
     /// The first offset of a partition of the dead-letter topic that no earlier run has handled.
     ///
     /// A mirror or a restore gives the topic a new id and keeps its offsets. A position under another id therefore counts
-    /// if the topic has the same dead letter before it.
-    pub async fn get(&self, clients: &Clients, topic: &str, partition: i32, log: &Range<i64>) -> anyhow::Result<i64> {
-        let other =
-            self.others.get(&partition).filter(|(offset, last)| *offset <= log.end && log.contains(&last.offset));
-        let (None, Some((offset, last))) = (self.offsets.get(&partition), other) else {
+    /// if the topic has the same dead letter before it. If a forced promotion has lost that one, the older ones count.
+    pub async fn get(
+        &self,
+        clients: &Clients,
+        (topic, partition): (&str, i32),
+        log: &Range<i64>,
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<i64> {
+        let (None, Some((offset, last))) = (self.offsets.get(&partition), self.others.get(&partition)) else {
             return Ok(self.offsets.get(&partition).copied().unwrap_or(0));
         };
-        let read = Reader::new(clients, topic, partition, last.offset..last.offset + 1)?.next().await?;
-        let is_copy =
-            read.is_some_and(|(found, _)| found.first().is_some_and(|it| last.timestamps.contains(&it.timestamp)));
-        Ok(if is_copy { *offset } else { 0 })
+        if *offset <= log.end && log.contains(&last.offset) {
+            let read = Reader::new(clients, topic, partition, last.offset..last.offset + 1)?.next().await?;
+            if read.is_some_and(|(found, _)| found.first().is_some_and(|it| last.timestamps.contains(&it.timestamp))) {
+                return Ok(*offset);
+            }
+        }
+        let (mut reader, mut position) =
+            (Reader::new(clients, topic, partition, log.start..log.end.min(last.offset))?, 0);
+        while let Some((records, _)) = reader.next().await? {
+            let count = records.iter().take_while(|it| it.timestamp <= *last.timestamps.start()).count();
+            position = records[..count].last().map_or(position, |it| it.offset.0 + 1);
+            if count < records.len() {
+                break;
+            }
+        }
+        if position > 0 {
+            notices.notice(format!(
+                "warning: {topic}-{partition} is an incomplete copy; its dead letters below offset {position} count as sent, \
+                 because a redrive of the original sent a later one. If their records are missing here too, delete the topic {} \
+                 to send all again",
+                self.topic
+            ))?;
+        }
+        Ok(position)
     }
 
     pub fn record(&self, partition: i32, offset: i64, last: Option<&ConsumerRecord>) -> ProducerRecord {
