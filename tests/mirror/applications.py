@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import re
 import struct
 import time
 import urllib.request
@@ -492,8 +493,13 @@ class Analyst(Application):
             yield True
 
     def attend(self, site: Site) -> None:
-        """Each cluster adds rights of its own, which the next one must get."""
-        name = f"report-{next(SERIALS)}"
+        """Each cluster adds a right, revokes the last one and changes a quota. The next one must do the same."""
+        name, rate = f"report-{next(SERIALS)}", 1_000_000 + next(SERIALS)
+        revoked = re.findall(r"report-\d+", str(self.describe(site)["acls"]))
+        for old in revoked:
+            site.run(f"acls delete --principal analyst --operation read --group {old}")
+            site.run(f"quotas unset --client-id {old}")
+        site.run(f"quotas set --user analyst consumer_byte_rate={rate}")
         site.run(f"acls allow analyst read --group {name}")
         site.run(f"quotas set --client-id {name} consumer_byte_rate=500000")
 

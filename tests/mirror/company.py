@@ -151,6 +151,8 @@ class Company:
             target.run(f"mirror create m --source {source.cluster.bootstrap} --acls --quotas")
             wait_for("the first copy", lambda: all(map(target.cluster.topic, self.topics)), TIMEOUT, 0.5)
         self.mark()
+        if target is self.former:
+            target.run("mirror replace-rights m")
         if is_forced:
             # A forced promotion promises only what has been copied.
             target.run("mirror status m --wait")

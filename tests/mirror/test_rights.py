@@ -47,7 +47,7 @@ def test_a_promotion_without_acls_needs_the_same_rights_or_the_flag(start):
 
 
 @pytest.mark.long
-def test_failback_names_the_rights_that_were_revoked_meanwhile(start):
+def test_failback_replaces_the_rights_that_were_revoked_meanwhile(start):
     old, new = start(**AUTHORIZER), start(**AUTHORIZER)
     create(old, "orders")
     run(old, "acls allow eve read --topic orders")
@@ -60,14 +60,30 @@ def test_failback_names_the_rights_that_were_revoked_meanwhile(start):
     run(new, "quotas set --user eve producer_byte_rate=9000")
     run(new, "quotas unset --user bob")
     run(old, "topics delete orders")
+    run(old, "acls allow ops all --cluster")
     follow(new, old, "--acls --quotas")
     warnings = run(old, "mirror verify m").stderr
-    assert re.search(r"ACLs that the source lacks stay.*User:eve", warnings), warnings
-    assert "stay in effect here: bob" in warnings and "quotas of eve are not copied" in warnings
+    assert re.search(r"mirror replace-rights m`: ACL .*User:eve.*quotas of bob, quotas of eve", warnings), warnings
     assert "only with --quotas" not in warnings
-    run(old, "acls delete --principal eve --operation read --topic orders")
-    for user in ["eve", "bob"]:
-        run(old, f"quotas unset --user {user}")
-    assert "the source lacks" not in run(old, PROMOTE).stderr
-    assert not may(old, "eve read --topic orders")
+    results = [row["result"] for row in json.loads(run(old, "mirror replace-rights m --dry-run").stdout)]
+    assert results == ["to replace"] * 3 + ["kept, because this cluster may need it"]
+    assert may(old, "eve read --topic orders")
+    run(old, "mirror replace-rights m")
+    warnings = run(old, PROMOTE).stderr
+    assert "replace-rights" not in warnings and "User:ops" in warnings
+    assert not may(old, "eve read --topic orders") and may(old, "ops alter --cluster")
     assert run(old, "quotas list").stdout == run(new, "quotas list").stdout
+
+
+@pytest.mark.long
+def test_replacing_rights_leaves_those_of_the_own_applications(start):
+    source, target = start(**AUTHORIZER), start(**AUTHORIZER)
+    create(source, "orders")
+    create(target, "own")
+    for right in ["eve read --topic orders", "shop read --topic own --group shop", "audit read --topic '*'"]:
+        run(target, f"acls allow {right}")
+    run(target, "quotas set --user shop producer_byte_rate=1000")
+    follow(source, target, "--acls --quotas")
+    (replaced,) = (it for it in json.loads(run(target, "mirror replace-rights m").stdout) if it["result"] == "replaced")
+    assert "User:eve" in replaced["right"] and "shop" in run(target, "quotas list").stdout
+    assert all(may(target, it) for it in ["shop read --topic own", "shop read --group shop", "audit read --topic own"])

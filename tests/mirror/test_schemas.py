@@ -1,10 +1,16 @@
 """A mirrored record's schema id never means another schema."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import pytest
 from confluent_kafka import Producer
 from mirroring import PROMOTE, follow, read, run, wait_message, wait_status
+
+from harness.processes import wait_for
 
 PAYMENT = {"account": 7, "cents": 125000}
 
@@ -25,6 +31,13 @@ def register(cluster, directory, topic, *fields, code=0):
     schema = {"type": "record", "name": "Payment", "fields": [{"name": name, "type": "long"} for name in fields]}
     (directory / "schema.avsc").write_text(json.dumps(schema))
     run(cluster, f"schemas register {topic}-value {directory}/schema.avsc {registry(cluster)}", code)
+
+
+def post(cluster, topic, schema, references):
+    body = json.dumps({"schema": json.dumps(schema), "references": references}).encode()
+    url = f"{cluster.brokers[0].registry_url}/subjects/{topic}-value/versions"
+    with urlopen(Request(url, body, {"Content-Type": "application/json"}), timeout=60) as response:
+        return json.load(response)["id"]
 
 
 def test_a_topic_brings_its_schemas_into_an_unused_registry(clusters, tmp_path):
@@ -64,6 +77,15 @@ def test_equal_ids_need_no_flag_until_the_source_registers_another(clusters, tmp
 
 
 @pytest.mark.long
+def test_a_forced_promotion_into_an_imported_registry_warns_of_cached_ids(clusters, tmp_path):
+    source, target = clusters
+    register(target, tmp_path, "payments", "account", "cents")
+    follow(source, target, "--exclude _schemas")
+    source.brokers[0].kill()
+    assert "restart the producers" in run(target, f"{PROMOTE} --force").stderr
+
+
+@pytest.mark.long
 def test_a_record_with_a_later_conflicting_id_is_not_copied(clusters, tmp_path):
     source, target = clusters
     register(target, tmp_path, "payments", "account", "cents")
@@ -94,19 +116,40 @@ def test_a_registry_that_the_mirror_may_not_see_needs_the_flag(start, tmp_path):
     assert "needs Read on the source's _schemas" in refused.stdout + refused.stderr
     follow(source, target, "--topics plain")
     run(target, "mirror verify m")
-    producer = Producer({"bootstrap.servers": source.bootstrap})
-    for _ in range(10):
-        producer.produce("plain", b"\0\0\0\0\1\2\4", partition=0)
+    producer = Producer({"bootstrap.servers": source.bootstrap, "linger.ms": 1000})
+    for value in [b"text", b"\0\0\0\0\1\2\4", *[b"text"] * 20]:
+        producer.produce("plain", value, partition=0)
     assert producer.flush(30) == 0
-    assert "--leave-behind schemas" in run(target, PROMOTE, 1).stderr
-    run(target, f"{PROMOTE} --leave-behind schemas")
+    wait_message(target, "needs Read on the source's _schemas")
+    assert list(read(target, "plain")) == [0]
+    run(target, "mirror update m --leave-behind schemas")
+    run(target, PROMOTE)
+    assert len(read(target, "plain")) == 23
 
 
 @pytest.mark.long
-def test_a_forced_promotion_gives_out_no_id_that_the_source_may_have_used(clusters, tmp_path):
+def test_equal_texts_with_other_references_are_other_schemas(start):
+    source, target = (start(vltava_schema_registry_listener="127.0.0.1:0") for _ in range(2))
+    for cluster, fields in [(source, ["account", "cents"]), (target, ["cents", "account"])]:
+        amount = {"type": "record", "name": "Amount", "fields": [{"name": name, "type": "long"} for name in fields]}
+        post(cluster, "amounts", amount, [])
+        payment = {"type": "record", "name": "Payment", "fields": [{"name": "amount", "type": "Amount"}]}
+        assert post(cluster, "payments", payment, [{"name": "Amount", "subject": "amounts-value", "version": 1}]) == 2
+    run(source, "topics create payments")
+    assert "schema id 2" in run(target, f"mirror create m --source {source.bootstrap} --topics payments", 1).stderr
+
+
+@pytest.mark.long
+def test_a_forced_promotion_gives_out_no_id_that_the_source_may_have_used(clusters):
     source, target = clusters
     follow(source, target)
     source.brokers[0].kill()
-    run(target, f"{PROMOTE} --force")
-    register(target, tmp_path, "payments", "cents", "account")
-    assert [row["id"] for row in json.loads(run(target, f"schemas list {registry(target)}").stdout)] == [10_002]
+
+    def try_to_register():
+        with suppress(HTTPError):
+            return post(target, "other", "long", [])
+
+    with ThreadPoolExecutor() as pool:
+        promotion = pool.submit(run, target, f"{PROMOTE} --force")
+        assert wait_for("the first registration", try_to_register, 60, 0.01) == 10_002
+        promotion.result()

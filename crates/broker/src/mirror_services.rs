@@ -88,7 +88,7 @@ impl vltava_mirror::Groups for MirrorGroups {
 }
 
 impl vltava_mirror::Registry for MirrorRegistry {
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<vltava_mirror::Texts>, String>> {
         Box::pin(async move {
             let broker = self.0.upgrade().ok_or("the broker is stopping")?;
             broker.schemas.catalog()?.texts(ids).await

@@ -18,6 +18,7 @@ pub use acls::{Scope, authorize, is_audited};
 pub use topic::{Location, connect, is_known, locate, prepare_write, serve_peer};
 pub(crate) use validation::Validation;
 pub use validation::{Catalog, SchemaUse, Strategy};
+pub use vltava_mirror::Texts;
 pub use vltava_protocol::batch::{Part, SchemaId};
 
 use crate::Broker;

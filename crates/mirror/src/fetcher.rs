@@ -21,7 +21,7 @@ use crate::cursor::{Cursor, Divergence, Fetched, Local, Step};
 use crate::link::Link;
 use crate::lookahead::Lookahead;
 use crate::partition::{BACKOFF, LedPartition};
-use crate::schemas;
+use crate::schemas::{self, hidden};
 use crate::source::Source;
 use crate::source::partitions::{FetchLimits, Route};
 use crate::topics::is_repartition;
@@ -222,7 +222,7 @@ async fn copy(link: &Link, source: &mut Source, assignment: &Assignment) -> Resu
 
 /// Holds back the partitions whose new records may use a schema id that is not safe here. A schema is registered before it
 /// is used, so a check after a fetch covers everything below that fetch's high watermark.
-async fn check_schemas(link: &Link, source: &mut Source, mut responses: Responses) -> Result<Responses, Failure> {
+async fn check_schemas(link: &Link, source: &mut Source, responses: Responses) -> Result<Responses, Failure> {
     let mut topics = BTreeSet::new();
     for (wanted, data) in &responses {
         if data.as_ref().is_ok_and(|data| wanted.has_unchecked_records(data)) {
@@ -230,16 +230,24 @@ async fn check_schemas(link: &Link, source: &mut Source, mut responses: Response
         }
     }
     let conflicts = schemas::conflicts(&link.node, &link.name, source, Vec::from_iter(topics)).await?;
-    responses.retain(|(wanted, data)| {
-        let Some(data) = data.as_ref().ok().filter(|data| wanted.has_unchecked_records(data)) else { return true };
-        let conflict = conflicts.get(wanted.partition.topic_name());
-        match conflict {
-            Some(reason) => wanted.partition.hold(format!("{reason}; {}", schemas::ADVICE)),
-            None => wanted.partition.state.lock().schemas_checked_end = Offset(data.high_watermark),
+    let mut safe = vec![];
+    for (wanted, result) in responses {
+        if let Some(data) = result.as_ref().ok().filter(|data| wanted.has_unchecked_records(data)) {
+            let conflict = match &conflicts {
+                Some(conflicts) => conflicts.get(wanted.partition.topic_name()).map(String::as_str),
+                None => hidden::has_schema_id(data.records.clone().unwrap_or_default()).await.then_some(hidden::REASON),
+            };
+            if let Some(reason) = conflict {
+                wanted.partition.hold(format!("{reason}; {}", schemas::ADVICE));
+                continue;
+            }
+            if conflicts.is_some() {
+                wanted.partition.state.lock().schemas_checked_end = Offset(data.high_watermark);
+            }
         }
-        conflict.is_none()
-    });
-    Ok(responses)
+        safe.push((wanted, result));
+    }
+    Ok(safe)
 }
 
 fn fetched(data: PartitionData, requested_at: Instant) -> Fetched {

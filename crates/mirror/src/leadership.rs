@@ -1,15 +1,17 @@
 //! What a leader does without the source: records its partitions' flags, trims their remote logs, and
-//! aborts transactions in a forced promotion.
+//! aborts transactions and skips schema ids in a forced promotion.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use vltava_admin::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
 use vltava_host::task;
 use vltava_metadata::controller::ControllerRequest;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
+use vltava_protocol::batch::stamp;
 
 use crate::batches::abort_marker;
 use crate::link::Link;
@@ -38,7 +40,11 @@ pub async fn run(link: Arc<Link>) {
             }
             flags.extend(changed.map(|flag| (id, partition.leader_epoch, flag)));
             if position.phase == Phase::Aborting {
-                task::blocking(move || abort_transactions(&partition)).await;
+                task::blocking(move || {
+                    abort_transactions(&partition);
+                    skip_schema_ids(&partition);
+                })
+                .await;
             }
         }
         flags.truncate(MAX_FLAGS_PER_ROUND);
@@ -81,5 +87,20 @@ fn abort_transactions(partition: &LedPartition) {
                 tracing::warn!(partition = %name, first_offset, %error, "cannot abort a mirrored transaction")
             }
         }
+    }
+}
+
+/// Precedes the registry's first write here. Each leader of the phase does it once, which only skips more ids.
+fn skip_schema_ids(partition: &LedPartition) {
+    if partition.topic_name() != SCHEMAS_TOPIC || partition.state.lock().skipped_ids_at.is_some() {
+        return;
+    }
+    let Some(end) = partition.position().map(|position| position.offsets.log_end_offset) else { return };
+    let mut batch = skipped_schema_ids(partition.replica.clock().read().now);
+    stamp::set_base_offset(&mut batch, end);
+    stamp::set_partition_leader_epoch(&mut batch, partition.leader_epoch);
+    match partition.replica.append_in_phase(Phase::Aborting, partition.leader_epoch, end, &batch.freeze()) {
+        Ok(appended) => partition.state.lock().skipped_ids_at = appended.map(|_| end),
+        Err(error) => tracing::warn!(%error, "cannot skip the schema ids that the source may have given out"),
     }
 }

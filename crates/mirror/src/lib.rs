@@ -42,7 +42,7 @@ use vltava_replica::replica_manager::ReplicaManager;
 pub use groups::{COPIED_OFFSET_EPOCH, Groups, QueuePosition};
 use link::{Link, Task};
 use node::Node;
-pub use schemas::Registry;
+pub use schemas::{Registry, Texts};
 
 /// Each image costs a pass over the mirrored partitions, so a burst of images is taken as one.
 const MIN_IMAGE_INTERVAL: Duration = Duration::from_millis(20);

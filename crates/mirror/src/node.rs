@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 use vltava_acl::Authorizer;
 use vltava_admin::inventory::Kind;
 use vltava_admin::mirrors::Failure;
@@ -15,6 +15,7 @@ use vltava_metadata::controller::mirrors::{MirrorChange, MirrorChanged};
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_replica::controller::Controller;
 use vltava_replica::replica_manager::ReplicaManager;
+use vltava_types::MetadataOffset;
 
 use crate::{Groups, Registry};
 
@@ -46,15 +47,18 @@ impl Node {
 
     /// Asks the controller, and waits until [`Node::image`] shows the change.
     pub async fn change(&self, name: &str, change: MirrorChange) -> Result<MirrorChanged, Failure> {
-        let deadline = Instant::now() + CONTROLLER_TIMEOUT;
         let request = ControllerRequest::ChangeMirror { name: name.to_owned(), change };
-        let Ok(ControllerResponse::ChangeMirror(result)) = self.controller.call(request, deadline).await else {
+        let Some(ControllerResponse::ChangeMirror(result)) = self.ask(request).await else {
             return Err(unanswered());
         };
         let changed = result.map_err(refused)?;
-        // The change is committed whether or not this broker learns of it in time.
-        let _ = timeout_at(deadline, self.controller.images().wait_for(|image| image.offset >= changed.decided)).await;
+        self.wait_for_image(changed.decided).await;
         Ok(changed)
+    }
+
+    /// A change is committed whether or not this broker learns of it in time.
+    pub async fn wait_for_image(&self, offset: MetadataOffset) {
+        let _ = timeout(CONTROLLER_TIMEOUT, self.controller.images().wait_for(|image| image.offset >= offset)).await;
     }
 
     /// `None` if the controller does not answer in time.

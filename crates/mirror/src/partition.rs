@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_admin::inventory::SCHEMAS_TOPIC;
 use vltava_admin::mirrors::messages;
 use vltava_admin::mirrors::status::{PartitionStatus, State, Verification};
 use vltava_host::clock;
@@ -61,6 +62,8 @@ pub struct Progress {
     pub trim_to: Offset,
     /// The schema ids of the source's records below this offset are safe here.
     pub schemas_checked_end: Offset,
+    /// The offset of the record with which a forced promotion has made the registry skip ids.
+    pub skipped_ids_at: Option<Offset>,
     pub requested_run: Option<i64>,
     pub verification: Option<Verification>,
     pub verified_offsets: i64,
@@ -171,6 +174,9 @@ impl LedPartition {
         let open = open_transactions.iter().filter_map(|producer| {
             Some((source_producer_id(producer.producer_id), producer.current_txn_first_offset?.value()))
         });
+        let must_skip_ids = phase == Phase::Aborting
+            && self.topic_name() == SCHEMAS_TOPIC
+            && progress.skipped_ids_at.is_none_or(|offset| offsets.high_watermark <= offset);
         Some(PartitionStatus {
             state,
             reason: reason.map(str::to_owned),
@@ -181,7 +187,7 @@ impl LedPartition {
             },
             log_start_offset: log_start_offset.value(),
             high_watermark: offsets.high_watermark.value(),
-            is_settled,
+            is_settled: is_settled && !must_skip_ids,
             is_unverified: progress.is_unverified(),
             has_diverged: progress.stop_flag().map_or(progress.is_suspect, PartitionFlag::has_diverged),
             open_transactions: open.collect(),

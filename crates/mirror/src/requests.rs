@@ -18,6 +18,7 @@ use vltava_types::Offset;
 
 use crate::link::Link;
 use crate::node::{leaves_behind, refused};
+use crate::security::surplus::Surplus;
 use crate::source::Source;
 use crate::{Mirrors, assessment, groups, schemas, security, topics};
 
@@ -76,9 +77,30 @@ impl Mirrors {
                     topics::survey(&link, &mut source, &TopicPattern::new(&pattern)?, takes_inventory).await?;
                 survey.warnings.extend(warnings.into_iter().chain(source.hidden_groups().await?));
                 if takes_inventory {
-                    survey.warnings.extend(security::own_rights(&link, &mut source).await?);
+                    survey.warnings.extend(Surplus::find(&link, &mut source).await?.warnings(name));
                 }
                 return Ok(json!(survey));
+            }
+            Action::ReplaceRights { is_dry_run } => {
+                let settings = current()?;
+                if settings.is_paused || settings.is_finished || !(settings.copies_acls || settings.copies_quotas) {
+                    return Err(Failure::new(
+                        "this needs a mirror with --acls or --quotas that is neither paused nor promoted",
+                    ));
+                }
+                let (link, mut source) = self.link(&image, name)?;
+                // The mirrored topics and the source's rights must be here first.
+                topics::survey(&link, &mut source, &TopicPattern::new(TopicPattern::ALL)?, false).await?;
+                security::follow(&link, &mut source).await?;
+                if settings.copies_acls && source.acls(&mut vec![]).await?.is_none() {
+                    return Err(Failure::new("the source has no authorizer; for the quotas alone, set --acls=false"));
+                }
+                let surplus = Surplus::find(&link, &mut source).await?;
+                let names = surplus.list();
+                if !is_dry_run {
+                    surplus.replace(&link, &mut source).await?;
+                }
+                return Ok(json!(names));
             }
             Action::CopyOffsets { topics, follows_deletions, is_comparison } => {
                 let (link, mut source) = self.link(&image, name)?;

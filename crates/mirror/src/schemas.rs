@@ -6,6 +6,7 @@
 pub mod hidden;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -30,10 +31,13 @@ pub const ADVICE: &str = "mirror _schemas into an empty registry, import the sch
 const IDS_PER_LOOKUP: usize = 100;
 const MAX_VERSIONS: usize = 1_000_000;
 
+/// A schema's type and text, and then the name and the text of everything that it references. Empty for an unknown id.
+pub type Texts = Vec<(String, String)>;
+
 /// This broker's schema registry.
 pub trait Registry: Send + Sync + 'static {
     /// The schema that each id stands for.
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Texts>, String>>;
 }
 
 pub enum Verdict {
@@ -54,8 +58,16 @@ pub struct Subjects {
     safe_topics: BTreeSet<String>,
 }
 
-/// The id and the checksum of the schema, by subject and version.
-type Versions = BTreeMap<(String, i64), (i32, u32)>;
+/// By subject and version.
+type Versions = BTreeMap<(String, i64), Version>;
+
+struct Version {
+    id: i32,
+    schema_type: String,
+    checksum: u64,
+    /// Each with its name.
+    references: Vec<(String, (String, i64))>,
+}
 
 /// For a mirror of `topics`, which do not include the source's `registry`.
 pub async fn judge(
@@ -79,13 +91,18 @@ pub async fn judge(
         if local.is_none() && may_copy && topics.iter().any(|topic| subjects.used_by(topic).next().is_some()) {
             return Ok(Verdict::CopyRegistry);
         }
-        let ids = Vec::from_iter(subjects.versions.values().flat_map(BTreeMap::values).map(|(id, _)| *id));
-        let mut ours = BTreeMap::new();
-        for ids in ids.chunks(IDS_PER_LOOKUP).filter(|_| local.is_some()) {
-            let texts = node.registry.texts(ids).await.map_err(Failure::new)?;
-            ours.extend(ids.iter().zip(texts).filter_map(|(id, text)| Some((*id, checksum(&text?)))));
+        let theirs = Vec::from_iter(subjects.versions.values().flat_map(BTreeMap::values));
+        let mut others = BTreeMap::new();
+        for versions in theirs.chunks(IDS_PER_LOOKUP) {
+            let ids = Vec::from_iter(versions.iter().map(|version| version.id));
+            let ours = match local {
+                Some(_) => node.registry.texts(&ids).await.map_err(Failure::new)?,
+                None => vec![vec![]; ids.len()],
+            };
+            let different = versions.iter().zip(ours).filter(|(version, ours)| !subjects.is_same(version, ours));
+            others.extend(different.map(|(version, ours)| (version.id, !ours.is_empty())));
         }
-        let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &ours)?)));
+        let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &others)?)));
         Ok(Verdict::Unsafe(found.collect()))
     };
     compared.await.unwrap_or_else(|failure: Failure| {
@@ -94,13 +111,14 @@ pub async fn judge(
     })
 }
 
-/// Those of a mirror's topics whose records must not be copied now, with the reasons.
+/// Those of a mirror's topics whose records must not be copied now, with the reasons. `None` if the source hides its
+/// registry, so that only the records can tell.
 pub async fn conflicts(
     node: &Node,
     mirror: &str,
     source: &mut Source,
     mut topics: Vec<&str>,
-) -> Result<BTreeMap<String, String>, Failure> {
+) -> Result<Option<BTreeMap<String, String>>, Failure> {
     let image = node.image();
     let has_other_registry = match image.topic_id(SCHEMAS_TOPIC) {
         Some(id) => image.mirrors.topics.get(&id).is_none_or(|copy| copy.mirror != mirror),
@@ -109,22 +127,24 @@ pub async fn conflicts(
     // At level 1 nobody could agree to leave the schemas behind.
     let is_accepted = check_level_2(&image).is_err() || leaves_behind(&image, mirror).contains(&Kind::Schemas);
     if topics.is_empty() || !has_other_registry || is_accepted {
-        return Ok(BTreeMap::new());
+        return Ok(Some(BTreeMap::new()));
     }
-    let hidden = [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::TopicAuthorizationFailed.code()];
     let registry = source.metadata(Some(vec![SCHEMAS_TOPIC])).await?.remove(SCHEMAS_TOPIC);
-    let Some(registry) = registry.filter(|topic| !hidden.contains(&topic.error_code)) else {
-        return Ok(BTreeMap::new());
+    let Some(registry) = registry.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
+        return Ok(Some(BTreeMap::new()));
     };
+    if hidden::is_hidden(&registry) {
+        return Ok(None);
+    }
     if read(source, &registry).await.is_ok() && topics.iter().all(|it| source.subjects.safe_topics.contains(*it)) {
-        return Ok(BTreeMap::new());
+        return Ok(Some(BTreeMap::new()));
     }
     let Verdict::Unsafe(conflicts) = judge(node, source, &registry, &topics, false).await else {
         unreachable!("copying the registry was not allowed");
     };
     topics.retain(|topic| !conflicts.contains_key(*topic));
     source.subjects.safe_topics.extend(topics.into_iter().map(str::to_owned));
-    Ok(conflicts)
+    Ok(Some(conflicts))
 }
 
 fn serves_registry(node: &Node) -> bool {
@@ -175,35 +195,68 @@ impl Subjects {
         let Some(key) = parse(key).filter(|key| key["keytype"] == "SCHEMA") else { return };
         let Some((subject, version)) = key["subject"].as_str().zip(key["version"].as_i64()) else { return };
         self.safe_topics.clear();
-        let topic = subject.strip_suffix("-value").or(subject.strip_suffix("-key"));
-        let versions = self.versions.entry(topic.map(str::to_owned)).or_default();
-        let schema = |value: Value| Some((value["id"].as_i64()?.try_into().ok()?, checksum(value["schema"].as_str()?)));
-        match parse(value).and_then(schema) {
+        let versions = self.versions.entry(owner(subject)).or_default();
+        match parse(value).as_ref().and_then(Version::of) {
             Some(schema) => versions.insert((subject.to_owned(), version), schema),
             None => versions.remove(&(subject.to_owned(), version)),
         };
     }
 
-    /// The schemas that a topic's records may name. A subject that is not named after a topic can belong to any, and
+    /// Whether a version has these texts, also in what it references.
+    fn is_same(&self, version: &Version, ours: &Texts) -> bool {
+        let mut theirs = BTreeSet::from([(version.schema_type.as_str(), version.checksum)]);
+        let (mut open, mut seen) = (Vec::from_iter(&version.references), BTreeSet::new());
+        while let Some(reference @ (name, key)) = open.pop() {
+            let Some(found) = self.versions.get(&owner(&key.0)).and_then(|it| it.get(key)) else { return false };
+            if seen.insert(reference) {
+                theirs.insert((name, found.checksum));
+                open.extend(&found.references);
+            }
+        }
+        theirs == ours.iter().map(|(name, text)| (name.as_str(), checksum(text))).collect()
+    }
+
+    /// The ids that a topic's records may have. A subject that is not named after a topic can belong to any, and
     /// dead letters are copies of other topics' records.
-    fn used_by(&self, topic: &str) -> impl Iterator<Item = (i32, u32)> {
+    fn used_by(&self, topic: &str) -> impl Iterator<Item = i32> {
         let owners: Vec<_> = match topic.starts_with("dlq.") {
             true => self.versions.values().collect(),
             false => [Some(topic.to_owned()), None].iter().filter_map(|owner| self.versions.get(owner)).collect(),
         };
-        owners.into_iter().flat_map(|versions| versions.values().copied())
+        owners.into_iter().flat_map(|versions| versions.values().map(|version| version.id))
     }
 
-    /// Why the topic's ids are not safe in a registry with these checksums.
-    fn conflict(&self, topic: &str, ours: &BTreeMap<i32, u32>) -> Option<String> {
-        let (id, _) = self.used_by(topic).find(|(id, checksum)| ours.get(id) != Some(checksum))?;
-        let fate = if ours.contains_key(&id) { "has" } else { "can give it to" };
+    /// Why the topic's ids are not safe. `others` has the ids that are not the same here, and whether each is in use.
+    fn conflict(&self, topic: &str, others: &BTreeMap<i32, bool>) -> Option<String> {
+        let (id, is_in_use) = self.used_by(topic).find_map(|id| others.get_key_value(&id))?;
+        let fate = if *is_in_use { "has" } else { "can give it to" };
         Some(format!("its records may use schema id {id}, and this cluster's registry {fate} another schema"))
     }
 }
 
-fn checksum(schema: &str) -> u32 {
-    crc32c::crc32c(schema.as_bytes())
+impl Version {
+    fn of(value: &Value) -> Option<Self> {
+        let reference = |it: &Value| {
+            Some((it["name"].as_str()?.to_owned(), (it["subject"].as_str()?.to_owned(), it["version"].as_i64()?)))
+        };
+        Some(Self {
+            id: value["id"].as_i64()?.try_into().ok()?,
+            schema_type: value["schemaType"].as_str().unwrap_or("AVRO").to_owned(),
+            checksum: checksum(value["schema"].as_str()?),
+            references: value["references"].as_array().into_iter().flatten().filter_map(reference).collect(),
+        })
+    }
+}
+
+/// The topic that a subject is named after.
+fn owner(subject: &str) -> Option<String> {
+    subject.strip_suffix("-value").or(subject.strip_suffix("-key")).map(str::to_owned)
+}
+
+fn checksum(schema: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    schema.hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]
@@ -212,19 +265,38 @@ mod tests {
 
     use super::*;
 
+    fn apply(subjects: &mut Subjects, subject: &str, value: Option<Value>) {
+        let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 }).to_string();
+        subjects.apply(Some(key.as_bytes()), value.map(|it| it.to_string()).as_deref().map(str::as_bytes));
+    }
+
     #[test]
     fn a_topic_is_safe_if_every_id_that_it_may_use_is_the_same_here() {
         let mut subjects = Subjects::default();
         let mut unsafe_after = |subject: &str, id: Option<i32>| {
-            let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 }).to_string();
-            let value = id.map(|id| json!({ "id": id, "schema": "theirs" }).to_string());
-            subjects.apply(Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
-            let ours = [(1, checksum("theirs")), (2, checksum("ours"))].into();
-            Vec::from_iter(["a", "b", "dlq.q"].into_iter().filter(|topic| subjects.conflict(topic, &ours).is_some()))
+            apply(&mut subjects, subject, id.map(|id| json!({ "id": id, "schema": "theirs" })));
+            let others = [(2, true), (3, false)].into();
+            Vec::from_iter(["a", "b", "dlq.q"].into_iter().filter(|topic| subjects.conflict(topic, &others).is_some()))
         };
         assert_eq!(unsafe_after("a-value", Some(1)), [""; 0]);
         assert_eq!(unsafe_after("b-key", Some(2)), ["b", "dlq.q"]);
         assert_eq!(unsafe_after("b-key", None), [""; 0]);
         assert_eq!(unsafe_after("com.example.Payment", Some(3)), ["a", "b", "dlq.q"]);
+    }
+
+    #[test]
+    fn a_schema_is_the_same_only_with_its_type_and_all_that_it_references() {
+        let mut subjects = Subjects::default();
+        let uses = |name: &str| json!([{ "name": name, "subject": format!("{name}-value"), "version": 1 }]);
+        apply(&mut subjects, "a-value", Some(json!({ "id": 1, "schema": "A", "references": uses("b") })));
+        apply(&mut subjects, "b-value", Some(json!({ "id": 2, "schema": "B", "references": uses("a") })));
+        let version = subjects.versions.values().flat_map(BTreeMap::values).next().unwrap();
+        let is_same = |ours: &[(&str, &str)]| {
+            subjects.is_same(version, &ours.iter().map(|&(name, text)| (name.into(), text.into())).collect())
+        };
+        assert!(is_same(&[("AVRO", "A"), ("b", "B"), ("a", "A")]));
+        assert!(!is_same(&[("JSON", "A"), ("b", "B"), ("a", "A")]));
+        assert!(!is_same(&[("AVRO", "A"), ("b", "other"), ("a", "A")]));
+        assert!(!is_same(&[("AVRO", "A")]));
     }
 }

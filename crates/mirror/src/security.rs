@@ -2,6 +2,7 @@
 
 mod scope;
 mod sharing;
+pub mod surplus;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::groups;
 use crate::link::{Link, Notes};
 use crate::node::Node;
 use crate::source::Source;
-use crate::topics::{BROKER_TOPICS, some};
+use crate::topics::BROKER_TOPICS;
 use scope::Scope;
 use sharing::{Names, Sharing};
 
@@ -53,43 +54,6 @@ pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Fai
             link.node
                 .change(&link.name, MirrorChange::FollowSecurity { acls: vec![], quotas: quotas.to_vec() })
                 .await?;
-        }
-    }
-    Ok(warnings)
-}
-
-/// Names the ACLs and quotas that this cluster has and the source lacks. In a failback, the source has revoked them.
-pub async fn own_rights(link: &Link, source: &mut Source) -> Result<Vec<String>, Failure> {
-    let (image, settings, mut warnings) = (link.node.image(), Arc::clone(&source.settings), vec![]);
-    let Some(mirror) = image.mirrors.by_name.get(&link.name) else { return Ok(warnings) };
-    let is_whole = settings.topics.trim() == TopicPattern::ALL;
-    if settings.copies_acls
-        && let Some(theirs) = source.acls(&mut vec![]).await?
-    {
-        let topics = Vec::from_iter(image.mirrors.topics_of(&link.name).filter_map(|(id, _)| image.topic_name(id)));
-        let is_on_copy = |acl: &AclBinding| {
-            let covers =
-                |topic: &&str| scope::prefix(acl).map_or(acl.resource_name == *topic, |it| topic.starts_with(it));
-            acl.resource_type == ResourceType::Topic && topics.iter().any(covers)
-        };
-        let own = image
-            .acls
-            .iter()
-            .filter(|acl| !theirs.contains(acl) && !mirror.owned.contains_key(&Owned::Acl((*acl).clone())));
-        let own = Vec::from_iter(own.filter(|acl| is_whole || is_on_copy(acl)).map(|acl| acl.to_string()));
-        if !own.is_empty() {
-            warnings.push(format!(
-                "ACLs that the source lacks stay in effect here; delete those that it has revoked: {}",
-                some(&own)
-            ));
-        }
-    }
-    if settings.copies_quotas && is_whole {
-        let theirs = source.quotas(&mut vec![]).await?;
-        let own = image.client_quotas.iter().filter(|(entity, _)| !theirs.contains_key(*entity));
-        let own = Vec::from_iter(own.map(|(entity, _)| quota_name(entity)));
-        if !own.is_empty() {
-            warnings.push(format!("quotas that the source lacks stay in effect here: {}", some(&own)));
         }
     }
     Ok(warnings)

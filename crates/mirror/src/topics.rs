@@ -20,7 +20,7 @@ use vltava_types::{Offset, TopicId};
 
 use crate::link::{Link, Notes};
 use crate::node::{Node, leaves_behind};
-use crate::source::partitions::{Route, routes};
+use crate::source::partitions::{Route, by_leader, routes};
 use crate::source::{Source, Topics, check};
 use crate::{inventory, schemas};
 
@@ -82,14 +82,10 @@ pub async fn survey(
     let selection = follow(link, source).await?;
     let mut survey = Survey { warnings: selection.warnings(), skipped: selection.skipped.clone(), ..Survey::default() };
     survey.skipped.retain(|topic, _| pattern.matches(topic));
-    let mut all: Vec<Route> = vec![];
-    for topic in selection.topics.iter().filter(|topic| pattern.matches(&topic.name)) {
-        all.extend(routes(&selection.metadata[&topic.name]).into_values());
-    }
-    all.sort_by_key(|route| route.leader);
-    let mut found = BTreeMap::new();
-    let by_leader: Vec<&[Route]> = all.chunk_by(|one, next| one.leader == next.leader).collect();
-    for run in by_leader {
+    let topics = selection.topics.iter().filter(|topic| pattern.matches(&topic.name));
+    let (runs, mut found) =
+        (by_leader(topics.flat_map(|topic| routes(&selection.metadata[&topic.name]).into_values())), BTreeMap::new());
+    for run in runs {
         let run: Vec<&Route> = run.iter().collect();
         let (stable, offsets) = (source.last_stable_offsets(&run).await?, source.offsets(&run).await?);
         for ((route, stable), offsets) in run.into_iter().zip(stable).zip(offsets) {

@@ -1,5 +1,6 @@
 //! Tells the broker whether the schema ids of produced records are registered under their subjects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use vltava_schema::wire::SchemaId;
 use crate::Registry;
 use crate::error::{Code, Result};
 use crate::reader::Snapshot;
-use crate::state::Stored;
+use crate::state::{Stored, Visible, Which};
 
 /// A producer's connection starts no other request meanwhile, so this is short. The producer retries.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,14 +53,26 @@ impl Registry {
         }
     }
 
-    /// The text that each id stands for, deleted or not. `None` for an unknown or ambiguous id.
-    pub async fn texts(&self, ids: &[i32]) -> Result<Vec<Option<String>>, String> {
+    /// What each id stands for, deleted or not: its type with its text, and then the name and the text of everything that
+    /// it references. Empty for an unknown or ambiguous id.
+    pub async fn texts(&self, ids: &[i32]) -> Result<Vec<Vec<(String, String)>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
-        let text = |id: &i32| {
-            let stored = current.state.schema(SchemaId::Id(*id))?;
-            (!current.state.is_ambiguous(stored)).then(|| stored.definition.schema.clone())
+        let texts = |id: &i32| {
+            let stored = current.state.schema(SchemaId::Id(*id)).filter(|it| !current.state.is_ambiguous(it))?;
+            let mut texts = vec![(stored.definition.schema_type.to_string(), stored.definition.schema.clone())];
+            let (mut open, mut seen) = (Vec::from_iter(&stored.definition.references), BTreeSet::new());
+            while let Some(reference) = open.pop() {
+                if seen.insert(reference) {
+                    let found =
+                        current.state.version(&reference.subject, Which::Number(reference.version), Visible::All);
+                    let definition = &found.ok()?.schema.definition;
+                    texts.push((reference.name.clone(), definition.schema.clone()));
+                    open.extend(&definition.references);
+                }
+            }
+            Some(texts)
         };
-        Ok(ids.iter().map(text).collect())
+        Ok(ids.iter().map(|id| texts(id).unwrap_or_default()).collect())
     }
 
     async fn current(&self) -> Result<Arc<Snapshot>> {

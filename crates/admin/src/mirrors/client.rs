@@ -66,6 +66,11 @@ impl MirrorAdmin {
         self.change(Action::Delete).await
     }
 
+    /// For a failback. Returns the ACLs and quotas that differed from the source's, each with whether it is replaced.
+    pub async fn replace_rights(&mut self, is_dry_run: bool) -> Result<Vec<(String, bool)>, Failure> {
+        self.call(Action::ReplaceRights { is_dry_run }).await
+    }
+
     pub async fn survey(&mut self, pattern: &str) -> Result<Survey, Failure> {
         self.call(Action::Survey { pattern: pattern.to_owned(), takes_inventory: false }).await
     }

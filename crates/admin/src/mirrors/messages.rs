@@ -48,6 +48,10 @@ pub enum Action {
         #[serde(default)]
         takes_inventory: bool,
     },
+    /// Replaces this cluster's own ACLs and quotas with the source's, and returns those that differed, each with whether it is replaced.
+    ReplaceRights {
+        is_dry_run: bool,
+    },
     /// Copies the offsets of the groups that this broker coordinates now, and returns [`CopiedOffsets`].
     CopyOffsets {
         topics: BTreeSet<String>,

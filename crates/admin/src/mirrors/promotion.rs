@@ -9,19 +9,22 @@ mod checks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
-use vltava_host::{clock, random};
+use tokio::time::{sleep, timeout};
+use vltava_host::random;
 
-use crate::inventory::{Kind, SCHEMAS_TOPIC, skipped_schema_ids};
+use crate::inventory::{Kind, SCHEMAS_TOPIC};
 use crate::mirrors::client::Stall;
 use crate::mirrors::messages::{Action, CopiedOffsets, Phase, Survey};
 use crate::mirrors::omissions::{self, Omission};
 use crate::mirrors::status::{MirrorStatus, PartitionStatus};
 use crate::mirrors::{Failure, MirrorAdmin, TopicPattern};
-use crate::rpc::{LOCAL_TIMEOUT, POLL_INTERVAL};
+use crate::rpc::POLL_INTERVAL;
 
 /// How long a forced promotion waits for the source.
 const FORCED_SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const OWN_REGISTRY: &str = "this cluster's registry may give the source's last ids to other schemas; restart the producers, which \
+    cache ids, before they write here";
 
 /// The default of [`Options::max_stall`].
 pub const DEFAULT_MAX_STALL_SECONDS: u32 = 120;
@@ -45,6 +48,8 @@ pub struct Plan {
     pub topics: BTreeSet<String>,
     /// What the administrator should know before confirming.
     pub warnings: BTreeSet<String>,
+    /// The warnings of a forced promotion that are not about its partitions.
+    cautions: BTreeSet<String>,
     options: Options,
     /// `None` if the promotion is forced and the source is gone.
     survey: Option<Survey>,
@@ -68,7 +73,8 @@ pub async fn prepare(
     on_wait: &mut (impl FnMut(&str) + ?Sized),
 ) -> Result<Option<Plan>, Failure> {
     let status = admin.status().await?;
-    let mut plan = Plan { topics: BTreeSet::new(), warnings: BTreeSet::new(), options, survey: None };
+    let mut plan =
+        Plan { topics: BTreeSet::new(), warnings: BTreeSet::new(), cautions: BTreeSet::new(), options, survey: None };
     if status.is_finished {
         return Ok(None);
     }
@@ -78,10 +84,14 @@ pub async fn prepare(
             let inventory = admin.inventory(plan.options.topics.as_deref().unwrap_or(TopicPattern::ALL));
             if let Ok(Ok(inventory)) = timeout(FORCED_SOURCE_TIMEOUT, inventory).await {
                 survey.omissions = inventory.omissions;
+                plan.cautions.extend(inventory.warnings);
             }
         }
         let partitions = plan.select(admin.status().await?)?;
-        plan.warnings = checks::losses(&partitions, plan.survey.as_ref());
+        if !status.topics.contains_key(SCHEMAS_TOPIC) && has_registry(admin).await {
+            plan.cautions.insert(OWN_REGISTRY.to_owned());
+        }
+        plan.warnings = &checks::losses(&partitions, plan.survey.as_ref()) | &plan.cautions;
         return Ok(Some(plan));
     }
     if status.is_paused {
@@ -99,24 +109,18 @@ pub async fn prepare(
                 .insert(format!("group {group} has just committed on the source; later commits are not copied"));
         }
     }
-    plan.warnings.extend(plan.survey.iter().flat_map(|survey| survey.warnings.clone()));
+    plan.warnings.extend(inventory.warnings);
     Ok(Some(plan))
 }
 
-/// The leader refuses the record until it has learned of the promotion.
-async fn skip_schema_ids(admin: &mut MirrorAdmin) -> Result<(), Failure> {
-    let (batch, deadline) = (skipped_schema_ids(clock::now()).freeze(), Instant::now() + LOCAL_TIMEOUT);
-    loop {
-        match admin.channel.admin.client().produce(SCHEMAS_TOPIC, 0, batch.clone(), -1, LOCAL_TIMEOUT).await {
-            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            produced => return Ok(produced.map(drop)?),
-        }
-    }
+async fn has_registry(admin: &mut MirrorAdmin) -> bool {
+    let found = admin.channel.admin.topics(Some(&[SCHEMAS_TOPIC.to_owned()])).await;
+    found.is_ok_and(|topics| topics.iter().any(|topic| topic.error_code == 0))
 }
 
 impl Plan {
     pub async fn complete(&self, admin: &mut MirrorAdmin) -> Result<Promoted, Failure> {
-        let (phase, mut promoted) = match &self.survey {
+        let (phase, promoted) = match &self.survey {
             Some(survey) if !self.options.is_forced => {
                 let phase = Phase::Frozen { attempt: random::u64().cast_signed() };
                 let checked = self.freeze_and_check(admin, phase, survey).await;
@@ -132,16 +136,8 @@ impl Plan {
         for partition in &promoted.partitions {
             topics.entry(partition.topic.clone()).or_default().push(partition.high_watermark);
         }
-        let may_lack_schemas = phase == Phase::Aborting && topics.contains_key(SCHEMAS_TOPIC);
         match admin.change(Action::Promote { topics, phase, finishes_mirror }).await {
-            Ok(()) => {
-                if may_lack_schemas && let Err(failure) = skip_schema_ids(admin).await {
-                    promoted
-                        .warnings
-                        .insert(format!("the registry may give the source's last ids to other schemas: {failure}"));
-                }
-                Ok(promoted)
-            }
+            Ok(()) => Ok(promoted),
             Err(failure) if phase == Phase::Aborting => Err(with_losses(failure, &promoted)),
             Err(failure) => Err(failure),
         }
@@ -233,7 +229,7 @@ impl Plan {
         let has_begun = self.partitions(admin).await?.iter().any(|partition| partition.phase == Phase::Aborting);
         let phase = if has_begun { Phase::Aborting } else { Phase::Frozen { attempt: random::u64().cast_signed() } };
         let mut promoted = Promoted { partitions: self.enter(admin, phase).await?, ..Promoted::default() };
-        promoted.warnings = checks::losses(&promoted.partitions, self.survey.as_ref());
+        promoted.warnings = &checks::losses(&promoted.partitions, self.survey.as_ref()) | &self.cautions;
         if has_begun {
             promoted
                 .warnings

@@ -68,7 +68,9 @@ fn describe_change(Request { mirror, action }: &Request) -> Option<String> {
         Action::Delete => "delete".to_owned(),
         Action::SetPhase { topics, phase } => format!("set {phase:?} for {}", list(topics)),
         Action::Promote { topics, .. } => format!("promote {}", list(&topics.keys().cloned().collect())),
+        Action::ReplaceRights { is_dry_run: false } => "replace the ACLs and quotas".to_owned(),
         Action::Describe
+        | Action::ReplaceRights { is_dry_run: true }
         | Action::MetadataOffset
         | Action::Connect { .. }
         | Action::Assess(_)

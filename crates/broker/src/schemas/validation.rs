@@ -23,7 +23,7 @@ pub trait Catalog: Send + Sync {
     fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>>;
 
     /// The schema that each id stands for. Fails if the registry cannot tell.
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>>;
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<vltava_mirror::Texts>, String>>;
 }
 
 /// A schema id in a record.

@@ -24,6 +24,14 @@ pub enum Command {
     Verify(verify::Arguments),
     /// Make the topics writable, once the source receives no writes and everything is copied.
     Promote(promote::Arguments),
+    /// Before a failback: delete the ACLs and quotas that the source lacks, and take its values for the others.
+    ReplaceRights {
+        #[command(flatten)]
+        mirror: Named,
+        /// Only list them.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Change the throttle, the topics, or the source's address or credentials.
     Update(settings::Update),
     /// Suspend copying.
@@ -50,6 +58,18 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Verify(arguments) => verify::run(arguments, console).await,
         Command::Promote(arguments) => promote::run(arguments, console).await,
         Command::Update(arguments) => settings::update(arguments, console).await,
+        Command::ReplaceRights { mirror, dry_run } => {
+            let mut report = super::report::Report::new(&["right", "result"]);
+            for (name, is_replaced) in mirror.admin(console).await?.replace_rights(dry_run).await? {
+                let result = match (is_replaced, dry_run) {
+                    (false, _) => "kept, because this cluster may need it",
+                    (true, true) => "to replace",
+                    (true, false) => "replaced",
+                };
+                report.push(vec![name.into(), result.into()]);
+            }
+            mirror.common.show(&report, console)
+        }
         Command::Pause(mirror) => {
             mirror.admin(console).await?.pause().await?;
             mirror.report("paused", console)

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use vltava_admin::inventory::SCHEMAS_TOPIC;
 use vltava_admin::mirrors::Failure;
+use vltava_host::task;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
 use vltava_replica::partition::Isolation;
@@ -16,7 +17,7 @@ use super::serves_registry;
 use crate::batches;
 use crate::node::Node;
 use crate::source::Source;
-use crate::source::partitions::{FetchLimits, Route, routes};
+use crate::source::partitions::{FetchLimits, Route, by_leader, routes};
 
 /// Of the last offsets of a partition, some may be markers.
 const SAMPLED_OFFSETS: i64 = 10;
@@ -25,6 +26,12 @@ const PARTITIONS_PER_FETCH: usize = 16;
 
 /// Higher ids are more likely other binary data.
 const MAX_LIKELY_ID: u32 = 1 << 20;
+
+pub const REASON: &str = "its records have schema ids, and the mirror's user needs Read on the source's _schemas";
+
+pub fn is_hidden(registry: &MetadataResponseTopic) -> bool {
+    registry.error_code == ErrorCode::TopicAuthorizationFailed.code()
+}
 
 /// Those of `topics` whose last records have schema ids, with the reason. Empty unless this cluster has a registry, and
 /// the source hides `_schemas`.
@@ -38,16 +45,11 @@ pub async fn users(
         return Ok(found);
     }
     let registry = source.metadata(Some(vec![SCHEMAS_TOPIC])).await?.remove(SCHEMAS_TOPIC);
-    if registry.is_none_or(|it| it.error_code != ErrorCode::TopicAuthorizationFailed.code()) {
+    if !registry.as_ref().is_some_and(is_hidden) {
         return Ok(found);
     }
-    let mut all: Vec<Route> = vec![];
-    for topic in topics {
-        all.extend(routes(topic).into_values().filter(|route| route.leader >= 0));
-    }
-    all.sort_by_key(|route| route.leader);
-    let by_leader: Vec<&[Route]> = all.chunk_by(|one, next| one.leader == next.leader).collect();
-    for run in by_leader {
+    let runs = by_leader(topics.iter().flat_map(|topic| routes(topic).into_values()).filter(|route| route.leader >= 0));
+    for run in runs {
         let run: Vec<&Route> = run.iter().collect();
         let (offsets, mut counts, mut wanted) = (source.offsets(&run).await?, BTreeMap::<&str, usize>::new(), vec![]);
         for (route, offsets) in run.into_iter().zip(offsets) {
@@ -61,10 +63,8 @@ pub async fn users(
             let limits =
                 FetchLimits { isolation: Isolation::ReadUncommitted, max_bytes: wanted.len() << 20, max_wait_ms: 500 };
             for ((route, ..), data) in wanted.iter().zip(source.fetch(wanted, limits).await?) {
-                if data.ok().and_then(|data| data.records).is_some_and(has_schema_id) {
-                    let reason =
-                        "its records have schema ids, and the mirror's user needs Read on the source's _schemas";
-                    found.insert(route.topic.to_string(), reason.to_owned());
+                if has_schema_id(data.ok().and_then(|data| data.records).unwrap_or_default()).await {
+                    found.insert(route.topic.to_string(), REASON.to_owned());
                 }
             }
         }
@@ -72,14 +72,19 @@ pub async fn users(
     Ok(found)
 }
 
-/// Whether the first record's key or value begins with Confluent's framing: a zero byte and an id.
-fn has_schema_id(records: Bytes) -> bool {
+/// Whether any key or value begins with Confluent's framing: a zero byte and an id.
+pub async fn has_schema_id(records: Bytes) -> bool {
     let is_framed = |data: Option<&[u8]>| match data {
         Some(&[0, a, b, c, d, ..]) => (1..MAX_LIKELY_ID).contains(&u32::from_be_bytes([a, b, c, d])),
         _ => false,
     };
-    let batches = batches::split(records).unwrap_or_default();
-    let mut data = batches.iter().filter(|it| !it.header.is_control());
-    let first = data.find_map(|it| batch::records(&it.bytes, MAX_DECOMPRESSED_BYTES).ok()?.next()?.ok());
-    first.is_some_and(|record| is_framed(record.key.as_deref()) || is_framed(record.value.as_deref()))
+    task::blocking(move || {
+        let batches = batches::split(records).unwrap_or_default();
+        let data = batches.iter().filter(|it| !it.header.is_control());
+        let mut records = data
+            .filter_map(|it| batch::records(&it.bytes, MAX_DECOMPRESSED_BYTES).ok())
+            .flat_map(|it| it.map_while(Result::ok));
+        records.any(|record| is_framed(record.key.as_deref()) || is_framed(record.value.as_deref()))
+    })
+    .await
 }

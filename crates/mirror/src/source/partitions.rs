@@ -50,6 +50,13 @@ pub struct FetchLimits {
 /// A result for each requested partition, in their order.
 pub type Each<T> = Result<Vec<Result<T, Failure>>, Failure>;
 
+/// One list for each leader.
+pub fn by_leader(routes: impl Iterator<Item = Route>) -> Vec<Vec<Route>> {
+    let mut runs = BTreeMap::<i32, Vec<Route>>::new();
+    routes.for_each(|route| runs.entry(route.leader).or_default().push(route));
+    runs.into_values().collect()
+}
+
 /// The topic's partitions by index.
 pub fn routes(topic: &MetadataResponseTopic) -> BTreeMap<i32, Route> {
     let routes = topic.partitions.iter().map(|partition| Route {

@@ -98,7 +98,7 @@ impl Catalog for RegistryCatalog {
         Box::pin(self.0.owns_topic())
     }
 
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Option<String>>, String>> {
+    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<schemas::Texts>, String>> {
         Box::pin(self.0.texts(ids))
     }
 }
