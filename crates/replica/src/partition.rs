@@ -21,6 +21,7 @@ mod context;
 mod corruption;
 mod evidence;
 mod follower;
+mod former_leaders;
 mod impaired;
 #[cfg(vltava_sim)]
 mod inspection;
@@ -125,8 +126,7 @@ struct State {
     role: Role,
     /// On a leader: the first of its consecutive leader epochs. The log has not been truncated since.
     leader_since_epoch: LeaderEpoch,
-    /// The leaders that this replica has followed lately, each with the latest end of its lease from that time.
-    former_leaders: Vec<(BrokerId, i64)>,
+    former_leaders: former_leaders::FormerLeaders,
     config: Arc<PartitionConfig>,
     /// `None` unless the topic is tiered.
     tier: Option<Tier>,
@@ -222,7 +222,7 @@ impl Partition {
             log: Some(log),
             role,
             leader_since_epoch: LeaderEpoch::NONE,
-            former_leaders: Vec::new(),
+            former_leaders: former_leaders::FormerLeaders::new(),
             config,
             tier: None,
             restored_in: None,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
+use vltava_metadata::PartitionImage;
 use vltava_replication::{
     BrokerStatus, Durability, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment,
 };
@@ -206,14 +207,22 @@ impl Partition {
         }
     }
 
+    /// Must precede the role that `assignment` gives this replica.
+    pub(crate) fn note_former_leaders(&self, assignment: &PartitionImage) {
+        let mut state = self.state.lock();
+        let lease_end_ms = self.context.now_ms().saturating_add(state.config.replication.session_timeout_ms);
+        let PartitionImage { leader_epoch, leader, replicas, .. } = assignment;
+        state.former_leaders.on_assignment(*leader_epoch, *leader, replicas, lease_end_ms);
+    }
+
     /// On a leader: whether an earlier one may still serve clients, because it has not learned of an election.
     ///
     /// That ends when it subscribes as a follower, or has neither a session nor this broker's promise. It can renew
     /// neither after the election.
     pub fn may_former_leader_serve(&self, is_live: impl Fn(BrokerId) -> bool) -> bool {
         let (state, now_ms) = (self.state.lock(), self.context.now_ms());
-        let mut leased = state.former_leaders.iter().filter(|(_, end_ms)| now_ms < *end_ms);
-        leased.any(|(id, _)| is_live(*id) && !state.streams.contains_key(id))
+        let mut leased = state.former_leaders.leased_at(now_ms);
+        leased.any(|id| is_live(id) && !state.streams.contains_key(&id))
             || matches!(&state.role, Role::Leader(leader) if leader.is_bound_by_promise())
     }
 
@@ -236,14 +245,6 @@ impl Partition {
     }
 
     pub(super) fn change_role(&self, state: &mut MutexGuard<'_, State>, role: Role) {
-        if let Role::Follower(follower) = &state.role
-            && let Some(leader) = follower.leader()
-        {
-            let now_ms = self.context.now_ms();
-            let lease_end_ms = now_ms.saturating_add(state.config.replication.session_timeout_ms);
-            state.former_leaders.retain(|(id, end_ms)| *id != leader && now_ms < *end_ms);
-            state.former_leaders.push((leader, lease_end_ms));
-        }
         state.role = role;
         self.update_successors(state);
         self.transition(Event::RoleChanged(current_epoch(state)));

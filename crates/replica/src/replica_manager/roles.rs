@@ -149,6 +149,7 @@ impl RoleAssigner {
         image: &ClusterImage,
         config: Option<&Arc<PartitionConfig>>,
     ) {
+        partition.note_former_leaders(state);
         if self.broker.is_leader_candidate(state) {
             // The controller relies on this log for lack of a better one, so it is kept even if it is stale.
             partition.set_stale(false);
