@@ -1,6 +1,7 @@
 """`vltava queues redrive` sends each dead letter back once."""
 
 import signal
+import time
 
 import pytest
 from harness.processes import Cluster, wait_for
@@ -88,6 +89,8 @@ def test_what_cannot_be_sent_is_named(address):
     said = queue.shell.run("queues redrive gone", 1).stderr
     for cause in ("0:0: it has no copy, and gone-0 no longer has offset 7", "0:1: absent-0", "0:2: its headers"):
         assert cause in said
+    assert redrive(queue, code=1) == {"failed": 3}
+    assert redrive(queue, "--skip-failed") == {"skipped": 3}
     assert redrive(queue) == {}
 
     queue.shell.run("configs set topic gone max.message.bytes=200")
@@ -97,6 +100,48 @@ def test_what_cannot_be_sent_is_named(address):
     assert "cannot skip 0:99" in warnings and "cannot skip 0:5" not in warnings
     assert redrive(queue, "--skip 0:5") == {"sent": 2, "skipped": 1}
     assert queue.take(3) == ["d", "e", "g"]
+
+
+def values(queue):
+    return [record["value"] for record in queue.records()]
+
+
+def test_only_the_queues_topics_are_read_and_written(address):
+    queue, other = Queue(address, "own").create(), Queue(address, "foreign").create()
+    other.shell.run("produce foreign secret")
+    queue.produce([letter(queue, 0, "a"), letter(queue, 1, "b", topic="foreign"), letter(queue, 2, "c"),
+                   letter(queue, 0, None, topic="foreign", **{"vltava.copied": "false"})], "dlq.own")
+    assert "0:1: own does not read foreign" in queue.shell.run("queues redrive own", 1).stderr
+    assert redrive(queue, "--to own --from 3", 1) == {"failed": 1}
+    assert (values(queue), values(other)) == (["a", "c"], ["secret"])
+    assert redrive(queue, "--allow-topic foreign") == {"sent": 2}
+    assert values(other) == ["secret", "b", "secret"]
+
+
+def test_a_compacted_topic_gets_old_values_only_on_request(address):
+    queue, other = Queue(address, "table").create(), Queue(address, "retries").create()
+    queue.shell.run("configs set topic table cleanup.policy=compact,delete")
+    queue.produce([letter(queue, offset, "old") | {"key": "k"} for offset in range(2)], "dlq.table")
+    for options, cause in [("--dry-run", "is compacted"), ("", "is compacted"), ("--to table", "is compacted"),
+                           ("--to absent", "does not exist"), ("--to dlq.table", "belongs to the redrive")]:
+        assert cause in queue.shell.run(f"queues redrive table {options}", 1).stderr
+    assert redrive(queue, "--to retries --until 1") == {"sent": 1}
+    assert (values(queue), [(it["key"], it["value"]) for it in other.records()]) == ([], [("k", "old")])
+    assert redrive(queue, "--allow-compacted") == {"sent": 1}
+
+
+def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):
+    queue, start = Queue(address, "ranges").create(), int(time.time()) - 100
+    queue.produce([letter(queue, it, str(it)) | {"timestamp": (start + it) * 1000} for it in range(12)], "dlq.ranges")
+    assert "before --from" in queue.shell.run("queues redrive ranges --from 5 --until 2", 1).stderr
+    assert redrive(queue, "--from now") == {}
+    assert redrive(queue, f"--from @{start + 8} --until @{start + 10}") == {"sent": 2}
+    assert redrive(queue, "--from 2 --until 4") == redrive(queue, "--from 3 --until 6") == {"sent": 2}
+    began = time.monotonic()
+    assert redrive(queue, "--rate 4") == {"sent": 6}
+    assert time.monotonic() - began >= 5 / 4
+    assert redrive(queue) == {}
+    assert list(map(int, values(queue))) == [8, 9, 2, 3, 4, 5, 0, 1, 6, 7, 10, 11]
 
 
 def test_interrupted_and_fenced_runs_send_each_record_once(address):

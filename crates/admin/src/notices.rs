@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// Twice the dead letters in one transaction of a redrive, so that every run makes progress.
+/// Far more than a redrive names, so that every run makes progress.
 const MAX_COLLECTED: usize = 1_000;
 
 /// Receives warnings and completed steps, one line each.

@@ -70,7 +70,20 @@ export function deleteQueue(name, { counts }) {
 }
 
 export function redrive(name, currentTopic, refresh) {
-  const request = ({ topic, skip }, dry_run) => ({ name, dry_run, dead_letter_topic: topic.trim() || null, skip: words(skip).map(readLetter) });
+  const offset = (text) => (text.trim() ? integer(text.trim(), "offset") : null);
+  const request = (values, dry_run) => ({
+    name,
+    dry_run,
+    dead_letter_topic: values.topic.trim() || null,
+    to_topic: values.to.trim() || null,
+    from_offset: offset(values.from),
+    until_offset: offset(values.until),
+    rate: values.rate ? Number(values.rate) : null,
+    skip: words(values.skip).map(readLetter),
+    skip_failed: Boolean(values.skip_failed),
+    allowed_topics: words(values.allowed),
+    allow_compacted: Boolean(values.allow_compacted),
+  });
   previewDialog({
     title: `Redrive ${name}`,
     action: "Send",
@@ -78,6 +91,14 @@ export function redrive(name, currentTopic, refresh) {
       h("p", "This sends the dead letters back to their partitions, each once. Other groups that read those topics get the records again."),
       field("Dead-letter topic", h("input", { name: "topic", placeholder: currentTopic })),
       field("Skip for good", h("input", { name: "skip", placeholder: "0:42, 0:57" }), "The partitions and offsets of dead letters."),
+      h("div.columns", [field("From offset", h("input", { name: "from" })), field("Until offset", h("input", { name: "until" }))]),
+      h("div.columns", [
+        field("To topic", h("input", { name: "to", placeholder: "Their own" })),
+        field("Records per second", h("input", { name: "rate", type: "number", min: 1, max: 2 ** 31 - 1, placeholder: "Unlimited" })),
+      ]),
+      field("Allow topics", h("input", { name: "allowed" }), "Topics that the queue no longer reads."),
+      checkbox("Allow compacted topics, where old values replace newer ones", { name: "allow_compacted" }),
+      checkbox("Skip failed dead letters", { name: "skip_failed" }),
     ],
     preview: (values, run) => run("queue/redrive", request(values, true)),
     show: (found) => [redriveTable(found, "To send"), remarks(found)],

@@ -1,29 +1,45 @@
 //! Sends a queue's dead letters back to their partitions.
 //!
 //! Each transaction has some records and the position after their dead letters, so no rerun sends one twice. The
-//! transactional id is the queue's, so a new run fences one that is still running.
+//! position lists the earlier offsets that are still unsent, so no rerun misses one. The transactional id is the queue's,
+//! so a new run fences one that is still running.
 
 mod clients;
+mod destinations;
 mod letter;
 mod positions;
 mod reader;
 mod sender;
 mod sources;
+mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use tokio::time::{Instant, sleep_until};
 use vltava_client::admin::{ConfigResourceType, Partition};
 use vltava_client::{Admin, ConsumerRecord, ProducerRecord};
 
 use super::settings::{self, DEAD_LETTER_TOPIC, ISOLATION_LEVEL};
 use crate::Notices;
+use crate::place::Place;
 pub use clients::Clients;
+use destinations::Destinations;
 use letter::{DUPLICATE_WINDOW, Duplicates, Letter};
-use positions::Positions;
-use reader::{Reader, log_ranges};
+use positions::{Positions, with_gaps};
+use reader::{Reader, log_ranges, offsets_at};
 use sender::Sender;
 use sources::Sources;
+use unsent::Unsent;
+
+/// A run names no more of the dead letters that it cannot send.
+const MAX_NAMED_FAILURES: u64 = 100;
+
+/// How many transactions share the records of one second, if there is a rate.
+const TRANSACTIONS_PER_SECOND: u32 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub struct Request {
@@ -33,6 +49,18 @@ pub struct Request {
     pub dead_letter_topic: Option<String>,
     /// The partitions and offsets of dead letters to pass over for good.
     pub skip: Vec<(i32, i64)>,
+    /// Passes over the dead letters that cannot be sent, for good.
+    pub skips_failed: bool,
+    /// The topic for all records, instead of their own.
+    pub to: Option<String>,
+    /// The range in each partition of the dead-letter topic. The end is exclusive.
+    pub from: Option<Place>,
+    pub until: Option<Place>,
+    /// The most records to send in a second.
+    pub rate: Option<NonZeroU32>,
+    /// Topics that dead letters may name although the queue does not read them.
+    pub allowed_topics: Vec<String>,
+    pub allows_compacted: bool,
 }
 
 /// A run that fails may have sent some dead letters.
@@ -49,6 +77,11 @@ struct Redrive<'a> {
     /// `None` in a dry run.
     sender: Option<Sender>,
     sources: Sources,
+    destinations: Destinations<'a>,
+    /// The rate allows no transaction before this.
+    next_send: Instant,
+    /// The dead letters that could not be sent, with those that were skipped for it.
+    failures: u64,
     /// Those of the request that have matched no dead letter so far.
     unused_skips: BTreeSet<(i32, i64)>,
     counts: BTreeMap<Option<Partition>, Counts>,
@@ -66,7 +99,7 @@ enum Verdict {
     Send(ProducerRecord),
     Duplicate,
     Skip,
-    Fail(String),
+    Fail,
 }
 
 /// Ends early, with an error, once `stop` completes. The next run continues after the last commit.
@@ -83,6 +116,9 @@ pub async fn run(
         admin,
         sender: None,
         sources: Sources::default(),
+        destinations: Destinations::new(request),
+        next_send: Instant::now(),
+        failures: 0,
         unused_skips: request.skip.iter().copied().collect(),
         counts: BTreeMap::new(),
     };
@@ -109,6 +145,7 @@ impl Redrive<'_> {
                  prevents that"
         ))?;
         }
+        self.destinations.check_request(&mut self.admin, topic, notices).await?;
         self.send_all(topic, notices).await?;
         for (partition, offset) in &self.unused_skips {
             notices.notice(format!(
@@ -118,15 +155,18 @@ impl Redrive<'_> {
         let failed: u64 = self.counts.values().map(|counts| counts.failed).sum();
         ensure!(
             failed == 0,
-            "dead letters that cannot be sent: {failed}; they stay in {topic}, and a redrive passes them"
+            "dead letters that cannot be sent: {failed}; each redrive tries them again, until one has --skip-failed"
         );
         Ok(())
     }
 
     async fn send_all(&mut self, topic: &str, notices: &mut dyn Notices) -> anyhow::Result<()> {
-        let Request { queue, dry_run, .. } = self.request;
+        let Request { queue, dry_run, from, until, .. } = self.request;
         // A record that fails again during this run gets a dead letter beyond these ends.
         let (topic_id, ranges) = log_ranges(&mut self.admin, topic).await?;
+        let starts = offsets_at(&mut self.admin, topic, &ranges, from.unwrap_or(Place::Offset(0))).await?;
+        let ends = offsets_at(&mut self.admin, topic, &ranges, until.unwrap_or(Place::LATEST)).await?;
+        ensure!(starts.iter().all(|(index, start)| *start <= ends[index]), "--until is before --from");
         let mut positions = Positions::new(queue, topic, topic_id);
         if !dry_run {
             self.sender = Some(Sender::open(self.clients, queue).await?);
@@ -138,81 +178,162 @@ impl Redrive<'_> {
                 position <= log.end,
                 "{topic}-{index} ends before offset {position}, which another redrive reached"
             );
-            if position == log.end {
+            let mut unsent = Unsent::new(position, positions.gaps(index))?;
+            if unsent.next(0) < log.start {
+                let (first, last) = (unsent.next(0), log.start - 1);
+                notices.notice(format!("warning: offsets {first} to {last} of {topic}-{index} were deleted"))?;
+                unsent.remove(0..log.start);
+            }
+            let wanted = unsent.next(starts[&index])..ends[&index];
+            if wanted.is_empty() {
                 continue;
             }
-            if position < log.start {
-                let last = log.start - 1;
-                notices.notice(format!("warning: offsets {position} to {last} of {topic}-{index} were deleted"))?;
-            }
-            let offsets = log.start.max(position - DUPLICATE_WINDOW)..log.end;
-            let (mut reader, mut duplicates) =
-                (Reader::new(self.clients, topic, index, offsets)?, Duplicates::default());
+            // A position names the dead letter before it, also while an earlier gap is filled.
+            let before_position = match wanted.start < position {
+                true => Reader::new(self.clients, topic, index, position - 1..position)?.next().await?,
+                false => None,
+            };
+            let before_position = before_position.and_then(|(mut records, _)| records.pop());
+            let offsets = log.start.max(wanted.start - DUPLICATE_WINDOW)..wanted.end;
+            let (mut reader, mut duplicates, mut start) =
+                (Reader::new(self.clients, topic, index, offsets)?, Duplicates::default(), wanted.start);
             while let Some((records, next)) = reader.next().await? {
-                let verdicts = self.judge(&records, position, &mut duplicates).await?;
-                if position < next {
-                    self.send(verdicts, positions.record(index, next, records.last()), notices).await?;
+                for (records, end) in self.transactions(&records, next) {
+                    let is_wanted = |offset| wanted.contains(&offset) && unsent.contains(offset);
+                    let verdicts = self.judge(records, &is_wanted, &mut duplicates, notices).await?;
+                    let before = unsent.clone();
+                    remove_done(&mut unsent, start..end, &verdicts);
+                    start = start.max(end);
+                    if unsent != before {
+                        let last = if end < position { before_position.as_ref() } else { records.last() };
+                        let position = positions.record(index, unsent.position, last);
+                        self.commit(&verdicts, with_gaps(position, unsent.encode_gaps()?)).await?;
+                    }
+                    self.count(verdicts);
                 }
             }
         }
         Ok(())
     }
 
-    /// Decides on the queue's dead letters from `position` on. The earlier ones only reveal duplicates.
+    /// Splits a read that ends at `next`, as the rate requires. Each part has the offset after it.
+    fn transactions<'r>(&self, records: &'r [ConsumerRecord], next: i64) -> Vec<(&'r [ConsumerRecord], i64)> {
+        let size = self.request.rate.map_or(usize::MAX, |rate| rate.get().div_ceil(TRANSACTIONS_PER_SECOND) as usize);
+        let (mut parts, mut rest) = (Vec::new(), records);
+        while rest.len() > size {
+            parts.push((&rest[..size], rest[size].offset.0));
+            rest = &rest[size..];
+        }
+        parts.push((rest, next));
+        parts
+    }
+
+    /// Decides on the queue's wanted dead letters. The others only reveal duplicates.
     async fn judge<'r>(
         &mut self,
         records: &'r [ConsumerRecord],
-        position: i64,
+        is_wanted: &(impl Fn(i64) -> bool + Sync),
         duplicates: &mut Duplicates,
+        notices: &mut dyn Notices,
     ) -> anyhow::Result<Vec<(Letter<'r>, Verdict)>> {
         let mut verdicts = Vec::new();
         for record in records {
             let Some(letter) = Letter::of_group(record, &self.request.queue) else { continue };
             let (is_duplicate, offset) = (duplicates.check(&letter), letter.record.offset.0);
-            let verdict = if offset < position {
+            let verdict = if !is_wanted(offset) {
                 continue;
             } else if is_duplicate {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
             } else {
-                let restored = self.sources.restore(&mut self.admin, &letter).await;
-                let context = || format!("stopped at dead letter {}:{offset}", letter.record.partition);
-                restored.with_context(context)?.map_or_else(Verdict::Fail, Verdict::Send)
+                let restored = self.restore(&letter, notices).await;
+                match restored.with_context(|| format!("stopped at dead letter {}", letter.name()))? {
+                    Ok(record) => Verdict::Send(record),
+                    Err(cause) => self.fail(&letter, &cause, notices)?,
+                }
             };
             verdicts.push((letter, verdict));
         }
         Ok(verdicts)
     }
 
-    /// Failures are named before the commit, after which no run sees them again.
-    async fn send(
+    /// The inner error says why the record cannot be sent.
+    async fn restore(
         &mut self,
-        verdicts: Vec<(Letter<'_>, Verdict)>,
-        position: ProducerRecord,
+        letter: &Letter<'_>,
         notices: &mut dyn Notices,
-    ) -> anyhow::Result<()> {
-        let mut records = Vec::new();
-        for (letter, verdict) in &verdicts {
-            let name = format!("{}:{}", letter.record.partition, letter.record.offset);
-            match verdict {
-                Verdict::Send(record) => records.push((name, record.clone())),
-                Verdict::Fail(cause) => notices.notice(format!("cannot send dead letter {name}: {cause}"))?,
-                Verdict::Duplicate | Verdict::Skip => {}
+    ) -> anyhow::Result<Result<ProducerRecord, String>> {
+        let Self { admin, sources, destinations, request, .. } = self;
+        let Some((partition @ (topic, _), offset)) = &letter.source else {
+            return Ok(Err("its headers do not name a record".to_owned()));
+        };
+        admin.restart_time_limit();
+        let other_topic = request.to.as_ref().filter(|to| *to != topic);
+        // A copy that goes to another topic does not touch its own.
+        if other_topic.is_none() || !letter.is_copy {
+            let mut refusal = sources.refuse_missing(admin, partition).await?;
+            if refusal.is_none() {
+                refusal = destinations.refuse_source(admin, topic).await?;
+            }
+            if refusal.is_none() && other_topic.is_none() {
+                refusal = destinations.refuse_write(admin, topic, notices).await?;
+            }
+            if let Some(cause) = refusal {
+                return Ok(Err(cause));
             }
         }
-        if let Some(sender) = &mut self.sender {
-            sender.commit(&records, position).await?;
+        let restored = sources.restore(admin, letter, partition, *offset).await?;
+        Ok(restored.map(|record| match other_topic {
+            Some(to) => ProducerRecord { topic: to.clone(), partition: None, ..record },
+            None => record,
+        }))
+    }
+
+    fn fail(&mut self, letter: &Letter<'_>, cause: &str, notices: &mut dyn Notices) -> anyhow::Result<Verdict> {
+        self.failures += 1;
+        if self.failures <= MAX_NAMED_FAILURES {
+            notices.notice(format!("cannot send dead letter {}: {cause}", letter.name()))?;
+        } else if self.failures == MAX_NAMED_FAILURES + 1 {
+            notices.notice("further dead letters that cannot be sent are only counted".to_owned())?;
         }
+        Ok(if self.request.skips_failed { Verdict::Skip } else { Verdict::Fail })
+    }
+
+    /// Waits for the rate before the transaction, which would hold back the readers of its partitions.
+    async fn commit(&mut self, verdicts: &[(Letter<'_>, Verdict)], position: ProducerRecord) -> anyhow::Result<()> {
+        let Some(sender) = &mut self.sender else { return Ok(()) };
+        let mut records = Vec::new();
+        for (letter, verdict) in verdicts {
+            if let Verdict::Send(record) = verdict {
+                records.push((letter.name(), record.clone()));
+            }
+        }
+        if let Some(rate) = self.request.rate {
+            sleep_until(self.next_send).await;
+            self.next_send = Instant::now() + Duration::from_secs(records.len() as u64) / rate.get();
+        }
+        sender.commit(&records, position).await
+    }
+
+    fn count(&mut self, verdicts: Vec<(Letter<'_>, Verdict)>) {
         for (letter, verdict) in verdicts {
             let counts = self.counts.entry(letter.source.map(|(partition, _)| partition)).or_default();
             match verdict {
                 Verdict::Send(_) => counts.sent += 1,
                 Verdict::Duplicate => counts.duplicates += 1,
                 Verdict::Skip => counts.skipped += 1,
-                Verdict::Fail(_) => counts.failed += 1,
+                Verdict::Fail => counts.failed += 1,
             }
         }
-        Ok(())
     }
+}
+
+/// All `offsets` are done, except for the dead letters that have failed.
+fn remove_done(unsent: &mut Unsent, mut offsets: Range<i64>, verdicts: &[(Letter<'_>, Verdict)]) {
+    for (letter, _) in verdicts.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Fail)) {
+        unsent.remove(offsets.start..letter.record.offset.0);
+        offsets.start = letter.record.offset.0 + 1;
+    }
+    unsent.remove(offsets);
 }

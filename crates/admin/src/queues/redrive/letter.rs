@@ -36,6 +36,11 @@ impl<'a> Letter<'a> {
         let (topic_id, is_copy) = (text(header::TOPIC_ID), text(header::COPIED) == Some("true"));
         (text(header::GROUP)? == group).then(|| Self { record, source: source(), topic_id, own_headers, is_copy })
     }
+
+    /// Its partition and offset, as `--skip` takes them.
+    pub fn name(&self) -> String {
+        format!("{}:{}", self.record.partition, self.record.offset)
+    }
 }
 
 /// The recent dead letters of one partition, each as its source offset and a hash.

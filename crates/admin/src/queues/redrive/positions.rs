@@ -22,6 +22,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The header of a position with `OFFSET:TIMESTAMP` of the last dead letter before it.
 const LAST_LETTER: &str = "last-letter";
 
+/// The header of a position with the earlier offsets that are still unsent. See [`super::unsent`].
+const UNSENT: &str = "unsent";
+
 pub struct Positions {
     topic: String,
     /// A key has the dead-letter topic's id, the queue and the partition. A recreated topic is thus read from its start.
@@ -30,6 +33,8 @@ pub struct Positions {
     offsets: BTreeMap<i32, i64>,
     /// The last positions under other topic ids.
     others: BTreeMap<i32, (i64, LastLetter)>,
+    /// By partition, and by whether the position is under this topic id.
+    gaps: BTreeMap<(i32, bool), String>,
 }
 
 /// Tells a copy of the dead-letter topic from a recreated one.
@@ -40,8 +45,8 @@ struct LastLetter {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, (offsets, others)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
-        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others }
+        let (topic, (offsets, others, gaps)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
+        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others, gaps }
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
@@ -67,6 +72,9 @@ impl Positions {
                 };
                 let offset = record.value.as_deref().map_or(Some(0), number).filter(|offset| *offset >= 0);
                 let malformed = || format!("offset {} of {} is not a position", record.offset, self.topic);
+                let gaps = record.headers.iter().find(|header| header.key == UNSENT).and_then(|it| it.value.as_deref());
+                let gaps = String::from_utf8_lossy(gaps.unwrap_or_default()).into_owned();
+                self.gaps.insert((partition, topic_id == self.topic_id), gaps);
                 if topic_id == self.topic_id {
                     self.offsets.insert(partition, offset.with_context(malformed)?);
                 } else {
@@ -103,6 +111,11 @@ impl Positions {
         ProducerRecord { topic: self.topic.clone(), partition: Some(0), timestamp: None, key, value, headers }
     }
 
+    /// The unsent offsets of the stored position that [`Self::get`] goes by.
+    pub fn gaps(&self, partition: i32) -> &str {
+        self.gaps.get(&(partition, self.offsets.contains_key(&partition))).map_or("", String::as_str)
+    }
+
     /// The topic id and the partition in a key of this queue.
     fn parse<'a>(&self, key: &'a [u8]) -> Option<(&'a str, i32)> {
         let (topic_id, rest) = std::str::from_utf8(key).ok()?.split_once(':')?;
@@ -121,6 +134,11 @@ impl LastLetter {
         };
         named().unwrap_or(Self { offset: offset - 1, timestamps: TimestampMs(0)..=position.timestamp })
     }
+}
+
+pub fn with_gaps(mut position: ProducerRecord, gaps: String) -> ProducerRecord {
+    position.headers.extend((!gaps.is_empty()).then(|| RecordHeader { key: UNSENT.into(), value: Some(gaps.into()) }));
+    position
 }
 
 fn number<N: std::str::FromStr>(bytes: &[u8]) -> Option<N> {

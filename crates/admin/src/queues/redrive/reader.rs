@@ -14,6 +14,7 @@ use vltava_types::TopicId;
 use super::clients::Clients;
 use crate::failures::{Failures, cannot};
 use crate::lookup;
+use crate::place::Place;
 use crate::progress::Offsets;
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
@@ -69,4 +70,28 @@ pub async fn log_ranges(admin: &mut Admin, topic: &str) -> anyhow::Result<(Topic
     let starts = lookup::all(admin.list_offsets(&at(EARLIEST)).await.map_err(what())?)?;
     let ends = lookup::all(admin.list_offsets(&at(LATEST)).await.map_err(what())?)?;
     Ok((id, starts.into_iter().map(|(partition, start)| (partition.1, start..ends[&partition])).collect()))
+}
+
+/// The offset of `place` in each partition, within its range of [`log_ranges`].
+pub async fn offsets_at(
+    admin: &mut Admin,
+    topic: &str,
+    ranges: &BTreeMap<i32, Range<i64>>,
+    place: Place,
+) -> anyhow::Result<BTreeMap<i32, i64>> {
+    let everywhere = |value| Offsets::from_iter(ranges.keys().map(|index| ((topic.to_owned(), *index), value)));
+    let found = match place {
+        Place::Offset(offset) => everywhere(offset),
+        Place::LATEST => everywhere(i64::MAX),
+        Place::Time(time) => {
+            let listed = admin.list_offsets(&everywhere(time)).await;
+            lookup::all(listed.map_err(cannot(format!("look up the offsets of {topic}")))?)?
+        }
+    };
+    let within = |((_, index), offset): ((String, i32), i64)| {
+        let log: &Range<i64> = &ranges[&index];
+        // No record is that recent.
+        (index, if offset < 0 { log.end } else { offset.max(log.start).min(log.end) })
+    };
+    Ok(found.into_iter().map(within).collect())
 }

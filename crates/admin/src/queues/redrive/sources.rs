@@ -24,27 +24,35 @@ pub struct Sources {
 }
 
 impl Sources {
+    /// Says so if the partition does not exist.
+    pub async fn refuse_missing(
+        &mut self,
+        admin: &mut Admin,
+        (topic, index): &Partition,
+    ) -> anyhow::Result<Option<String>> {
+        if !self.topics.contains_key(topic) {
+            self.topics.insert(topic.clone(), find_topic(admin, topic).await?);
+        }
+        let exists =
+            self.topics[topic].is_some_and(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < count));
+        Ok((!exists).then(|| format!("{}-{index} does not exist", topic.escape_debug())))
+    }
+
     /// The inner error says why the record can never be sent. It gets a new timestamp, or retention might delete it at once.
+    /// Unless the dead letter is a copy, its partition must have passed [`Self::refuse_missing`].
     pub async fn restore(
         &mut self,
         admin: &mut Admin,
         letter: &Letter<'_>,
+        partition: &Partition,
+        offset: Offset,
     ) -> anyhow::Result<Result<ProducerRecord, String>> {
-        let Some((partition @ (topic, index), offset)) = &letter.source else {
-            return Ok(Err("its headers do not name a record".to_owned()));
-        };
-        admin.restart_time_limit();
-        if !self.topics.contains_key(topic) {
-            self.topics.insert(topic.clone(), find_topic(admin, topic).await?);
-        }
-        let found = self.topics[topic].filter(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < *count));
-        let Some((topic_id, _)) = found else {
-            return Ok(Err(format!("{}-{index} does not exist", topic.escape_debug())));
-        };
-        if !letter.is_copy && letter.topic_id.is_some_and(|id| id != topic_id.0.to_string()) {
+        let (topic, index) = partition;
+        let is_recreated = |id: &str| self.topics[topic].is_some_and(|(current, _)| current.0.to_string() != id);
+        if !letter.is_copy && letter.topic_id.is_some_and(is_recreated) {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
-        let source = if letter.is_copy { None } else { self.read(admin, partition, *offset).await? };
+        let source = if letter.is_copy { None } else { self.read(admin, partition, offset).await? };
         let (key, value, headers) = match (source, letter.record) {
             (Some(record), _) => (&record.key, &record.value, &record.headers[..]),
             (None, copy) if letter.is_copy || copy.key.is_some() || copy.value.is_some() => {

@@ -1,5 +1,7 @@
 //! `vltava queues redrive`.
 
+use std::num::NonZeroU32;
+
 use clap::Args;
 use serde_json::json;
 use vltava_admin::queues::redrive::{self, Clients, Redriven, Request};
@@ -10,6 +12,7 @@ use crate::commands::Outcome;
 use crate::commands::report::Report;
 use crate::console::Console;
 use crate::failures::some_of;
+use crate::place::{Place, place};
 use crate::signals::Signals;
 
 #[derive(Debug, Args)]
@@ -25,13 +28,49 @@ pub struct Arguments {
     /// Pass over this dead letter for good. May be repeated.
     #[arg(long, value_name = "PARTITION:OFFSET", value_parser = position)]
     skip: Vec<(i32, i64)>,
+    /// Pass over the dead letters that cannot be sent, for good.
+    #[arg(long)]
+    skip_failed: bool,
+    /// Send the records to this topic instead of their own.
+    #[arg(long, value_name = "TOPIC")]
+    to: Option<String>,
+    /// Begin at this offset of the dead-letter topic, or at a time (2025-01-31T09:30:00Z; UTC without a zone) or an age (15m).
+    #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
+    from: Option<Place>,
+    /// Stop before this offset, or before the first dead letter of this time or age.
+    #[arg(long, value_name = "PLACE", value_parser = place, allow_hyphen_values = true)]
+    until: Option<Place>,
+    /// Send at most this many records in a second.
+    #[arg(long, value_name = "N")]
+    rate: Option<NonZeroU32>,
+    /// Accept dead letters that name this topic, although the queue does not read it. May be repeated.
+    #[arg(long = "allow-topic", value_name = "TOPIC")]
+    allowed_topics: Vec<String>,
+    /// Send to compacted topics too, where old values replace newer ones and deleted keys return.
+    #[arg(long)]
+    allow_compacted: bool,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
-    let Arguments { queue: Queue { common, name }, dry_run, dead_letter_topic, skip } = arguments;
+    let Arguments { queue: Queue { common, name }, dry_run, dead_letter_topic, skip, to, from, until, rate, .. } =
+        arguments;
+    let Arguments { skip_failed: skips_failed, allowed_topics, allow_compacted: allows_compacted, .. } = arguments;
     let (admin, mut settings) = (common.admin(console).await?, common.client_settings(&[])?);
     let clients = Clients { security: Security::from_settings(&mut settings)?, settings, limit: common.limit() };
-    let (request, mut signals) = (Request { queue: name, dry_run, dead_letter_topic, skip }, Signals::new()?);
+    let request = Request {
+        queue: name,
+        dry_run,
+        dead_letter_topic,
+        skip,
+        skips_failed,
+        to,
+        from,
+        until,
+        rate,
+        allowed_topics,
+        allows_compacted,
+    };
+    let mut signals = Signals::new()?;
     let Redriven { counts, outcome } = redrive::run(admin, &clients, &request, signals.next(), console).await;
     if outcome.is_err() && counts.is_empty() {
         return outcome;
@@ -46,7 +85,9 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
     }
     common.show(&report, console)?;
     topics.dedup();
-    if !topics.is_empty() {
+    if let Some(to) = request.to.as_ref().filter(|_| !topics.is_empty()) {
+        console.complain(format_args!("all groups that read {to} get these records"))?;
+    } else if !topics.is_empty() {
         console.complain(format_args!("other groups that read {} get these records again", some_of(topics)))?;
     }
     if dry_run {

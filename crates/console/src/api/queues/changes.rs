@@ -1,5 +1,6 @@
 //! Creating, configuring, deleting and redriving queues. They are reset as other groups are.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use axum::Json;
@@ -39,6 +40,16 @@ pub struct Redrive {
     dead_letter_topic: Option<String>,
     #[serde(default)]
     skip: Vec<(i32, Long)>,
+    #[serde(default)]
+    skip_failed: bool,
+    to_topic: Option<String>,
+    from_offset: Option<Long>,
+    until_offset: Option<Long>,
+    rate: Option<NonZeroU32>,
+    #[serde(default)]
+    allowed_topics: Vec<String>,
+    #[serde(default)]
+    allow_compacted: bool,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -91,9 +102,21 @@ pub async fn delete(User { cluster, .. }: User, Json(Named { name }): Json<Named
 
 /// A run that fails has a result too, because it may have sent some dead letters.
 pub async fn redrive(user: User, State(shared): State<Arc<Shared>>, Json(wanted): Json<Redrive>) -> Reply {
-    let Redrive { name, dry_run, dead_letter_topic, skip } = wanted;
-    let skip = skip.into_iter().map(|(partition, Long(offset))| (partition, offset)).collect();
-    let request = Request { queue: name.clone(), dry_run, dead_letter_topic, skip };
+    let Redrive { name, dry_run, .. } = wanted;
+    let place = |Long(offset): Long| Place::Offset(offset.max(0));
+    let request = Request {
+        queue: name.clone(),
+        dry_run,
+        dead_letter_topic: wanted.dead_letter_topic,
+        skip: wanted.skip.into_iter().map(|(partition, Long(offset))| (partition, offset)).collect(),
+        skips_failed: wanted.skip_failed,
+        to: wanted.to_topic,
+        from: wanted.from_offset.map(place),
+        until: wanted.until_offset.map(place),
+        rate: wanted.rate,
+        allowed_topics: wanted.allowed_topics,
+        allows_compacted: wanted.allow_compacted,
+    };
     let (mut admin, clients) = (user.cluster.admin().await?, user.cluster.clients());
     // A user without rights on the queue gets no job.
     queues::settings(&mut admin, &name).await?;
