@@ -44,6 +44,11 @@ def test_a_queue_from_creation_to_deletion(cluster):
     queue.expect(lag=0, members=0, oldest_seconds=None)
     shell.run("queues delete life")
     shell.run("queues describe life", 1)
+    warning = shell.run("queues create life --topic life --lock 20s").stderr
+    assert "share.delivery.count.limit=3" in warning and "lock.duration" not in warning
+    shell.run(warning.split("`")[1].removeprefix("vltava "))
+    shell.run("queues delete life")
+    assert "inherits" not in shell.run("queues create life --topic life --lock 20s").stderr
 
 
 def test_wrong_commands_name_their_cause_and_create_nothing(cluster):

@@ -1,9 +1,11 @@
 """A share group, schemas, a mirror and a tiered topic continue from the data of release 0.1.2 (b2f62a8)."""
 
+import subprocess
+
 import pytest
 from confluent_kafka import AcknowledgeType, KafkaError, Producer
 
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 from harness.startup import command, rows
 from schemas.rest import framed, record
 from upgrade import archives, services
@@ -52,6 +54,37 @@ def test_a_share_group_delivers_only_its_unfinished_records(upgraded):
     assert upgraded.values("dlq.workers") == [b"rejected", b"released"]
     [redriven] = rows(upgraded.broker, "queues", "redrive", "workers", "--dry-run")
     assert (redriven["topic"], redriven["sent"]) == ("jobs", 2)
+
+
+def test_a_queue_that_its_backoff_has_stopped_is_reported_and_continues_after_finalizing(tmp_path):
+    installation = unpack(tmp_path)
+    try:
+        installation.start()
+        broker, producer = installation.broker, Producer(installation.client | {"batch.num.messages": 100})
+        command(broker, *"queues configure workers --backoff 1h -c share.partition.max.record.locks=100".split())
+        for _ in range(300):
+            producer.produce("jobs", b"fails")
+        assert producer.flush(30) == 0
+
+        def doctor():
+            line = [binary(), "doctor", "-b", broker.address, "-o", "json"]
+            return subprocess.run(line, capture_output=True, text=True, timeout=90, check=False).stdout
+
+        with installation.queue_member() as member:
+            def release_all():
+                for job in member.poll(0.2):
+                    member.acknowledge(job, AcknowledgeType.RELEASE)
+                member.commit_sync()
+
+            wait_for("the finding", lambda: release_all() or "queue workers takes no new records of jobs-0" in doctor())
+            command(broker, "features", "upgrade")
+            wait_for("the other jobs", lambda: release_all() or rows(broker, "queues", "list")[0]["delayed"] == 303)
+        assert "takes no new records" not in doctor()
+        installation.cluster.destroy()
+        installation.cluster.start().wait_in_sync("jobs")
+        installation.wait_queue(delayed=303, waiting=0)
+    finally:
+        installation.destroy()
 
 
 def test_schemas_keep_their_ids_and_rules(upgraded):

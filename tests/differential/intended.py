@@ -125,6 +125,10 @@ REQUESTS: list[Intended] = [
         reason="Kafka's metadata.version covers the records of ACLs, SCRAM credentials and quotas.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[share\.state\.version\]", kafka="absent",
+        reason="Kafka stores the state of share partitions in another format.",
+    ),
+    Intended(
         subject="ApiVersions", path=r"\w+Features\[storage\.version\]", kafka="absent",
         reason="Kafka has no journal in its log directories.",
     ),

@@ -54,6 +54,19 @@ def test_a_delayed_record_holds_back_no_other_and_stays_delayed_after_a_restart(
     group.await_details(delayed=1, in_flight=1)
 
 
+def test_delayed_records_use_no_locks_and_a_lower_backoff_ends_their_wait(group):
+    group.configure({BACKOFF: "600000", "share.partition.max.record.locks": "100"})
+    group.produce(*[b"a"] * 301)
+    member = group.member()
+    for _ in range(3):
+        member.process(*[RELEASE, ACCEPT] * 50)
+    member.process(ACCEPT)
+    group.await_details(delayed=150)
+    group.configure({BACKOFF: "0"})
+    assert member.take() == dict.fromkeys(range(0, 200, 2), 2)
+    assert member.finds_nothing()
+
+
 def test_waiting_members_take_turns(group):
     """Each record finds all members waiting. The bound leaves room for threads that are scheduled late."""
     members, finished = [group.member() for _ in range(3)], []

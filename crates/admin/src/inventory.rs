@@ -191,7 +191,7 @@ impl Kind {
     #[must_use]
     pub const fn of_share_group(record: &ShareGroupRecord) -> Self {
         match record {
-            ShareGroupRecord::Partition(..) => Self::Queues,
+            ShareGroupRecord::Partition(..) | ShareGroupRecord::Page(..) => Self::Queues,
             ShareGroupRecord::Group(_) | ShareGroupRecord::Member(..) | ShareGroupRecord::Assignment(..) => {
                 Self::Members
             }

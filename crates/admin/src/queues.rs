@@ -10,7 +10,7 @@ use vltava_client::admin::ShareOffsets;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
-use crate::failures::cannot;
+use crate::failures::{cannot, some_of};
 use crate::place::Place;
 use crate::probe::Probe;
 use crate::progress::OffsetKind;
@@ -23,6 +23,22 @@ pub async fn offsets(admin: &mut Admin, name: &str) -> anyhow::Result<ShareOffse
     let what = || cannot(format!("describe {name}"));
     admin.describe_share_group(name).await.map_err(what())?;
     admin.share_offsets(name).await.map_err(what())
+}
+
+/// Each reason why records in their back-off keep new ones from being delivered, with the partitions that it stops.
+#[must_use]
+pub fn stopped(offsets: &ShareOffsets) -> Vec<String> {
+    let mut partitions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for ((topic, index), partition) in &offsets.partitions {
+        let details = partition.details.as_ref().filter(|it| it.pending_dead_letters == 0 && it.delayed > 0);
+        if let Some(problem) = details.and_then(|details| details.problem.as_deref()) {
+            partitions.entry(problem).or_default().push(format!("{topic}-{index}"));
+        }
+    }
+    partitions
+        .into_iter()
+        .map(|(problem, names)| format!("takes no new records of {}: {problem}", some_of(names)))
+        .collect()
 }
 
 /// The last step creates the group, so an attempt that has failed can be repeated.
@@ -45,7 +61,9 @@ pub async fn create(
     }
     let partitions = lookup::partitions(admin, topics).await?;
     let plan = reset::plan_partitions(admin, name, partitions, Target::Place(from), &BTreeMap::new(), notices).await?;
-    settings.for_new_queue(name, from).apply(admin, name, topics, notices).await?;
+    let settings = settings.for_new_queue(name, from);
+    settings.warn_of_inherited(admin, name, notices).await?;
+    settings.apply(admin, name, topics, notices).await?;
     reset::apply(admin, name, OffsetKind::Share, &reset::new_offsets(&plan)).await
 }
 

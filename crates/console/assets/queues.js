@@ -56,11 +56,11 @@ export function queuePage(view) {
     return settingsCard(configs);
   };
   const content = live(view, 1500, async () => {
-    const { counts, problems, partitions, members, jobs } = await get("queue", { name }, view.signal);
+    const { counts, problems, stopped, partitions, members, jobs } = await get("queue", { name }, view.signal);
     if (!settings.hasChildNodes()) settings.append(live(view, 5000, loadSettings));
     actions.update({ counts, members, topics: [...new Set(partitions.map((row) => row.topic))] });
     return [
-      notices({ name, counts, problems }),
+      notices({ name, counts, problems, stopped }),
       h("div.tiles",
         tile("Waiting", count(counts?.waiting), "available to members"),
         tile("In flight", count(counts?.in_flight), `with ${plural(members.length, "member")}`),
@@ -94,10 +94,11 @@ function settingsCard(configs) {
   }));
 }
 
-function notices({ name, counts, problems }) {
+function notices({ name, counts, problems, stopped = [] }) {
   const loss = (number, cause) => Number(number) > 0 && notice(`queue ${name} lost ${plural(number, "record")} ${cause}`);
   return [
     ...problems.map((problem) => notice(`dead letters of ${name} are blocked: ${problem}`, "bad")),
+    ...stopped.map((problem) => notice(`queue ${name} ${problem}`, "bad")),
     loss(counts?.discarded, "that failed while it had no dead-letter topic"),
     loss(counts?.deleted, "to retention or a purge"),
   ];

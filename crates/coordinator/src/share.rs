@@ -6,21 +6,33 @@
 mod acknowledge;
 mod acquire;
 mod dead_letters;
+mod pages;
 mod partition;
 mod runs;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod unfinished;
+mod update;
 
 pub use acknowledge::{AcknowledgeError, Acknowledgements};
 pub use acquire::{Acquired, Acquisition, Demand, LogBatch};
 pub use dead_letters::{Cause, DeadLetter, DeadLetterBatch, Source};
+pub use pages::Page;
+pub(crate) use pages::{PagedState, Pages};
 pub use partition::SharePartition;
 pub use snapshot::{Snapshot, Summary};
+pub(crate) use update::Update;
 
-/// The most unfinished records of a share partition, even after a fetch was rounded up to the end of a batch. It keeps a
-/// snapshot below 512 KiB.
-const MAX_UNFINISHED_RECORDS: i64 = 20_000;
+/// The most locks of a share partition, even after a fetch was rounded up to the end of a batch. A snapshot of this many
+/// records is below 512 KiB, and so fits one record of the coordinator's log.
+const MAX_LOCKS: i64 = 20_000;
+
+/// The most unfinished records of a share partition whose changes are stored.
+const MAX_UNFINISHED_RECORDS: i64 = 250_000;
+
+/// No [`Snapshot`] has a longer encoding, if its offsets lie within 2^35 of each other.
+pub const MAX_SNAPSHOT_BYTES: usize = 16 * MAX_UNFINISHED_RECORDS as usize;
 
 /// The effective configs of one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +52,8 @@ pub struct ShareConfig {
     pub max_backoff_ms: i32,
     pub dead_letter_topic: Option<String>,
     pub copies_dead_letters: bool,
+    /// The cluster has `share.state.version` 1.
+    pub stores_changes: bool,
 }
 
 impl Default for ShareConfig {
@@ -58,11 +72,17 @@ impl Default for ShareConfig {
             max_backoff_ms: 900_000,
             dead_letter_topic: None,
             copies_dead_letters: false,
+            stores_changes: false,
         }
     }
 }
 
 impl ShareConfig {
+    /// With this many unfinished records, a partition delivers no new ones.
+    const fn max_unfinished(&self) -> i64 {
+        if self.stores_changes { MAX_UNFINISHED_RECORDS } else { self.max_record_locks }
+    }
+
     /// How long a record waits after its failed delivery of this number.
     fn backoff_after(&self, delivery_count: i16) -> u64 {
         let doubled = u64::from(self.backoff_ms.unsigned_abs()) << (delivery_count.clamp(1, 32) - 1);

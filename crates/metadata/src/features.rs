@@ -46,6 +46,10 @@ pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level:
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };
 
+/// Level 1 stores the changes of a share partition in place of its whole state. It is apart from `share.version`, whose
+/// levels are Kafka's.
+pub const SHARE_STATE_VERSION: Feature = Feature { name: "share.state.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables share groups (KIP-932), and level 2 their dead letters (KIP-1191).
 pub const SHARE_VERSION: Feature = Feature { name: "share.version", min_level: 0, max_level: 2 };
 
@@ -68,6 +72,7 @@ pub const ALL: &[Feature] = &[
     REMOTE_STORAGE_VERSION,
     SCHEMA_VERSION,
     SECURITY_VERSION,
+    SHARE_STATE_VERSION,
     SHARE_VERSION,
     STORAGE_VERSION,
     TRANSACTION_VERSION,

@@ -1,9 +1,11 @@
 //! Calls between group coordinators and the leaders of share partitions, over the data plane.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_metadata::Endpoint;
@@ -20,6 +22,9 @@ use messages::query_response::Report;
 use messages::write_states_request::Write;
 use messages::write_states_response::Outcome;
 use messages::{AppendRequest, AppendResponse, QueryRequest, QueryResponse, WriteStatesRequest, WriteStatesResponse};
+
+/// The size of a load's response is not known in advance. Its timeout doubles up to this often, for slow links.
+const MAX_DOUBLINGS: u32 = 5;
 
 /// One result for each entry of a request, in the same order.
 pub type Results<T> = Vec<Result<T, ErrorCode>>;
@@ -54,13 +59,20 @@ pub struct SharesClient {
     client: messages::shares_client::SharesClient<Channel>,
     cluster_id: String,
     timeout: Duration,
+    /// The loads in a row that have timed out.
+    slow_loads: AtomicU32,
 }
 
 impl SharesClient {
     #[must_use]
     pub fn new(endpoint: &Endpoint, cluster_id: String, timeout: Duration) -> Self {
         let client = messages::shares_client::SharesClient::new(connect(endpoint, Plane::Data));
-        Self { client: client.max_decoding_message_size(MAX_MESSAGE_BYTES), cluster_id, timeout }
+        Self {
+            client: client.max_decoding_message_size(MAX_MESSAGE_BYTES),
+            cluster_id,
+            timeout,
+            slow_loads: AtomicU32::new(0),
+        }
     }
 
     /// Adds the time that a large request needs on a slow link.
@@ -73,10 +85,18 @@ impl SharesClient {
 impl SharesHandler for SharesClient {
     async fn write_states(&self, group_id: String, writes: Vec<StateWrite>) -> Result<Results<Vec<u8>>, CallError> {
         let (mut client, count) = (self.client.clone(), writes.len());
+        let has_load = writes.iter().any(|write| write.sequence == 0);
         let writes = writes.into_iter().map(Write::from).collect();
         let request = WriteStatesRequest { cluster_id: self.cluster_id.clone(), group_id, writes };
-        let timeout = self.timeout_of(&request);
-        let outcomes = unary(timeout, request, |request| client.write_states(request)).await?.outcomes;
+        let doublings = if has_load { self.slow_loads.load(Ordering::Relaxed) } else { 0 };
+        let (timeout, started) = (self.timeout_of(&request) * (1 << doublings), Instant::now());
+        let response = unary(timeout, request, |request| client.write_states(request)).await;
+        if has_load {
+            // The peer may end the call just before its deadline here.
+            let is_slow = response.is_err() && started.elapsed() > timeout / 2;
+            self.slow_loads.store(if is_slow { MAX_DOUBLINGS.min(doublings + 1) } else { 0 }, Ordering::Relaxed);
+        }
+        let outcomes = response?.outcomes;
         let result = |outcome: Outcome| read_error_code(outcome.error_code).map(|()| outcome.state.into());
         one_each(outcomes.into_iter().map(result), count)
     }

@@ -97,6 +97,11 @@ fn queues(facts: &Facts) -> Vec<Finding> {
             let finding = Finding::warning(Check::Queues, problem, fix);
             findings.push(finding.with_command(["queues", "describe"]).with_operands([queue]));
         }
+        for problem in crate::queues::stopped(offsets) {
+            let fix = "Find out why the jobs fail, or lower --backoff and --max-backoff. To see the settings:";
+            let finding = Finding::warning(Check::Queues, format!("queue {queue} {problem}"), fix);
+            findings.push(finding.with_command(["queues", "configure"]).with_operands([queue]));
+        }
     }
     findings
 }

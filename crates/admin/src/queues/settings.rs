@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
+use vltava_metadata::configs::ConfigSource;
 use vltava_protocol::messages::WireId as _;
+use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use vltava_types::{ErrorCode, TopicId};
 
 use crate::Notices;
@@ -53,6 +55,33 @@ impl Settings {
         self
     }
 
+    /// Group configs outlive their group. Names those that a new queue gets although these settings do not ask for them.
+    pub(super) async fn warn_of_inherited(
+        &self,
+        admin: &mut Admin,
+        queue: &str,
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<()> {
+        let (changes, has_topic) = (self.changes(), self.dead_letter_topic.is_some());
+        let mut inherited = entries(admin, ConfigResourceType::Group, queue).await?;
+        inherited.retain(|entry| {
+            let name = entry.name.as_str();
+            let is_replaced = changes.contains_key(name) || (has_topic && name == DEAD_LETTER_TOPIC);
+            entry.config_source == ConfigSource::Group.code() && concerns_queues(name) && !is_replaced
+        });
+        if inherited.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(inherited.iter().map(|entry| entry.name.as_str())).join(" ");
+        let pairs =
+            inherited.iter().map(|it| format!("{}={}", it.name, it.value.as_ref().map_or("", |value| value.as_str())));
+        Ok(notices.notice(format!(
+            "warning: {queue} inherits settings that its name had before: {}; `vltava configs unset group {queue} {names}` \
+             removes them",
+            Vec::from_iter(pairs).join(", ")
+        ))?)
+    }
+
     /// An invalid value creates no topic, and the group never names a topic that is not ready.
     pub(super) async fn apply(
         self,
@@ -65,6 +94,17 @@ impl Settings {
             !self.no_dead_letters || self.dead_letter_topic.is_none(),
             "a queue that discards dead letters has no dead-letter topic"
         );
+        if let Some(topic) = &self.dead_letter_topic {
+            check_name(admin, topic, topics).await?;
+        }
+        alter(admin, ConfigResourceType::Group, queue, self.changes()).await?;
+        let Some(topic) = self.dead_letter_topic else { return Ok(()) };
+        prepare_dead_letter_topic(admin, &topic, topics, notices).await?;
+        alter(admin, ConfigResourceType::Group, queue, [(DEAD_LETTER_TOPIC, Some(topic))].into()).await
+    }
+
+    /// The group configs to set or unset, without the name of a new dead-letter topic.
+    fn changes(&self) -> BTreeMap<&str, Option<String>> {
         let numbers = [
             ("share.delivery.count.limit", self.delivery_limit),
             ("share.record.lock.duration.ms", self.lock_ms),
@@ -75,22 +115,22 @@ impl Settings {
             self.configs.iter().map(|(name, value)| (name.as_str(), Some(value.clone()))).collect();
         configs.extend(numbers.into_iter().filter_map(|(name, value)| Some((name, Some(value?.to_string())))));
         configs.extend(self.no_dead_letters.then_some((DEAD_LETTER_TOPIC, None)));
-        if let Some(topic) = &self.dead_letter_topic {
-            check_name(admin, topic, topics).await?;
+        if self.dead_letter_topic.is_some() {
             configs.entry(COPY_RECORDS).or_insert_with(|| Some("true".to_owned()));
         }
-        alter(admin, ConfigResourceType::Group, queue, configs).await?;
-        let Some(topic) = self.dead_letter_topic else { return Ok(()) };
-        prepare_dead_letter_topic(admin, &topic, topics, notices).await?;
-        alter(admin, ConfigResourceType::Group, queue, [(DEAD_LETTER_TOPIC, Some(topic))].into()).await
+        configs
     }
 }
 
 /// The group configs that concern queues.
 pub async fn settings(admin: &mut Admin, queue: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut configs = describe(admin, ConfigResourceType::Group, queue).await?;
-    configs.retain(|name, _| ["share.", "vltava.share.", "errors."].iter().any(|prefix| name.starts_with(prefix)));
+    configs.retain(|name, _| concerns_queues(name));
     Ok(configs)
+}
+
+fn concerns_queues(config: &str) -> bool {
+    ["share.", "vltava.share.", "errors."].iter().any(|prefix| config.starts_with(prefix))
 }
 
 /// The configs that have a value.
@@ -99,12 +139,21 @@ pub async fn describe(
     kind: ConfigResourceType,
     name: &str,
 ) -> anyhow::Result<BTreeMap<String, String>> {
+    let entries = entries(admin, kind, name).await?;
+    Ok(entries.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+}
+
+async fn entries(
+    admin: &mut Admin,
+    kind: ConfigResourceType,
+    name: &str,
+) -> anyhow::Result<Vec<DescribeConfigsResourceResult>> {
     let broker = name.parse().ok().filter(|_| kind == ConfigResourceType::Broker);
     let described = async {
         let found =
             admin.describe_configs(broker, &[(kind, name.to_owned())]).await?.pop().ok_or(ClientError::Incomplete)?;
         ApiError::check(found.error_code, found.error_message.as_ref())?;
-        Ok(found.configs.into_iter().filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+        Ok(found.configs)
     };
     described.await.map_err(cannot(format!("describe the configs of {name}")))
 }

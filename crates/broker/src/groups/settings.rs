@@ -9,7 +9,7 @@ use vltava_coordinator::group::{
 };
 use vltava_coordinator::share::ShareConfig;
 use vltava_metadata::configs::{Configs, Values};
-use vltava_metadata::features::GROUP_VERSION;
+use vltava_metadata::features::{GROUP_VERSION, SHARE_STATE_VERSION};
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
 
 use crate::authorizer::configured_authorizer;
@@ -111,6 +111,9 @@ fn update_group_configs(snapshot: &mut ClusterSnapshot, previous: &ClusterImage,
     snapshot.default_timings = timings(configs, &ConfigImage::new());
     snapshot.default_share_config = share_config(configs, &ConfigImage::new());
     let mut groups = Vec::new();
+    if SHARE_STATE_VERSION.level(previous) != SHARE_STATE_VERSION.level(configs.image) {
+        groups.extend(snapshot.share_configs.keys().cloned());
+    }
     for change in configs.image.configs.changes_since(&previous.configs) {
         match change.key {
             ConfigResource::Group(group_id) => groups.push(group_id.clone()),
@@ -153,6 +156,7 @@ fn share_config(configs: &Configs<'_>, overrides: &ConfigImage) -> Arc<ShareConf
     config.max_backoff_ms = number("vltava.share.redelivery.backoff.max.ms");
     config.dead_letter_topic = (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.to_owned());
     config.copies_dead_letters = text("errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
+    config.stores_changes = SHARE_STATE_VERSION.level(configs.image) >= 1;
     Arc::new(config)
 }
 

@@ -18,6 +18,9 @@ use crate::Broker;
 use crate::partition::Isolation;
 use crate::peer_calls::Backoff;
 
+/// How soon delayed records notice that their back-off was lowered.
+const BACKOFF_CHECK_INTERVAL_MS: u64 = 1_000;
+
 pub(super) async fn run(broker: Weak<Broker>, hosted: Arc<HostedPartition>) {
     let serve = async {
         hosted.on_loaded(Box::pin(load(&broker, &hosted)).await?);
@@ -80,7 +83,7 @@ async fn try_load(
     if log.may_former_leader_serve(|id| image.is_live(id)) && !mutation::is_off("share-former-leader") {
         return Err(ErrorCode::OffsetNotAvailable);
     }
-    let stored = write(broker, hosted, 0, Snapshot::starting_at(initial, hosted.leader_epoch)).await?;
+    let stored = write(broker, hosted, 0, Snapshot::starting_at(initial, hosted.leader_epoch).encode()).await?;
     let snapshot = Snapshot::decode(&stored).map_err(|_| ErrorCode::CorruptMessage)?;
     // This fails until the high watermark covers all that an earlier leader may have delivered (KIP-207).
     let (high_watermark, _) = log.latest_offset(Isolation::ReadUncommitted, epoch)?;
@@ -112,13 +115,20 @@ async fn initial_offset(broker: &Broker, hosted: &HostedPartition) -> Result<Off
 /// repeated until it succeeds or is fenced.
 async fn store(broker: &Weak<Broker>, hosted: &HostedPartition) -> Job {
     loop {
-        let next = hosted.wait_for(|machine| match hosted.has_unstored_changes(machine) {
-            true => Some(Ok((machine.version(), machine.snapshot(hosted.leader_epoch, hosted.now())))),
+        let changed = hosted.wait_for(|machine| match hosted.has_unstored_changes(machine) {
+            true => Some(Ok(())),
             false => hosted.is_unused(machine).then_some(Err(UNLOADED)),
         });
-        let (version, snapshot) = next.await?;
-        match write(&upgrade(broker)?, hosted, version, snapshot).await {
+        changed.await?;
+        let broker = upgrade(broker)?;
+        let config = broker.groups.share_config(&hosted.group_id);
+        let begun = hosted.update_quietly(|machine, _| {
+            (machine.version(), machine.begin_write(hosted.leader_epoch, &config, hosted.now()))
+        });
+        let (version, (sequence, state)) = begun.ok_or(UNLOADED)?;
+        match write(&broker, hosted, sequence, state).await {
             Ok(_) => hosted.on_stored(version),
+            Err(ErrorCode::OutOfOrderSequenceNumber) => _ = hosted.update_quietly(|machine, _| machine.on_base_lost()),
             Err(error) if is_final(error) => return Err(error),
             Err(_) => hosted.on_write_failed(),
         }
@@ -129,10 +139,10 @@ async fn write(
     broker: &Arc<Broker>,
     hosted: &HostedPartition,
     sequence: u64,
-    snapshot: Snapshot,
+    state: Vec<u8>,
 ) -> Result<Vec<u8>, ErrorCode> {
     let (partition, leader_epoch, owner) = (hosted.log.id(), hosted.leader_epoch, hosted.owner);
-    let write = StateWrite { partition, leader_epoch, owner, sequence, state: snapshot.encode() };
+    let write = StateWrite { partition, leader_epoch, owner, sequence, state };
     state_writer::write(broker, &hosted.group_id, write).await
 }
 
@@ -143,10 +153,23 @@ const fn is_final(error: ErrorCode) -> bool {
 
 async fn expire(broker: &Weak<Broker>, hosted: &HostedPartition) -> Job {
     loop {
-        let deadline_ms = hosted.wait_for(SharePartition::next_deadline_ms).await;
-        let earlier = hosted.wait_for(|machine| machine.next_deadline_ms().filter(|next_ms| *next_ms < deadline_ms));
-        if tokio::time::timeout_at(hosted.instant(deadline_ms), earlier).await.is_err() {
-            let config = upgrade(broker)?.groups.share_config(&hosted.group_id);
+        hosted.wait_for(SharePartition::next_deadline_ms).await;
+        let check_ms = hosted.now().monotonic_ms + BACKOFF_CHECK_INTERVAL_MS;
+        let wake_ms = |machine: &SharePartition| {
+            machine
+                .next_deadline_ms()
+                .map(|next_ms| if machine.delayed() > 0 { next_ms.min(check_ms) } else { next_ms })
+        };
+        let Some(deadline_ms) = hosted.read(wake_ms).flatten() else { continue };
+        let earlier = hosted.wait_for(|machine| wake_ms(machine).filter(|next_ms| *next_ms < deadline_ms));
+        if tokio::time::timeout_at(hosted.instant(deadline_ms), earlier).await.is_ok() {
+            continue;
+        }
+        let config = upgrade(broker)?.groups.share_config(&hosted.group_id);
+        let has_work = |machine: &SharePartition| {
+            machine.has_other_backoff(&config) || machine.next_deadline_ms().is_some_and(|next| next <= deadline_ms)
+        };
+        if hosted.read(has_work) == Some(true) {
             hosted.update(|machine, now_ms| machine.expire(&config, now_ms));
         }
     }

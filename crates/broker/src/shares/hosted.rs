@@ -129,6 +129,7 @@ impl HostedPartition {
     }
 
     pub(super) fn on_stored(&self, stored_version: u64) {
+        self.machine.lock().iter_mut().for_each(SharePartition::on_written);
         self.status.send_modify(|status| *status = Status { stored_version, is_failing: false, ..*status });
         self.wake_sessions();
     }

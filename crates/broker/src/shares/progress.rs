@@ -86,9 +86,15 @@ pub(crate) async fn details(
     let mut all = vec![None; offsets.len()];
     for (index, report) in reports.into_iter().flatten() {
         let timestamp = report.timestamp.or_else(|| known_timestamp(&offsets[index]));
-        let delayed = report.delayed.max(offsets[index].delayed);
-        all[index] =
-            offsets[index].summary.map(|summary| summary.details(LeaderReport { timestamp, delayed, ..report }));
+        let report = LeaderReport { timestamp, delayed: report.delayed.max(offsets[index].delayed), ..report };
+        all[index] = offsets[index].summary.map(|summary| {
+            // Clients tell the two kinds of problem apart by the number of pending dead letters.
+            let problem = match summary.pending_dead_letters {
+                0 => summary.backoff_problem(&report, &broker.groups.share_config(&offsets[index].group_id)),
+                _ => report.problem.clone(),
+            };
+            summary.details(LeaderReport { problem, ..report })
+        });
     }
     all
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use vltava_coordinator::share::MAX_SNAPSHOT_BYTES;
 use vltava_host::task;
 use vltava_peer::failures::Transfer;
 use vltava_peer::shares::Results;
@@ -17,8 +18,10 @@ use crate::Broker;
 use crate::peer_calls::{Backoff, unless_replaced};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
-/// This many of the largest states fit one message between brokers.
 const MAX_WRITES_PER_CALL: usize = 100;
+
+/// For the states in a request or its response. The rest of a message between brokers is far smaller.
+const MAX_STATE_BYTES_PER_CALL: usize = vltava_peer::MAX_MESSAGE_BYTES - (1 << 20);
 
 type Reply = oneshot::Sender<Result<Vec<u8>, ErrorCode>>;
 
@@ -65,7 +68,13 @@ impl StateWriter {
             queues.remove(group_id);
             return None;
         }
-        Some(queue.drain(..queue.len().min(MAX_WRITES_PER_CALL)).filter(|(_, reply)| !reply.is_closed()).unzip())
+        let mut bytes = 0;
+        let fitting = queue.iter().take(MAX_WRITES_PER_CALL).take_while(|(write, _)| {
+            bytes += if write.sequence == 0 { MAX_SNAPSHOT_BYTES } else { write.state.len() };
+            bytes <= MAX_STATE_BYTES_PER_CALL
+        });
+        let count = fitting.count().max(1);
+        Some(queue.drain(..count).filter(|(_, reply)| !reply.is_closed()).unzip())
     }
 }
 

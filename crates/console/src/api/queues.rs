@@ -69,6 +69,7 @@ pub async fn describe(user: User, State(shared): State<Arc<Shared>>, Query(Named
         "partitions": partitions.collect::<Vec<_>>(),
         "counts": offsets.total().as_ref().map(counts),
         "problems": Vec::from_iter(offsets.problems().into_keys()),
+        "stopped": vltava_admin::queues::stopped(&offsets),
     })))
 }
 

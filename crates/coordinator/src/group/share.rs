@@ -23,7 +23,7 @@ use super::consumer::GroupError;
 use super::{Caller, Decision, GroupCoordinator};
 use crate::core::{LogRecord, Now};
 use crate::records::share_group::{Assignment, GroupMetadata, MemberMetadata, ShareGroupRecord, StoredPartition};
-use crate::share::Summary;
+use crate::share::{Page, PagedState, Pages, Summary};
 use assignor::Target;
 
 /// The id is in the key of every share partition, so each acknowledgement writes it.
@@ -108,6 +108,8 @@ struct ShareGroup {
     metadata: GroupMetadata,
     members: BTreeMap<String, Member>,
     partitions: BTreeMap<TopicPartition, StoredPartition>,
+    /// None is empty. They may outlast their partition if the log has refused a part of a deletion.
+    pages: BTreeMap<TopicPartition, Pages>,
 }
 
 #[derive(Default)]
@@ -189,7 +191,7 @@ impl ShareGroups {
         if let Err(error) = group.check_reset(|_| true) {
             return error.code;
         }
-        let partitions = group.partitions.keys().map(|id| ShareGroupRecord::Partition(*id, None));
+        let partitions = group.deletion(|_| true);
         records.extend(partitions.chain([ShareGroupRecord::Group(None)]).map(|record| record.encode(group_id)));
         ErrorCode::None
     }
@@ -206,7 +208,14 @@ impl ShareGroups {
                 }
                 self.groups.get_mut(&group_id).and_then(|group| group.members.remove(&id));
             }
-            ShareGroupRecord::Partition(id, stored) => self.put_partition((group_id, id), stored),
+            ShareGroupRecord::Partition(id, stored) => {
+                self.put_partition(&group_id, id, stored);
+                self.index_dead_letters(group_id, id);
+            }
+            ShareGroupRecord::Page(id, slot, page) => {
+                self.put_page(&group_id, id, slot, page);
+                self.index_dead_letters(group_id, id);
+            }
             ShareGroupRecord::Group(None) => {
                 self.targets.remove(&group_id);
                 for id in self.groups.remove(&group_id).into_iter().flat_map(|group| group.partitions.into_keys()) {
@@ -221,24 +230,58 @@ impl ShareGroups {
         self.groups.entry(group_id).or_default().members.entry(member_id).or_default()
     }
 
-    fn put_partition(&mut self, key: (String, TopicPartition), stored: Option<StoredPartition>) {
-        let snapshot = stored.as_ref().and_then(|stored| stored.snapshot.as_ref());
-        if snapshot.is_some_and(|snapshot| snapshot.summary().pending_dead_letters > 0) {
-            self.with_dead_letters.insert(key.clone());
-        } else {
-            self.with_dead_letters.remove(&key);
-        }
-        let (group_id, id) = key;
+    fn put_partition(&mut self, group_id: &str, id: TopicPartition, stored: Option<StoredPartition>) {
         self.partition_count += usize::from(stored.is_some());
         let replaced = match stored {
-            Some(stored) => self.groups.entry(group_id).or_default().partitions.insert(id, stored),
-            None => self.groups.get_mut(&group_id).and_then(|group| group.partitions.remove(&id)),
+            Some(stored) => self.groups.entry(group_id.to_owned()).or_default().partitions.insert(id, stored),
+            None => self.groups.get_mut(group_id).and_then(|group| group.partitions.remove(&id)),
         };
         self.partition_count -= usize::from(replaced.is_some());
+    }
+
+    fn put_page(&mut self, group_id: &str, id: TopicPartition, slot: i64, page: Option<Page>) {
+        if page.is_none() && !self.contains(group_id) {
+            return;
+        }
+        let group = self.groups.entry(group_id.to_owned()).or_default();
+        let pages = group.pages.entry(id).or_default();
+        pages.replay(slot, page);
+        if pages.is_empty() {
+            group.pages.remove(&id);
+        }
+    }
+
+    fn index_dead_letters(&mut self, group_id: String, id: TopicPartition) {
+        if self.groups.get(&group_id).and_then(|group| group.state(id)).is_some_and(|state| state.has_dead_letters()) {
+            self.with_dead_letters.insert((group_id, id));
+        } else {
+            self.with_dead_letters.remove(&(group_id, id));
+        }
     }
 }
 
 impl ShareGroup {
+    /// `None` until the first fetch.
+    fn state(&self, id: TopicPartition) -> Option<PagedState<'_>> {
+        let stored = self.partitions.get(&id)?;
+        Some(PagedState { head: stored.snapshot.as_ref()?, paged_end: stored.paged_end, pages: self.pages_of(id) })
+    }
+
+    fn pages_of(&self, id: TopicPartition) -> &Pages {
+        self.pages.get(&id).unwrap_or(Pages::NONE)
+    }
+
+    /// The tombstones of some partitions. Pages come last, because a head without its pages would skip their records.
+    fn deletion(&self, is_deleted: impl Fn(&TopicPartition) -> bool + Copy) -> impl Iterator<Item = ShareGroupRecord> {
+        let heads = self.partitions.keys().copied().filter(is_deleted).map(|id| ShareGroupRecord::Partition(id, None));
+        heads.chain(self.page_deletion(is_deleted))
+    }
+
+    fn page_deletion(&self, is_deleted: impl Fn(&TopicPartition) -> bool) -> impl Iterator<Item = ShareGroupRecord> {
+        let pages = self.pages.iter().filter(move |(id, _)| is_deleted(id));
+        pages.flat_map(|(id, pages)| pages.slots().map(move |slot| ShareGroupRecord::Page(*id, slot, None)))
+    }
+
     fn partitions_of(&self, topic_id: TopicId) -> impl Iterator<Item = TopicPartition> {
         let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
         self.partitions.range(id(0)..=id(i32::MAX)).map(|(id, _)| *id)

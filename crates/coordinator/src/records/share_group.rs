@@ -1,21 +1,24 @@
-//! The records of share groups (KIP-932). Those of groups and members are Kafka's. The record of a share partition is
-//! Vltava's own (ADR 17), with a kind that Kafka's tools skip.
+//! The records of share groups (KIP-932). Those of groups and members are Kafka's. The records of a share partition are
+//! Vltava's own (ADR 17), with kinds that Kafka's tools skip.
 
 use std::collections::BTreeSet;
 
 use bytes::BufMut as _;
-use vltava_types::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition, Uuid};
+use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition, Uuid};
 
-use super::codec::{Reader, put_string};
+use super::codec::{Reader, put_string, put_varint};
 use super::consumer_group::{MemberState, Partitions, Value, decode_value, encode_value};
-use super::flexible::{put_array, put_compact_bytes, put_no_tags, put_text, read_array, skip_tags};
+use super::flexible::{
+    put_array, put_compact_bytes, put_no_tags, put_tagged_i64, put_text, read_array, read_tag_zero, skip_tags,
+};
 use super::{LogRecord, RecordError};
-use crate::share::Snapshot;
+use crate::share::{Page, Snapshot};
 
 const MEMBER_METADATA: i16 = 10;
 const GROUP_METADATA: i16 = 11;
 const CURRENT_ASSIGNMENT: i16 = 14;
 const SHARE_PARTITION: i16 = 0x564c;
+const SHARE_PAGE: i16 = 0x564d;
 
 /// A record of one group. The string is a member id; `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +27,8 @@ pub enum ShareGroupRecord {
     Member(String, Option<MemberMetadata>),
     Assignment(String, Option<Assignment>),
     Partition(TopicPartition, Option<StoredPartition>),
+    /// By slot. Written from `share.state.version` 1 on.
+    Page(TopicPartition, i64, Option<Page>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +62,8 @@ pub struct StoredPartition {
     pub sequence: u64,
     /// `None` until a leader has applied `share.auto.offset.reset`.
     pub snapshot: Option<Snapshot>,
+    /// The runs below this offset are in pages, and not in `snapshot`.
+    pub paged_end: Offset,
 }
 
 impl ShareGroupRecord {
@@ -68,11 +75,8 @@ impl ShareGroupRecord {
             GROUP_METADATA => Self::Group(decode_value(record)?),
             MEMBER_METADATA => Self::Member(key.string("member")?, decode_value(record)?),
             CURRENT_ASSIGNMENT => Self::Assignment(key.string("member")?, decode_value(record)?),
-            SHARE_PARTITION => {
-                let id =
-                    TopicPartition { topic_id: TopicId(Uuid(key.array()?)), partition: PartitionIndex(key.i32()?) };
-                Self::Partition(id, decode_value(record)?)
-            }
+            SHARE_PARTITION => Self::Partition(read_partition(&mut key)?, decode_value(record)?),
+            SHARE_PAGE => Self::Page(read_partition(&mut key)?, key.varlong()?, decode_value(record)?),
             _ => return Ok(None),
         };
         Ok(Some((group_id?, decoded)))
@@ -84,6 +88,7 @@ impl ShareGroupRecord {
             Self::Member(_, value) => (MEMBER_METADATA, value.as_ref().map(encode_value)),
             Self::Assignment(_, value) => (CURRENT_ASSIGNMENT, value.as_ref().map(encode_value)),
             Self::Partition(_, value) => (SHARE_PARTITION, value.as_ref().map(encode_value)),
+            Self::Page(_, _, value) => (SHARE_PAGE, value.as_ref().map(encode_value)),
         };
         let mut key = Vec::new();
         key.put_i16(kind);
@@ -91,13 +96,23 @@ impl ShareGroupRecord {
         match self {
             Self::Group(_) => {}
             Self::Member(member_id, _) | Self::Assignment(member_id, _) => put_string(&mut key, member_id),
-            Self::Partition(id, _) => {
-                key.put_slice(&id.topic_id.0.0);
-                key.put_i32(id.partition.value());
+            Self::Partition(id, _) => put_partition(&mut key, *id),
+            Self::Page(id, slot, _) => {
+                put_partition(&mut key, *id);
+                put_varint(&mut key, slot.cast_unsigned());
             }
         }
         LogRecord { key: key.into(), value }
     }
+}
+
+fn read_partition(key: &mut Reader<'_>) -> Result<TopicPartition, RecordError> {
+    Ok(TopicPartition { topic_id: TopicId(Uuid(key.array()?)), partition: PartitionIndex(key.i32()?) })
+}
+
+fn put_partition(key: &mut Vec<u8>, id: TopicPartition) {
+    key.put_slice(&id.topic_id.0.0);
+    key.put_i32(id.partition.value());
 }
 
 impl Default for GroupMetadata {
@@ -160,7 +175,11 @@ impl Value for StoredPartition {
         let (owner, sequence) = (reader.i64()?.cast_unsigned(), reader.i64()?.cast_unsigned());
         let length = reader.array_length(true)?;
         let snapshot = (length > 0).then(|| Snapshot::decode(reader.take(length)?)).transpose()?;
-        skip_tags(reader).map(|()| Self { leader_epoch, owner, sequence, snapshot })
+        let paged_end = Offset(read_tag_zero(reader, Reader::i64)?.unwrap_or(0));
+        if !snapshot.as_ref().map_or(paged_end == Offset(0), |head| head.fits(paged_end)) {
+            return Err(RecordError::InvalidLength);
+        }
+        Ok(Self { leader_epoch, owner, sequence, snapshot, paged_end })
     }
 
     fn write(&self, bytes: &mut Vec<u8>) {
@@ -168,6 +187,18 @@ impl Value for StoredPartition {
         bytes.put_u64(self.owner);
         bytes.put_u64(self.sequence);
         put_compact_bytes(bytes, &self.snapshot.as_ref().map(Snapshot::encode).unwrap_or_default());
+        put_tagged_i64(bytes, self.paged_end.value());
+    }
+}
+
+impl Value for Page {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
+        let page = Self::read_runs(reader)?;
+        skip_tags(reader).map(|()| page)
+    }
+
+    fn write(&self, bytes: &mut Vec<u8>) {
+        self.put_runs(bytes);
         put_no_tags(bytes);
     }
 }

@@ -6,8 +6,8 @@ use vltava_protocol::share::AcknowledgeType;
 use vltava_types::{ErrorCode, Offset, mutation};
 
 use super::partition::{archive, release};
-use super::runs::{State, length, overlap};
-use super::{Cause, MAX_UNFINISHED_RECORDS, ShareConfig, SharePartition};
+use super::runs::{State, length};
+use super::{Cause, MAX_LOCKS, ShareConfig, SharePartition};
 
 /// Ranges of offsets that ascend and do not overlap, each with its type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Acknowledgements {
                 ranges.push((start..end, kind.ok_or(AcknowledgeError::Malformed)?));
                 start = end;
                 // Even with a gap after each record, no member has more to acknowledge.
-                if ranges.len() as i64 > 2 * MAX_UNFINISHED_RECORDS {
+                if ranges.len() as i64 > 2 * MAX_LOCKS {
                     return Err(AcknowledgeError::PastAcquired);
                 }
             }
@@ -83,20 +83,23 @@ impl SharePartition {
         now_ms: u64,
     ) -> Result<(), AcknowledgeError> {
         ranges.iter().try_for_each(|(range, kind)| self.check_held(member_id, range, *kind, config))?;
-        self.runs.edit(ranges, |mut run, kind| {
-            self.version += u64::from(*kind != AcknowledgeType::Renew);
-            match kind {
-                AcknowledgeType::Gap | AcknowledgeType::Accept => None,
-                AcknowledgeType::Release => release(run, config, now_ms, &mut self.totals),
-                AcknowledgeType::Reject => archive(run, Cause::Rejected, config, &mut self.totals),
-                AcknowledgeType::Renew => {
-                    if let State::Acquired { until_ms, .. } = &mut run.state {
-                        *until_ms = config.lock_deadline_ms(now_ms);
+        self.apply_backoff(config, now_ms);
+        for (range, kind) in ranges {
+            self.runs.edit(range.clone(), |mut run| {
+                self.version += u64::from(*kind != AcknowledgeType::Renew);
+                match kind {
+                    AcknowledgeType::Gap | AcknowledgeType::Accept => None,
+                    AcknowledgeType::Release => release(run, config, now_ms, &mut self.totals),
+                    AcknowledgeType::Reject => archive(run, Cause::Rejected, config, &mut self.totals),
+                    AcknowledgeType::Renew => {
+                        if let State::Acquired { until_ms, .. } = &mut run.state {
+                            *until_ms = config.lock_deadline_ms(now_ms);
+                        }
+                        Some(run)
                     }
-                    Some(run)
                 }
-            }
-        });
+            });
+        }
         Ok(())
     }
 
@@ -112,20 +115,19 @@ impl SharePartition {
             return Ok(());
         }
         if self.end_offset < range.end {
-            return Err(if self.runs.is_empty() {
+            return Err(if self.runs.total() == 0 {
                 AcknowledgeError::NotHeld(range.start)
             } else {
                 AcknowledgeError::PastAcquired
             });
         }
         let mut held = 0;
-        for run in self.runs.overlapping(&range) {
-            let within = overlap(&run.offsets, &range);
+        for run in self.runs.within(range.clone()) {
             let is_unchecked = mutation::is_off("share-lock-owner") && matches!(run.state, State::Acquired { .. });
             if !run.is_held_by(member_id) && !is_unchecked {
-                return Err(AcknowledgeError::NotHeld(within.start));
+                return Err(AcknowledgeError::NotHeld(run.offsets.start));
             }
-            held += length(&within);
+            held += length(&run.offsets);
         }
         match kind {
             // Markers and compacted offsets were finished without a delivery.

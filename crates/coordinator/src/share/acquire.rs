@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use vltava_types::{Offset, mutation};
 
-use super::runs::{Run, State, length, overlap};
-use super::{MAX_UNFINISHED_RECORDS, ShareConfig, SharePartition};
+use super::runs::{Kind, Run, State, length, overlap};
+use super::{MAX_LOCKS, MAX_UNFINISHED_RECORDS, ShareConfig, SharePartition};
 
 /// A batch that was read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,11 +47,21 @@ pub struct Acquisition {
 }
 
 impl SharePartition {
-    /// Where to read the log for the next delivery. `None` at the lock limit.
+    /// Where to read the log for the next delivery. `None` at the limit of locks or of unfinished records.
     #[must_use]
     pub fn next_offset(&self, config: &ShareConfig) -> Option<Offset> {
-        let available = self.runs.iter().find(|run| is_available(run)).map(|run| run.offsets.start);
-        available.or_else(|| (self.runs.count(|_| true) < config.max_record_locks).then_some(self.end_offset))
+        if self.locks() >= config.max_record_locks {
+            return None;
+        }
+        let kinds = [Kind::Available, Kind::Acquired].into_iter();
+        let available = kinds.filter_map(|kind| self.runs.of_kind(kind).next()).filter(|run| is_available(run));
+        let first = available.map(|run| run.offsets.start).min();
+        first.or_else(|| (self.runs.total() < config.max_unfinished()).then_some(self.end_offset))
+    }
+
+    /// A pending dead letter keeps its lock, so a queue that cannot write them stops.
+    const fn locks(&self) -> i64 {
+        self.runs.count(Kind::Acquired) + self.runs.count(Kind::Archiving)
     }
 
     /// Acquires records of `batches`, which are the log's from `read_offset` on. That must be a result of
@@ -69,7 +79,8 @@ impl SharePartition {
         let mut selection = Selection {
             demand: demand.clone(),
             config,
-            unfinished: self.runs.count(|_| true),
+            locks: self.locks(),
+            unfinished: self.runs.total(),
             end_offset: self.end_offset,
             chosen: Acquisition::default(),
         };
@@ -79,17 +90,19 @@ impl SharePartition {
                 // Stored, so that the lag reaches 0 even if no acknowledgement follows.
                 self.version += u64::from(selection.end_offset < offsets.end && selection.chosen.ranges.is_empty());
                 selection.end_offset = selection.end_offset.max(offsets.end);
-            } else if selection.add_batch(index, &offsets, self.runs.overlapping(&offsets)).is_break() {
+            } else if selection.add_batch(index, &offsets, self.runs.overlapping(offsets.clone())).is_break() {
                 break;
             }
         }
 
         let state = State::Acquired { member: Arc::clone(&demand.member), until_ms: config.lock_deadline_ms(now_ms) };
-        let ranges = selection.chosen.ranges.iter().map(|range| (range.offsets.clone(), range.delivery_count));
-        let (again, new): (Vec<_>, Vec<_>) = ranges.partition(|(offsets, _)| offsets.start < self.end_offset);
-        self.runs.edit(&again, |run, count| Some(Run { delivery_count: *count, state: state.clone(), ..run }));
-        for (offsets, delivery_count) in new {
-            self.runs.push(Run { offsets, delivery_count, state: state.clone() });
+        for Acquired { offsets, delivery_count, .. } in &selection.chosen.ranges {
+            let acquired = |offsets| Run { offsets, delivery_count: *delivery_count, state: state.clone() };
+            if offsets.start < self.end_offset {
+                self.runs.edit(offsets.clone(), |run| Some(acquired(run.offsets)));
+            } else {
+                self.runs.push(acquired(offsets.clone()));
+            }
         }
         self.end_offset = selection.end_offset;
         selection.chosen
@@ -97,18 +110,15 @@ impl SharePartition {
 
     /// Finishes the available offsets that the read has passed without finding a record, as after compaction.
     fn finish_missing(&mut self, read_offset: Offset, batches: &[LogBatch]) {
-        let (mut missing, mut start) = (Vec::new(), read_offset);
+        let mut start = read_offset;
         for batch in batches {
             let end = if batch.is_deliverable { batch.offsets.start } else { batch.offsets.end };
-            if start < end.min(self.end_offset) {
-                missing.push((start..end, ()));
-            }
+            self.runs.edit(start..end, |run| {
+                self.version += u64::from(run.state == State::Available);
+                (run.state != State::Available).then_some(run)
+            });
             start = start.max(batch.offsets.end);
         }
-        self.runs.edit(&missing, |run, ()| {
-            self.version += u64::from(run.state == State::Available);
-            (run.state != State::Available).then_some(run)
-        });
     }
 }
 
@@ -120,17 +130,23 @@ fn is_available(run: &Run) -> bool {
 struct Selection<'a> {
     demand: Demand,
     config: &'a ShareConfig,
+    locks: i64,
     unfinished: i64,
     end_offset: Offset,
     chosen: Acquisition,
 }
 
 impl Selection<'_> {
-    fn add_batch(&mut self, batch: usize, offsets: &Range<Offset>, runs: &[Run]) -> ControlFlow<()> {
-        if self.chosen.record_count >= self.demand.max_records {
+    fn add_batch<'r>(
+        &mut self,
+        batch: usize,
+        offsets: &Range<Offset>,
+        runs: impl Iterator<Item = &'r Run>,
+    ) -> ControlFlow<()> {
+        if self.chosen.record_count >= self.demand.max_records || self.locks >= self.config.max_record_locks {
             return ControlFlow::Break(());
         }
-        for run in runs.iter().filter(|run| is_available(run)) {
+        for run in runs.filter(|run| is_available(run)) {
             self.isolate_if_failing(run)?;
             let available = overlap(&run.offsets, offsets);
             if self.take(batch, &available, run.delivery_count, i64::MAX) < length(&available) {
@@ -141,10 +157,10 @@ impl Selection<'_> {
         if new.is_empty() {
             return ControlFlow::Continue(());
         }
-        if self.unfinished >= self.config.max_record_locks {
+        if self.unfinished >= self.config.max_unfinished() {
             return ControlFlow::Break(());
         }
-        let limit = if self.demand.is_exact { self.config.max_record_locks } else { MAX_UNFINISHED_RECORDS };
+        let limit = if self.config.stores_changes { MAX_UNFINISHED_RECORDS } else { self.lock_limit() };
         let count = self.take(batch, &new, 0, limit - self.unfinished);
         self.unfinished += count;
         self.end_offset = new.start.plus(count);
@@ -172,13 +188,19 @@ impl Selection<'_> {
     /// Takes up to `most` of the first offsets, and returns how many.
     fn take(&mut self, batch: usize, offsets: &Range<Offset>, earlier_deliveries: i16, most: i64) -> i64 {
         let wanted = if self.demand.is_exact { self.demand.max_records - self.chosen.record_count } else { i64::MAX };
-        let count = length(offsets).min(wanted).min(most).max(0);
+        let count = length(offsets).min(wanted).min(most).min(self.lock_limit() - self.locks).max(0);
         if count > 0 {
             let (offsets, delivery_count) =
                 (offsets.start..offsets.start.plus(count), earlier_deliveries.saturating_add(1));
             self.chosen.ranges.push(Acquired { offsets, delivery_count, batch });
             self.chosen.record_count += count;
+            self.locks += count;
         }
         count
+    }
+
+    /// Within a batch that was begun below `max_record_locks`.
+    const fn lock_limit(&self) -> i64 {
+        if self.demand.is_exact { self.config.max_record_locks } else { MAX_LOCKS }
     }
 }

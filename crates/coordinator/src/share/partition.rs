@@ -1,9 +1,11 @@
 //! The state of a share partition, and the changes that time and the log cause.
 
-use vltava_types::{LeaderEpoch, Offset, mutation};
+use vltava_types::{Offset, mutation};
 
-use super::runs::{Run, Runs, State, length};
+use super::runs::{Kind, Run, State, length};
 use super::snapshot::Totals;
+use super::unfinished::Unfinished;
+use super::update::{ALL_OFFSETS, Writes};
 use super::{Cause, DeadLetter, ShareConfig, Snapshot};
 use crate::Now;
 
@@ -12,10 +14,13 @@ use crate::Now;
 /// Invariant: an offset below `end_offset` is in one run or is finished. No offset from `end_offset` on was delivered.
 #[derive(Clone, Debug)]
 pub struct SharePartition {
-    pub(super) runs: Runs,
+    pub(super) runs: Unfinished,
     pub(super) end_offset: Offset,
     pub(super) totals: Totals,
     pub(super) version: u64,
+    pub(super) writes: Writes,
+    /// The first and the longest back-off of the config that the delayed records obey.
+    backoffs_ms: (i32, i32),
 }
 
 impl SharePartition {
@@ -26,33 +31,23 @@ impl SharePartition {
     #[must_use]
     pub fn restore(snapshot: Snapshot, valid_end: Offset, config: &ShareConfig, now: Now) -> Self {
         let Snapshot { mut runs, end_offset, totals, .. } = snapshot;
-        runs.edit_all(|mut run| {
-            run.offsets.end = run.offsets.end.min(valid_end);
+        for run in &mut runs {
             if let State::Delayed { until_ms } = &mut run.state {
-                // The previous leader's clock may have been ahead.
-                let left_ms = until_ms.saturating_sub(wall_clock_ms(now)).min(config.backoff_after(run.delivery_count));
-                *until_ms = now.monotonic_ms + left_ms;
+                *until_ms = now.monotonic_ms + until_ms.saturating_sub(wall_clock_ms(now));
             }
-            Some(run)
-        });
-        Self { runs, end_offset: end_offset.min(valid_end), totals, version: u64::from(valid_end < end_offset) }
-    }
-
-    /// What a new leader needs. As in Kafka, a delivery that a failover interrupts does not count.
-    #[must_use]
-    pub fn snapshot(&self, leader_epoch: LeaderEpoch, now: Now) -> Snapshot {
-        let stored = self.runs.iter().cloned().filter_map(|run| match run.state {
-            State::Acquired { .. } if mutation::is_off("share-stored-locks") => None,
-            State::Acquired { .. } => {
-                Some(Run { state: State::Available, delivery_count: run.delivery_count - 1, ..run })
-            }
-            State::Delayed { until_ms } => {
-                let until_ms = wall_clock_ms(now) + until_ms.saturating_sub(now.monotonic_ms);
-                Some(Run { state: State::Delayed { until_ms }, ..run })
-            }
-            State::Available | State::Archiving(_) => Some(run),
-        });
-        Snapshot { leader_epoch, runs: stored.collect(), end_offset: self.end_offset, totals: self.totals }
+        }
+        let mut restored = Self {
+            runs: Unfinished::new(runs),
+            end_offset: end_offset.min(valid_end),
+            totals,
+            version: u64::from(valid_end < end_offset),
+            writes: Writes::default(),
+            backoffs_ms: (config.backoff_ms, config.max_backoff_ms),
+        };
+        restored.runs.edit(valid_end..ALL_OFFSETS.end, |_| None);
+        // The back-off may have been lowered, and the previous leader's clock may have been ahead.
+        restored.shorten_delays(config, now.monotonic_ms);
+        restored
     }
 
     /// Rises with each change that must be stored. The restored snapshot has version 0.
@@ -70,47 +65,71 @@ impl SharePartition {
     /// All records below this offset are finished.
     #[must_use]
     pub fn start_offset(&self) -> Offset {
-        self.runs.first().map_or(self.end_offset, |run| run.offsets.start)
+        self.runs.iter().next().map_or(self.end_offset, |run| run.offsets.start)
     }
 
     /// The number of records that members hold.
     #[must_use]
-    pub fn in_flight(&self) -> i64 {
-        self.runs.count(|state| matches!(state, State::Acquired { .. }))
+    pub const fn in_flight(&self) -> i64 {
+        self.runs.count(Kind::Acquired)
     }
 
     /// The number of records within their redelivery back-off.
     #[must_use]
-    pub fn delayed(&self) -> i64 {
-        self.runs.count(|state| matches!(state, State::Delayed { .. }))
+    pub const fn delayed(&self) -> i64 {
+        self.runs.count(Kind::Delayed)
     }
 
     /// When [`Self::expire`] next has work.
     #[must_use]
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let deadlines = self.runs.iter().filter_map(|run| match run.state {
-            State::Acquired { until_ms, .. } | State::Delayed { until_ms } => Some(until_ms),
-            State::Available | State::Archiving(_) => None,
-        });
-        deadlines.min()
+        self.runs.by_deadline().next()?.deadline_ms()
+    }
+
+    /// Whether [`Self::expire`] has work before its deadline, because the back-off has changed.
+    #[must_use]
+    pub fn has_other_backoff(&self, config: &ShareConfig) -> bool {
+        self.backoffs_ms != (config.backoff_ms, config.max_backoff_ms)
     }
 
     /// Ends the locks and back-offs that are due.
     pub fn expire(&mut self, config: &ShareConfig, now_ms: u64) {
-        self.runs.edit_all(|run| match run.state {
-            State::Acquired { until_ms, .. } if until_ms <= now_ms => {
-                self.version += 1;
-                release(run, config, now_ms, &mut self.totals)
+        self.apply_backoff(config, now_ms);
+        let due = self.runs.by_deadline().take_while(|run| run.deadline_ms() <= Some(now_ms)).cloned().collect();
+        self.runs.edit_parts(due, |run| {
+            if run.kind() == Kind::Delayed {
+                return Some(Run { state: State::Available, ..run });
             }
-            State::Delayed { until_ms } if until_ms <= now_ms => Some(Run { state: State::Available, ..run }),
-            _ => Some(run),
+            self.version += 1;
+            release(run, config, now_ms, &mut self.totals)
+        });
+    }
+
+    /// Must precede each release, so that no record waits under a config that this partition has not seen.
+    pub(super) fn apply_backoff(&mut self, config: &ShareConfig, now_ms: u64) {
+        if self.has_other_backoff(config) {
+            self.backoffs_ms = (config.backoff_ms, config.max_backoff_ms);
+            self.shorten_delays(config, now_ms);
+        }
+    }
+
+    /// Lets no record wait longer than if it had failed now.
+    fn shorten_delays(&mut self, config: &ShareConfig, now_ms: u64) {
+        self.runs.edit_kind(Kind::Delayed, |run| {
+            let until_ms = now_ms + config.backoff_after(run.delivery_count);
+            if run.deadline_ms() <= Some(until_ms) {
+                return Some(run);
+            }
+            self.version += 1;
+            Some(Run { state: State::Delayed { until_ms }, ..run })
         });
     }
 
     /// Releases the records of a member whose session has ended. The delivery counts, or a record that crashes its
     /// consumers would never reach the limit.
     pub fn release_member(&mut self, member_id: &str, config: &ShareConfig, now_ms: u64) {
-        self.runs.edit_all(|run| {
+        self.apply_backoff(config, now_ms);
+        self.runs.edit_kind(Kind::Acquired, |run| {
             if !run.is_held_by(member_id) {
                 return Some(run);
             }
@@ -124,10 +143,9 @@ impl SharePartition {
     pub fn on_log_start(&mut self, log_start_offset: Offset) -> i64 {
         let mut deleted = length(&(self.end_offset..log_start_offset));
         self.end_offset = self.end_offset.max(log_start_offset);
-        self.runs.edit(&[(Offset(0)..log_start_offset, ())], |run, ()| {
-            if run.state != State::Available {
-                return Some(run);
-            }
+        let lost = self.runs.of_kind(Kind::Available).map(|run| run.within(&(Offset(0)..log_start_offset)));
+        let lost = lost.take_while(|part| !part.offsets.is_empty()).collect();
+        self.runs.edit_parts(lost, |run| {
             deleted += length(&run.offsets);
             None
         });
@@ -138,7 +156,7 @@ impl SharePartition {
 
     /// The records that wait for their dead letters, in order. Write those only after the current version is stored.
     pub fn pending_dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let archiving = self.runs.iter().filter_map(|run| match run.state {
+        let archiving = self.runs.of_kind(Kind::Archiving).filter_map(|run| match run.state {
             State::Archiving(cause) => Some((run, cause)),
             _ => None,
         });
@@ -150,19 +168,20 @@ impl SharePartition {
 
     /// Finishes the records, in ascending order, whose dead letters are durable.
     pub fn on_dead_lettered(&mut self, offsets: &[Offset]) {
-        let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.plus(1), ())).collect();
-        self.runs.edit(&ranges, |run, ()| {
-            assert!(matches!(run.state, State::Archiving(_)), "only its dead letter finishes an archiving record");
-            self.totals.dead_lettered += 1;
-            None
-        });
+        for adjacent in offsets.chunk_by(|offset, next| offset.plus(1) == *next) {
+            self.runs.edit(adjacent[0]..adjacent[0].plus(adjacent.len() as i64), |run| {
+                assert_eq!(run.kind(), Kind::Archiving, "only its dead letter finishes an archiving record");
+                self.totals.dead_lettered += length(&run.offsets);
+                None
+            });
+        }
         self.version += 1;
     }
 
     /// Finishes the pending dead letters of a group whose dead-letter topic was unset.
     pub fn discard_dead_letters(&mut self) {
-        self.totals.discarded += self.runs.count(|state| matches!(state, State::Archiving(_)));
-        self.runs.edit_all(|run| (!matches!(run.state, State::Archiving(_))).then_some(run));
+        self.totals.discarded += self.runs.count(Kind::Archiving);
+        self.runs.edit_kind(Kind::Archiving, |_| None);
         self.version += 1;
     }
 }
@@ -188,6 +207,6 @@ pub(super) fn archive(run: Run, cause: Cause, config: &ShareConfig, totals: &mut
     Some(Run { state: State::Archiving(cause), ..run })
 }
 
-fn wall_clock_ms(now: Now) -> u64 {
+pub(super) fn wall_clock_ms(now: Now) -> u64 {
     now.wall_clock.value().try_into().unwrap_or(0)
 }

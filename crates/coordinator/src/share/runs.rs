@@ -1,7 +1,6 @@
-//! The unfinished records of a share partition, as runs of offsets in the same state. Runs are independent of the log's
-//! batches, and a finished record has none.
+//! Runs of offsets in the same state. They are independent of the log's batches, and a finished record has none.
 
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::sync::Arc;
 
 use vltava_types::Offset;
@@ -31,89 +30,58 @@ pub(super) enum State {
     Archiving(Cause),
 }
 
-/// Invariant: the runs ascend, none is empty, and two that touch differ in state or delivery count.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Runs(Vec<Run>);
+/// A [`State`] without its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Available,
+    Delayed,
+    Acquired,
+    Archiving,
+}
 
 impl Run {
     pub fn is_held_by(&self, member_id: &str) -> bool {
         matches!(&self.state, State::Acquired { member, .. } if &**member == member_id)
     }
 
-    fn part(&self, offsets: Range<Offset>) -> Self {
-        Self { offsets, ..self.clone() }
+    pub const fn kind(&self) -> Kind {
+        match self.state {
+            State::Available => Kind::Available,
+            State::Delayed { .. } => Kind::Delayed,
+            State::Acquired { .. } => Kind::Acquired,
+            State::Archiving(_) => Kind::Archiving,
+        }
+    }
+
+    pub const fn deadline_ms(&self) -> Option<u64> {
+        match self.state {
+            State::Acquired { until_ms, .. } | State::Delayed { until_ms } => Some(until_ms),
+            State::Available | State::Archiving(_) => None,
+        }
+    }
+
+    /// The part that lies in `range`. It may be empty.
+    pub fn within(&self, range: &Range<Offset>) -> Self {
+        Self { offsets: overlap(&self.offsets, range), ..self.clone() }
+    }
+
+    /// Whether the two can be one run.
+    pub fn is_continued_by(&self, next: &Self) -> bool {
+        self.offsets.end == next.offsets.start && self.delivery_count == next.delivery_count && self.state == next.state
     }
 }
 
-impl Runs {
-    /// Adds a run after all others.
-    pub fn push(&mut self, run: Run) {
-        if run.offsets.is_empty() {
-            return;
-        }
-        if let Some(last) = self.0.last_mut() {
-            assert!(last.offsets.end <= run.offsets.start, "runs do not overlap");
-            if last.offsets.end == run.offsets.start
-                && last.delivery_count == run.delivery_count
-                && last.state == run.state
-            {
-                last.offsets.end = run.offsets.end;
-                return;
-            }
-        }
-        self.0.push(run);
-    }
-
-    /// Replaces each run. `None` finishes its records.
-    pub fn edit_all(&mut self, edit: impl FnMut(Run) -> Option<Run>) {
-        *self = std::mem::take(&mut self.0).into_iter().filter_map(edit).collect();
-    }
-
-    /// Replaces the parts of runs that lie within `ranges`, which ascend and do not overlap.
-    pub fn edit<T>(&mut self, ranges: &[(Range<Offset>, T)], mut edit: impl FnMut(Run, &T) -> Option<Run>) {
-        if ranges.is_empty() {
-            return;
-        }
-        for mut rest in std::mem::take(&mut self.0) {
-            let whole = rest.offsets.clone();
-            let first = ranges.partition_point(|(range, _)| range.end <= whole.start);
-            for (range, value) in ranges[first..].iter().take_while(|(range, _)| range.start < whole.end) {
-                let within = overlap(range, &whole);
-                self.push(rest.part(rest.offsets.start..within.start));
-                rest.offsets.start = within.end;
-                if let Some(edited) = edit(rest.part(within), value) {
-                    self.push(edited);
-                }
-            }
-            self.push(rest);
+/// Drops the empty ones of ascending runs, and joins those that continue each other.
+pub(super) fn join(runs: impl IntoIterator<Item = Run>) -> Vec<Run> {
+    let mut joined: Vec<Run> = Vec::new();
+    for run in runs.into_iter().filter(|run| !run.offsets.is_empty()) {
+        assert!(joined.last().is_none_or(|last| last.offsets.end <= run.offsets.start), "runs do not overlap");
+        match joined.last_mut() {
+            Some(last) if last.is_continued_by(&run) => last.offsets.end = run.offsets.end,
+            _ => joined.push(run),
         }
     }
-
-    /// The runs that have an offset in `range`.
-    pub fn overlapping(&self, range: &Range<Offset>) -> &[Run] {
-        let rest = &self.0[self.0.partition_point(|run| run.offsets.end <= range.start)..];
-        &rest[..rest.partition_point(|run| run.offsets.start < range.end)]
-    }
-
-    pub fn count(&self, is_counted: impl Fn(&State) -> bool) -> i64 {
-        self.iter().filter(|run| is_counted(&run.state)).map(|run| length(&run.offsets)).sum()
-    }
-}
-
-impl Deref for Runs {
-    type Target = [Run];
-
-    fn deref(&self) -> &[Run] {
-        &self.0
-    }
-}
-
-impl FromIterator<Run> for Runs {
-    fn from_iter<I: IntoIterator<Item = Run>>(runs: I) -> Self {
-        let mut all = Self::default();
-        runs.into_iter().for_each(|run| all.push(run));
-        all
-    }
+    joined
 }
 
 pub(super) fn length(range: &Range<Offset>) -> i64 {

@@ -4,14 +4,16 @@
 //! runs. Each run has its distance from the previous one, its length, its delivery count and its state. A delayed run adds
 //! the time at which it is due.
 
+use std::ops::Range;
+
 use bytes::BufMut as _;
 use vltava_protocol::make;
 use vltava_protocol::share::ShareDetails;
 use vltava_types::share::LeaderReport;
-use vltava_types::{LeaderEpoch, Offset, TimestampMs};
+use vltava_types::{LeaderEpoch, Offset};
 
-use super::Cause;
-use super::runs::{Run, Runs, State, length};
+use super::runs::{Kind, Run, State, join, length};
+use super::{Cause, ShareConfig};
 use crate::records::RecordError;
 use crate::records::codec::{Reader, put_varint};
 
@@ -25,7 +27,7 @@ const AT_DELIVERY_LIMIT: i64 = 3;
 pub struct Snapshot {
     /// The offsets refer to the log of this epoch's leader. None if the coordinator chose them.
     pub leader_epoch: LeaderEpoch,
-    pub(super) runs: Runs,
+    pub(super) runs: Vec<Run>,
     pub(super) end_offset: Offset,
     pub(super) totals: Totals,
 }
@@ -52,78 +54,61 @@ impl Snapshot {
     /// The state of a group that starts at `offset`, which is not negative.
     #[must_use]
     pub fn starting_at(offset: Offset, leader_epoch: LeaderEpoch) -> Self {
-        Self { leader_epoch, runs: Runs::default(), end_offset: offset, totals: Totals::default() }
+        Self { leader_epoch, runs: Vec::new(), end_offset: offset, totals: Totals::default() }
     }
 
     #[must_use]
     pub fn summary(&self) -> Summary {
-        Summary {
-            start_offset: self.runs.first().map_or(self.end_offset, |run| run.offsets.start),
-            pending_dead_letters: self.runs.count(|state| matches!(state, State::Archiving(_))),
-            unfinished: self.runs.count(|_| true),
-            end_offset: self.end_offset,
-            totals: self.totals,
-        }
-    }
-
-    /// The number of records whose back-off lasts beyond `time`.
-    pub(crate) fn delayed_at(&self, time: TimestampMs) -> i64 {
-        self.runs.count(|state| matches!(state, State::Delayed { until_ms } if until_ms.cast_signed() > time.value()))
+        Summary::new(self, self.runs.iter())
     }
 
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32 + 6 * self.runs.len());
         bytes.put_i32(self.leader_epoch.value());
-        let mut put =
-            |numbers: &[i64]| numbers.iter().for_each(|number| put_varint(&mut bytes, number.cast_unsigned()));
         let Totals { dead_lettered, discarded, deleted } = self.totals;
-        put(&[self.end_offset.value(), dead_lettered, discarded, deleted, self.runs.len() as i64]);
-        let mut previous_end = Offset(0);
-        for run in self.runs.iter() {
-            put(&[length(&(previous_end..run.offsets.start)), length(&run.offsets), run.delivery_count.into()]);
-            match run.state {
-                State::Available | State::Acquired { .. } => put(&[AVAILABLE]),
-                State::Delayed { until_ms } => put(&[DELAYED, until_ms.cast_signed()]),
-                State::Archiving(Cause::Rejected) => put(&[REJECTED]),
-                State::Archiving(Cause::DeliveryLimit) => put(&[AT_DELIVERY_LIMIT]),
-            }
-            previous_end = run.offsets.end;
-        }
+        put_numbers(&mut bytes, &[self.end_offset.value(), dead_lettered, discarded, deleted]);
+        put_runs(&mut bytes, &self.runs);
         bytes
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut reader = Reader(bytes);
+        Self::read(&mut Reader(bytes))
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, RecordError> {
         let (leader_epoch, end_offset) = (LeaderEpoch(reader.i32()?), Offset(reader.varlong()?));
         let totals =
             Totals { dead_lettered: reader.varlong()?, discarded: reader.varlong()?, deleted: reader.varlong()? };
-        let mut position = Offset(0);
-        let mut advance = |count| {
-            if count > length(&(position..end_offset)) {
-                return Err(RecordError::InvalidLength);
-            }
-            position = position.plus(count);
-            Ok(position)
-        };
-        let mut runs = Runs::default();
-        for _ in 0..reader.varlong()? {
-            let offsets = advance(reader.varlong()?)?..advance(reader.varlong()?)?;
-            let delivery_count = reader.varlong()?.try_into().map_err(|_| RecordError::InvalidLength)?;
-            let state = match reader.varlong()? {
-                DELAYED => State::Delayed { until_ms: reader.varlong()?.cast_unsigned() },
-                REJECTED => State::Archiving(Cause::Rejected),
-                AT_DELIVERY_LIMIT => State::Archiving(Cause::DeliveryLimit),
-                // Another delivery is also the safe reading of a state that is not known.
-                _ => State::Available,
-            };
-            runs.push(Run { offsets, delivery_count, state });
-        }
-        Ok(Self { leader_epoch, runs, end_offset, totals })
+        Ok(Self { leader_epoch, runs: read_runs(reader, end_offset)?, end_offset, totals })
     }
 }
 
 impl Summary {
+    /// `runs` stand in for those of `head`.
+    pub(super) fn new<'a>(head: &Snapshot, runs: impl Iterator<Item = &'a Run>) -> Self {
+        let Snapshot { end_offset, totals, .. } = *head;
+        let mut summary = Self { start_offset: end_offset, pending_dead_letters: 0, unfinished: 0, end_offset, totals };
+        for run in runs {
+            summary.start_offset = summary.start_offset.min(run.offsets.start);
+            summary.unfinished += length(&run.offsets);
+            if run.kind() == Kind::Archiving {
+                summary.pending_dead_letters += length(&run.offsets);
+            }
+        }
+        summary
+    }
+
+    /// Says so if records in their back-off keep new ones from being delivered.
+    #[must_use]
+    pub fn backoff_problem(&self, report: &LeaderReport, config: &ShareConfig) -> Option<String> {
+        let limit = config.max_unfinished();
+        let advice = if config.stores_changes { "" } else { " until `vltava features upgrade` is run" };
+        // At the limit, a few records are always between two back-offs.
+        (self.end_offset < report.end_offset && limit <= self.unfinished && limit <= 2 * report.delayed)
+            .then(|| format!("records in their back-off fill its limit of {limit} unfinished records{advice}"))
+    }
+
     /// Combines the stored state with the leader's view, which may be newer.
     #[must_use]
     pub fn details(&self, report: LeaderReport) -> ShareDetails {
@@ -146,4 +131,63 @@ impl Summary {
             problem: report.problem,
         })
     }
+}
+
+pub(super) fn put_runs(bytes: &mut Vec<u8>, runs: &[Run]) {
+    put_varint(bytes, runs.len() as u64);
+    let mut position = Offset(0);
+    for run in runs {
+        put_range(bytes, &mut position, &run.offsets);
+        let count = run.delivery_count.into();
+        match run.state {
+            State::Available | State::Acquired { .. } => put_numbers(bytes, &[count, AVAILABLE]),
+            State::Delayed { until_ms } => put_numbers(bytes, &[count, DELAYED, until_ms.cast_signed()]),
+            State::Archiving(Cause::Rejected) => put_numbers(bytes, &[count, REJECTED]),
+            State::Archiving(Cause::DeliveryLimit) => put_numbers(bytes, &[count, AT_DELIVERY_LIMIT]),
+        }
+    }
+}
+
+/// Fails if a run ends beyond `limit`.
+pub(super) fn read_runs(reader: &mut Reader<'_>, limit: Offset) -> Result<Vec<Run>, RecordError> {
+    let (mut runs, mut position) = (Vec::new(), Offset(0));
+    for _ in 0..reader.varlong()? {
+        let offsets = read_range(reader, &mut position, limit)?;
+        let delivery_count = reader.varlong()?.try_into().map_err(|_| RecordError::InvalidLength)?;
+        let state = match reader.varlong()? {
+            DELAYED => State::Delayed { until_ms: reader.varlong()?.cast_unsigned() },
+            REJECTED => State::Archiving(Cause::Rejected),
+            AT_DELIVERY_LIMIT => State::Archiving(Cause::DeliveryLimit),
+            // Another delivery is also the safe reading of a state that is not known.
+            _ => State::Available,
+        };
+        runs.push(Run { offsets, delivery_count, state });
+    }
+    Ok(join(runs))
+}
+
+/// `position` is the end of the previous range, and moves to the end of this one.
+pub(super) fn put_range(bytes: &mut Vec<u8>, position: &mut Offset, range: &Range<Offset>) {
+    put_numbers(bytes, &[length(&(*position..range.start)), length(range)]);
+    *position = range.end;
+}
+
+pub(super) fn read_range(
+    reader: &mut Reader<'_>,
+    position: &mut Offset,
+    limit: Offset,
+) -> Result<Range<Offset>, RecordError> {
+    let mut advance = || {
+        let count = reader.varlong()?;
+        if count > length(&(*position..limit)) {
+            return Err(RecordError::InvalidLength);
+        }
+        *position = position.plus(count);
+        Ok(*position)
+    };
+    Ok(advance()?..advance()?)
+}
+
+fn put_numbers(bytes: &mut Vec<u8>, numbers: &[i64]) {
+    numbers.iter().for_each(|number| put_varint(bytes, number.cast_unsigned()));
 }

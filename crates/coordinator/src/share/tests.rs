@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES, Record};
 use vltava_protocol::share::AcknowledgeType::{self, Accept, Gap, Reject, Release, Renew};
+use vltava_types::share::LeaderReport;
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use super::AcknowledgeError::{Malformed, NotHeld, PastAcquired, RenewalDisabled};
@@ -64,6 +65,18 @@ impl Queue {
         let snapshot = Snapshot::decode(&self.stored()).expect("a valid snapshot");
         self.now = Now { monotonic_ms: 0, wall_clock: TimestampMs(self.now.wall_clock.0 + clock_difference_ms) };
         self.partition = SharePartition::restore(snapshot, Offset(valid_end), &self.config, self.now);
+    }
+}
+
+impl Snapshot {
+    /// For each offset below the end: its delivery count and state, or nothing if it is finished.
+    pub(crate) fn states(&self) -> Vec<Option<impl PartialEq + use<>>> {
+        let mut states = vec![None; self.end_offset.0 as usize];
+        for run in &self.runs {
+            numbers(&run.offsets)
+                .for_each(|offset| states[offset as usize] = Some((run.delivery_count, run.state.clone())));
+        }
+        states
     }
 }
 
@@ -139,6 +152,42 @@ fn a_new_leaders_clock_cannot_extend_a_back_off_beyond_its_length() {
         queue.advance(300);
         queue.fail_over(1, clock_difference_ms);
         assert_eq!(queue.partition.next_deadline_ms(), Some(left_ms));
+    }
+}
+
+#[test]
+fn a_lower_back_off_applies_to_waiting_records_and_a_higher_one_does_not() {
+    for (backoff_ms, due_ms) in [(0, None), (100, Some(400)), (900, Some(1000)), (5000, Some(1000))] {
+        let mut queue = Queue::new(1);
+        queue.config.backoff_ms = 1000;
+        queue.fetch("a", 1, true);
+        assert_eq!(queue.acknowledge("a", 0, &[Release]), Ok(()));
+        queue.config.backoff_ms = backoff_ms;
+        queue.advance(300);
+        assert_eq!(queue.partition.next_deadline_ms(), due_ms);
+        assert_eq!(queue.partition.version() > 1, backoff_ms < 700, "a shorter wait is stored");
+    }
+}
+
+#[test]
+fn back_offs_stop_a_partition_only_at_its_limit_and_that_is_reported() {
+    for (stores_changes, limit) in [(false, 2_000), (true, 250_000)] {
+        let mut queue = Queue::new(1_000_000);
+        (queue.config.backoff_ms, queue.config.stores_changes) = (1000, stores_changes);
+        let problem = |queue: &Queue| {
+            let (end_offset, delayed) = (Offset(1_000_000), queue.partition.delayed());
+            let summary = queue.partition.snapshot(LeaderEpoch(0), queue.now).summary();
+            summary.backoff_problem(&LeaderReport { end_offset, delayed, ..LeaderReport::default() }, &queue.config)
+        };
+        while !queue.fetch("a", 2_000, true).is_empty() {
+            assert!(queue.partition.end_offset == Offset(250_000) || problem(&queue).is_none());
+            queue.partition.release_member("a", &queue.config, 0);
+        }
+        assert_eq!(queue.partition.delayed(), limit);
+        assert!(problem(&queue).is_some_and(|problem| problem.contains(&limit.to_string())));
+        queue.advance(1000);
+        assert_eq!(problem(&queue), None);
+        assert_eq!([queue.fetch("a", 9_000, true).len(), queue.fetch("b", 1, false).len()], [2_000, 0]);
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("share.partition.max.record.locks", "2000", Medium)
         .at_least(1)
         .honoured()
-        .doc("The most unfinished records that a share group takes from one partition."),
+        .doc("The most records of one partition that are locked or wait for their dead letters."),
     string("share.auto.offset.reset", "latest", Medium)
         .honoured()
         .doc("Where a share group starts in a topic: latest, earliest, or by_duration: and an ISO 8601 duration."),

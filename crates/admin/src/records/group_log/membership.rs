@@ -91,8 +91,18 @@ fn of_share_group(record: ShareGroupRecord) -> Entry {
             let key = vec![("topicId", json!(id.topic_id.to_string())), ("partition", json!(id.partition.0))];
             entry("SharePartition", key, value, |stored| {
                 let start_offset = stored.snapshot.map(|snapshot| snapshot.summary().start_offset.0);
-                json!({ "leaderEpoch": stored.leader_epoch.0, "startOffset": start_offset })
+                let mut fields = json!({ "leaderEpoch": stored.leader_epoch.0, "startOffset": start_offset });
+                if stored.paged_end.0 > 0 {
+                    // Pages may have earlier unfinished records.
+                    fields["pagedEnd"] = json!(stored.paged_end.0);
+                }
+                fields
             })
+        }
+        Record::Page(id, slot, value) => {
+            let (topic_id, partition) = (json!(id.topic_id.to_string()), json!(id.partition.0));
+            let key = vec![("topicId", topic_id), ("partition", partition), ("slot", json!(slot))];
+            entry("SharePartitionPage", key, value, |page| json!({ "startOffset": page.start_offset().0 }))
         }
     }
 }

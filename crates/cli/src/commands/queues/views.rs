@@ -82,5 +82,8 @@ fn warn_of_problems(queue: &str, offsets: &ShareOffsets, console: &mut Console<'
     for problem in offsets.problems().keys() {
         console.complain(format_args!("warning: dead letters of {queue} are blocked: {problem}"))?;
     }
+    for problem in queues::stopped(offsets) {
+        console.complain(format_args!("warning: queue {queue} {problem}"))?;
+    }
     Ok(())
 }

@@ -11,10 +11,11 @@ use crate::group::consumer::GroupError;
 use crate::group::timers::Timer;
 use crate::group::{Decision, GroupCoordinator};
 use crate::records::share_group::{ShareGroupRecord, StoredPartition};
-use crate::share::Snapshot;
+use crate::share::{PagedState, Snapshot, Update};
 
 impl ShareGroups {
-    /// A load fences all earlier owners. A write that is repeated or overtaken succeeds and changes nothing.
+    /// A load fences all earlier owners. A write that is repeated or overtaken succeeds and changes nothing. One whose base
+    /// the log has lost fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
     pub(super) fn write_state(
         &self,
         group_id: &str,
@@ -23,9 +24,9 @@ impl ShareGroups {
     ) -> Result<Vec<u8>, ErrorCode> {
         let StateWrite { partition, leader_epoch, owner, sequence, .. } = *write;
         let is_load = sequence == 0;
-        let stored = self.groups.get(group_id).and_then(|group| group.partitions.get(&partition));
-        let stored =
-            stored.ok_or(if is_load { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::FencedStateEpoch })?;
+        let found = self.groups.get(group_id).and_then(|group| Some((group, group.partitions.get(&partition)?)));
+        let (group, stored) =
+            found.ok_or(if is_load { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::FencedStateEpoch })?;
         if !mutation::is_off("share-fencing") {
             if leader_epoch < stored.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
@@ -34,22 +35,43 @@ impl ShareGroups {
                 return Err(ErrorCode::FencedStateEpoch);
             }
         }
-        let snapshot = match &stored.snapshot {
-            Some(snapshot) if is_load => snapshot.clone(),
-            _ => Snapshot::decode(&write.state).map_err(|_| ErrorCode::InvalidRequest)?,
+        let head = |snapshot, paged_end| {
+            let stored = StoredPartition { leader_epoch, owner, sequence, snapshot: Some(snapshot), paged_end };
+            ShareGroupRecord::Partition(partition, Some(stored))
         };
-        let response = if is_load { snapshot.encode() } else { Vec::new() };
-        let snapshot = Some(snapshot);
-        if owner != stored.owner || (sequence > stored.sequence && snapshot != stored.snapshot) {
-            let stored = StoredPartition { leader_epoch, owner, sequence, snapshot };
-            records.push(ShareGroupRecord::Partition(partition, Some(stored)));
+        let update = || Update::decode(&write.state).map_err(|_| ErrorCode::InvalidRequest);
+        if is_load {
+            let initial;
+            let state = match group.state(partition) {
+                Some(state) => state,
+                None => {
+                    initial = update()?.snapshot;
+                    PagedState { head: &initial, paged_end: Offset(0), pages: group.pages_of(partition) }
+                }
+            };
+            records.extend((owner != stored.owner).then(|| head(state.head.clone(), state.paged_end)));
+            return Ok(state.snapshot().encode());
         }
-        Ok(response)
+
+        let (update, state) = (update()?, group.state(partition).ok_or(ErrorCode::FencedStateEpoch)?);
+        if owner == stored.owner && sequence <= stored.sequence {
+            return Ok(Vec::new());
+        }
+        if stored.sequence < update.base {
+            return Err(ErrorCode::OutOfOrderSequenceNumber);
+        }
+        let rewrite = state.rewrite(&update);
+        if update.may_become_base() || !rewrite.pages.is_empty() || rewrite.head != *state.head {
+            records.extend(rewrite.pages.into_iter().map(|(slot, page)| ShareGroupRecord::Page(partition, slot, page)));
+            records.push(head(rewrite.head, rewrite.paged_end));
+            records.extend(rewrite.obsolete.into_iter().map(|slot| ShareGroupRecord::Page(partition, slot, None)));
+        }
+        Ok(Vec::new())
     }
 
     pub(super) fn offsets(&self, group_id: &str, now: Now) -> impl Iterator<Item = ShareOffset> {
-        let partitions = self.groups.get(group_id).into_iter().flat_map(|group| &group.partitions);
-        partitions.map(move |(id, stored)| offset(group_id, *id, stored, now))
+        let group = self.groups.get(group_id).into_iter();
+        group.flat_map(move |group| group.partitions.keys().map(move |id| offset(group_id, group, *id, now)))
     }
 
     pub(super) fn all_offsets(&self, limit: usize, now: Now) -> ShareResponse {
@@ -59,7 +81,7 @@ impl ShareGroups {
             self.groups.keys().flat_map(|group_id| self.offsets(group_id, now)).take(limit).collect();
         let last = offsets.last().map(|last| (last.group_id.clone(), last.partition));
         let pending = self.with_dead_letters.iter().skip_while(|key| Some(*key) <= last.as_ref());
-        let pending = pending.map(|(group_id, id)| offset(group_id, *id, &self.groups[group_id].partitions[id], now));
+        let pending = pending.map(|(group_id, id)| offset(group_id, &self.groups[group_id], *id, now));
         offsets.extend(pending.take(MAX_WITH_DEAD_LETTERS));
         ShareResponse::Offsets { omitted: self.partition_count - offsets.len(), offsets }
     }
@@ -87,6 +109,7 @@ impl GroupCoordinator {
             };
             records.push(ShareGroupRecord::Partition(*id, Some(stored)));
         }
+        records.extend(group.page_deletion(|id| offsets.contains_key(id)));
         Ok(offsets.keys().map(|id| id.topic_id).collect())
     }
 
@@ -99,8 +122,7 @@ impl GroupCoordinator {
         let group = self.share_group(group_id)?;
         group.check_reset(|id| topics.contains(&id.topic_id))?;
         topics.retain(|topic_id| group.partitions_of(*topic_id).next().is_some());
-        let partitions = topics.iter().flat_map(|topic_id| group.partitions_of(*topic_id));
-        records.extend(partitions.map(|id| ShareGroupRecord::Partition(id, None)));
+        records.extend(group.deletion(|id| topics.contains(&id.topic_id)));
         Ok(topics)
     }
 
@@ -118,8 +140,7 @@ impl GroupCoordinator {
             self.timers.schedule(Timer::DeletedShareTopics { group_id: next.clone() }, now.monotonic_ms);
         }
         let topics = &(self.consumers.cluster)().topics;
-        let orphans = group.partitions.keys().filter(|id| topics.name(id.topic_id).is_none());
-        decide(group_id.clone(), &orphans.map(|id| ShareGroupRecord::Partition(*id, None)).collect::<Records>())
+        decide(group_id.clone(), &group.deletion(|id| topics.name(id.topic_id).is_none()).collect::<Records>())
     }
 }
 
@@ -129,8 +150,8 @@ impl ShareGroup {
         if !self.members.is_empty() {
             return Err(GroupError::new(ErrorCode::NonEmptyGroup, "The group is not empty."));
         }
-        let snapshots = self.partitions.iter().filter(|(id, _)| is_affected(id)).flat_map(|(_, it)| &it.snapshot);
-        let pending: i64 = snapshots.map(|snapshot| snapshot.summary().pending_dead_letters).sum();
+        let states = self.partitions.keys().filter(|id| is_affected(id)).filter_map(|id| self.state(*id));
+        let pending: i64 = states.map(|state| state.summary().pending_dead_letters).sum();
         if pending > 0 {
             let message = format!(
                 "The group has {pending} dead letter(s) that are not written yet. Repair its dead-letter topic, or unset \
@@ -142,14 +163,14 @@ impl ShareGroup {
     }
 }
 
-fn offset(group_id: &str, partition: TopicPartition, stored: &StoredPartition, now: Now) -> ShareOffset {
-    let summary = stored.snapshot.as_ref().map(Snapshot::summary);
+fn offset(group_id: &str, group: &ShareGroup, partition: TopicPartition, now: Now) -> ShareOffset {
+    let (stored, state) = (&group.partitions[&partition], group.state(partition));
     ShareOffset {
         group_id: group_id.to_owned(),
         partition,
         leader_epoch: stored.leader_epoch,
         owner: stored.owner,
-        summary,
-        delayed: stored.snapshot.as_ref().map_or(0, |snapshot| snapshot.delayed_at(now.wall_clock)),
+        summary: state.map(|state| state.summary()),
+        delayed: state.map_or(0, |state| state.delayed_at(now.wall_clock.value())),
     }
 }

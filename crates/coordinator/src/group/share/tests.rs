@@ -2,6 +2,7 @@
 
 mod heartbeats;
 mod offsets;
+mod pages;
 mod properties;
 
 use std::sync::{Arc, Mutex};

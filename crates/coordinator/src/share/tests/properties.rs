@@ -72,17 +72,18 @@ proptest! {
 }
 
 fn config() -> impl Strategy<Value = ShareConfig> {
-    (1..7_i16, 1..30_i64, 0..3, any::<bool>()).prop_map(|(delivery_limit, max_record_locks, backoff_ms, has_topic)| {
-        ShareConfig {
+    (1..7_i16, 1..30_i64, 0..3, any::<[bool; 2]>()).prop_map(
+        |(delivery_limit, max_record_locks, backoff_ms, [has_topic, stores_changes])| ShareConfig {
             lock_duration_ms: LOCK_MS as i32,
             delivery_limit,
             max_record_locks,
             backoff_ms,
             max_backoff_ms: MAX_BACKOFF_MS as i32,
             dead_letter_topic: has_topic.then(|| "dlq.jobs".to_owned()),
+            stores_changes,
             ..ShareConfig::default()
-        }
-    })
+        },
+    )
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -144,9 +145,15 @@ impl Model {
     fn fetch(&mut self, member: &str, max_records: i64, is_exact: bool) {
         self.delete_records(0);
         let (present, log_end) = (self.deliverable(), self.queue.log.last().map_or(0, |batch| batch.offsets.end.0));
-        self.finish(|offset, state| *state == State::Available && offset < log_end && !present.contains_key(&offset));
+        if self.queue.partition.next_offset(&self.queue.config).is_some() {
+            self.finish(|offset, state| {
+                *state == State::Available && offset < log_end && !present.contains_key(&offset)
+            });
+        }
+        let mut room = self.queue.config.max_unfinished() - self.records.len() as i64;
         let (mut expected, mut last_batch, mut last_new_batch) = (Vec::new(), None, None);
-        let mut free_locks = self.queue.config.max_record_locks - self.records.len() as i64;
+        let locked = self.find(|state| matches!(state, State::Acquired { .. } | State::Archiving(_)));
+        let mut free_locks = self.queue.config.max_record_locks - locked.len() as i64;
         for (&offset, &batch) in &present {
             let (count, is_new) = match self.records.get(&offset) {
                 Some((State::Available, count)) => (count + 1, false),
@@ -154,13 +161,13 @@ impl Model {
                 _ => continue,
             };
             let may_stop_after = |last| is_exact || last != Some(batch);
-            if (expected.len() as i64 >= max_records && may_stop_after(last_batch))
-                || (is_new && free_locks <= 0 && may_stop_after(last_new_batch))
+            if ((expected.len() as i64 >= max_records || free_locks <= 0) && may_stop_after(last_batch))
+                || (is_new && room <= 0 && may_stop_after(last_new_batch))
             {
                 break;
             }
             (last_batch, last_new_batch) = (Some(batch), is_new.then_some(batch));
-            free_locks -= i64::from(is_new);
+            (free_locks, room) = (free_locks - 1, room - i64::from(is_new));
             expected.push((offset, count));
         }
         let (acquired, limit) = (self.queue.fetch(member, max_records, is_exact), self.queue.config.delivery_limit);

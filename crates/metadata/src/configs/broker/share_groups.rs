@@ -93,7 +93,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("group.share.partition.max.record.locks", "2000", Medium)
         .between(1, 10_000)
         .honoured()
-        .doc("The most unfinished records that a share group takes from one partition."),
+        .doc("The most records of one partition that are locked or wait for their dead letters."),
     string("group.share.persister.class.name", "org.apache.kafka.server.share.persister.DefaultStatePersister", Medium)
         .internal(),
     int("group.share.record.lock.duration.ms", "30000", Medium)

@@ -48,7 +48,11 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     })?;
     let help = "1 if dead letters cannot be written";
     out.family("vltava_share_dead_letters_blocked", help, &partitions, |(labels, details)| {
-        (labels.clone(), i64::from(details.problem.is_some()))
+        (labels.clone(), i64::from(details.problem.is_some() && details.pending_dead_letters > 0))
+    })?;
+    let help = "1 if records in their back-off keep new ones from being delivered";
+    out.family("vltava_share_stopped_by_backoff", help, &partitions, |(labels, details)| {
+        (labels.clone(), i64::from(details.problem.is_some() && details.pending_dead_letters == 0))
     })?;
     let help = "Share partitions of groups coordinated here whose counts are missing or stale";
     out.gauge("vltava_share_unknown_partitions", help, progress.unknown as u64)?;

@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Alters the offsets, deletes them, and deletes the group.
-    fn reset_in_every_way(&mut self) -> [ErrorCode; 3] {
+    pub(super) fn reset_in_every_way(&mut self) -> [ErrorCode; 3] {
         let deletion = ShareEvent::DeleteOffsets { group_id: "g".into(), topics: [topic_id('t')].into() };
         let mut records = Vec::new();
         let errors = [self.alter(0, 9), self.change(deletion), self.coordinator.shares.delete("g", &mut records)];
