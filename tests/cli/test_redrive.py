@@ -5,6 +5,7 @@ import time
 
 import pytest
 from harness.processes import Cluster, wait_for
+from harness.secure import AUTHORIZER
 
 from queueing import SMALL, Queue
 from shell import DEADLINE, running
@@ -128,6 +129,16 @@ def test_a_compacted_topic_gets_old_values_only_on_request(address):
     assert redrive(queue, "--to retries --until 1") == {"sent": 1}
     assert (values(queue), [(it["key"], it["value"]) for it in other.records()]) == ([], [("k", "old")])
     assert redrive(queue, "--allow-compacted") == {"sent": 1}
+
+
+def test_a_user_who_may_not_describe_the_destinations_configs_is_warned(tmp_path):
+    settings = {"authorizer_class_name": AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
+    with running(Cluster(tmp_path, 1, **SMALL, **settings)) as cluster:
+        queue = Queue(cluster.bootstrap, "jobs").create()
+        queue.tools.run("kafka-acls --add --allow-principal User:ANONYMOUS --operation Write --topic jobs")
+        queue.produce([letter(queue, 0, "a")], "dlq.jobs")
+        assert "if jobs is compacted" in queue.shell.run("queues redrive jobs").stderr
+        assert redrive(queue) == {}
 
 
 def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):
