@@ -83,7 +83,7 @@ pub struct ShareDetails {
     pub deleted: i64,
     /// Of the oldest unfinished record.
     pub oldest_timestamp: Option<TimestampMs>,
-    /// Why dead letters cannot be written.
+    /// Why the pending dead letters cannot be written. If there are none: why delayed records keep new ones from being delivered.
     pub problem: Option<String>,
 }
 
