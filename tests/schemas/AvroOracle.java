@@ -8,7 +8,8 @@ public class AvroOracle {
     public static void main(String[] arguments) {
         new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> {
             String[] texts = line.split("\t");
-            Schema writer = new Schema.Parser().parse(texts[0]);
+            // As in Confluent's client. Avro cannot validate the default of a type that is defined later.
+            Schema writer = new Schema.Parser().setValidateDefaults(false).parse(texts[0]);
             System.out.println(verdict(texts[1], writer) + "\t" + writer);
         });
     }

@@ -4,7 +4,7 @@ import json
 import random
 from collections import Counter
 
-from jsonschema import Draft202012Validator
+from jsonschema import Draft202012Validator, validators
 
 from schemas.seeded import Choices, verdict
 
@@ -65,6 +65,26 @@ def test_validation_equals_pythons(registry, long):
             assert is_compatible(registry, f"constant-{index}", made) == expected, json.dumps([made, constant])
     print(counts)
     assert min(counts[True], counts[False]) > counts.total() / 5
+
+
+def test_the_built_in_meta_schemas_judge_as_the_published_ones(registry, long):
+    counts, rng = Counter(), random.Random(3)
+    drafts = [getattr(validators, f"Draft{name}Validator") for name in ("4", "6", "7", "201909", "202012")]
+    keywords = sorted({name for draft in drafts for name in draft.VALIDATORS} | {"$defs", "title", "$id"})
+    values = [True, 0, -1, 1.5, "string", "a#b", [], ["a"], ["null", "null"], [{}],
+              {}, {"a": {}}, {"a": ["b"]}, {"type": 1}]
+    cases = [{keyword: each} for keyword in keywords for each in values]
+    for index, constant in enumerate(cases if long else rng.sample(cases, 40)):
+        register(registry, f"meta-{index}", {"const": constant})
+        for draft in drafts:
+            counts[expected := draft(draft.META_SCHEMA).is_valid(constant)] += 1
+            uri = draft.META_SCHEMA["$schema"]
+            assert is_compatible(registry, f"meta-{index}", {"$ref": uri}) == expected, (uri, constant)
+    assert min(counts[True], counts[False]) > counts.total() / 5
+    holder = {"properties": {"rule": {"$ref": "https://json-schema.org/draft-07/schema"},
+                             "size": {"$ref": "http://json-schema.org/draft-07/schema#/definitions/nonNegativeInteger"}}}
+    register(registry, "meta-holder", holder)
+    assert is_compatible(registry, "meta-holder", holder | {"title": "Same"})
 
 
 def test_what_is_called_compatible_accepts_the_old_values(registry, long):

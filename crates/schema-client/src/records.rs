@@ -35,6 +35,10 @@ impl Client {
 
     pub async fn serializer(&self, subject: &str, version: Version) -> Result<Serializer, Error> {
         let found = self.version(subject, version).await?;
+        // The cache is by id, and in another context than the client's an id may mean another schema.
+        if found.subject.starts_with(":.") {
+            return Ok(Serializer::new(found.id, Arc::new(self.parse(&found.definition).await?)));
+        }
         Ok(Serializer::new(found.id, self.load(SchemaId::Id(found.id), &found.definition).await?))
     }
 

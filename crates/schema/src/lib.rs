@@ -2,7 +2,7 @@
 //! text, compatibility, and codecs between records and JSON.
 //!
 //! The crate is pure. A `$ref` or an import resolves only to a [`Dependency`] that the caller passes in, or to a
-//! built-in Protobuf file. Schemas and records are untrusted, and [`limits`] bounds the work on them.
+//! built-in Protobuf file or meta-schema. Schemas and records are untrusted, and [`limits`] bounds the work on them.
 
 pub mod avro;
 mod compatibility;

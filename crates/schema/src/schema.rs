@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::invalid;
 use crate::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
+use crate::protobuf::Entries;
 use crate::{DataError, Json, SchemaError, avro, json_schema, protobuf};
 
 /// A schema with its references resolved.
@@ -116,6 +117,48 @@ impl Schema {
         self.model.print(Form::Normalized)
     }
 
+    /// An Avro schema's canonical text with the definitions of its references, as a generated Java class has it. `None` also
+    /// if references define one name differently, or if the text would be nested too deeply.
+    #[must_use]
+    pub fn inlined(&self) -> Option<String> {
+        if let Model::Avro(schema) = &self.model { schema.print_inlined(Form::Canonical) } else { None }
+    }
+
+    /// A text that is equal for schemas that can stand in for each other. It is normalized, and ignores which Avro types are
+    /// references and where Protobuf's map entries are. `None` if such an entry shifts a message that no field uses, which
+    /// records are then likely to name by its position.
+    #[must_use]
+    pub fn essence(&self) -> Option<String> {
+        match &self.model {
+            Model::Avro(schema) => schema.print_inlined(Form::Normalized),
+            Model::Protobuf(schema) if schema.shifts_a_record_type() => None,
+            Model::Protobuf(schema) => Some(schema.print(Form::Normalized, Entries::Last)),
+            Model::Json(_) => Some(self.normalized()),
+        }
+    }
+
+    /// Whether the parsed Protobuf text has a `map` field before a nested message. Confluent's Java client then gives that
+    /// message another index than a compiler does.
+    #[must_use]
+    pub const fn hides_map_entries(&self) -> bool {
+        matches!(&self.model, Model::Protobuf(schema) if schema.map_fields.precede_a_message)
+    }
+
+    /// The text of a Protobuf schema in which Java finds a compiler's message indexes, as in a descriptor's canonical text.
+    #[must_use]
+    pub fn with_map_entries_spelled(&self, normalize: bool) -> Option<String> {
+        let Model::Protobuf(schema) = &self.model else { return None };
+        Some(schema.print(Form::new(normalize), Entries::Spelled))
+    }
+
+    /// The text of a Protobuf schema whose message indexes are those of this one without its map entries. `None` if that
+    /// changes no index.
+    #[must_use]
+    pub fn with_map_entries_last(&self, normalize: bool) -> Option<String> {
+        let Model::Protobuf(schema) = &self.model else { return None };
+        (!schema.shifted().is_empty()).then(|| schema.print(Form::new(normalize), Entries::Last))
+    }
+
     /// The canonical text on several lines.
     #[must_use]
     pub fn pretty(&self) -> String {
@@ -175,11 +218,17 @@ pub(crate) enum Form {
     Normalized,
 }
 
+impl Form {
+    const fn new(is_normalized: bool) -> Self {
+        if is_normalized { Self::Normalized } else { Self::Canonical }
+    }
+}
+
 impl Model {
     fn print(&self, form: Form) -> String {
         match (self, form) {
             (Self::Avro(schema), _) => schema.print(form).to_string(),
-            (Self::Protobuf(schema), _) => schema.print(form),
+            (Self::Protobuf(schema), _) => schema.print(form, Entries::AsWritten),
             (Self::Json(schema), Form::Canonical) => schema.document().to_string(),
             (Self::Json(schema), Form::Normalized) => schema.document().sorted().to_string(),
         }

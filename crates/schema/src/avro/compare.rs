@@ -1,4 +1,6 @@
 //! Avro's schema resolution, with the verdicts of Java's `SchemaCompatibility`. Logical types play no part in it.
+//!
+//! Unlike there, a default must fit its type: Java's reader fails on every record that needs one which does not.
 
 use std::collections::HashMap;
 use std::mem::discriminant;
@@ -7,9 +9,10 @@ use indexmap::IndexMap;
 
 use super::{Field, Kind, Schema, Type, TypeId};
 use crate::compatibility::{Effort, Problems, Roles, TooComplex};
+use crate::limits::Budget;
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, roles: Roles) -> Result<Problems, TooComplex> {
-    Comparison { reader, writer, roles, known: HashMap::new(), effort: Effort::default() }
+    Comparison { reader, writer, roles, known: HashMap::new(), effort: Effort::default(), defaults: Budget::default() }
         .pair(reader.root, writer.root)
 }
 
@@ -20,6 +23,7 @@ struct Comparison<'a> {
     /// A pair that is still being compared counts as compatible, which ends recursion.
     known: HashMap<(TypeId, TypeId), Problems>,
     effort: Effort,
+    defaults: Budget,
 }
 
 impl Comparison<'_> {
@@ -103,11 +107,16 @@ impl Comparison<'_> {
             (Some(_), Some(_)) => {
                 Problems::one("AMBIGUOUS_ALIAS", format!("its name and aliases match several fields of {writer}"))
             }
-            (None, _) if field.default.is_some() => Problems::default(),
-            (None, _) => Problems::one(
-                "READER_FIELD_MISSING_DEFAULT_VALUE",
-                format!("the field has no default value in {reader} and is missing in {writer}"),
-            ),
+            (None, _) => {
+                let fault = match self.reader.default_of(field, &mut self.defaults) {
+                    Some(Ok(_)) => return Ok(Problems::default()),
+                    Some(Err(error)) if error.is_limit() => return Err(TooComplex),
+                    Some(Err(error)) => format!("an invalid default value ({error})"),
+                    None => "no default value".to_owned(),
+                };
+                let description = format!("the field has {fault} in {reader} and is missing in {writer}");
+                Problems::one("READER_FIELD_MISSING_DEFAULT_VALUE", description)
+            }
         })
     }
 }

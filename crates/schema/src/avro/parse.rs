@@ -7,16 +7,26 @@ use indexmap::{IndexMap, IndexSet};
 use super::{Field, Kind, Logical, Schema, Type, TypeId, split_name};
 use crate::error::invalid;
 use crate::limits::{MAX_ELEMENTS, MAX_NAME_BYTES};
+use crate::schema::Form;
 use crate::{Dependency, Json, Members, SchemaError};
 
 impl Schema {
     pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError> {
         let mut parser = Parser::default();
-        for Dependency { name, text } in dependencies {
-            parser.document(text).map_err(|error| error.within(format_args!("reference {name}")))?;
+        let root = parser.documents(text, dependencies).map_err(|error| match parser.undefined.take() {
+            // A second pass stops at the name's first use, and so can say where that is.
+            Some(name) => {
+                let mut strict = Parser { undefined: Some(name), ..Parser::default() };
+                strict.documents(text, dependencies).err().unwrap_or(error)
+            }
+            None => error,
+        })?;
+        let schema = Self { types: parser.types, first_own: TypeId(parser.document_start), root };
+        // The printed form defines each type at its first use, which can be much deeper than its place in the text.
+        if parser.has_forward_references {
+            Json::parse(&schema.print(Form::Canonical).to_string())?;
         }
-        let root = parser.document(text)?;
-        Ok(Self { types: parser.types, first_own: TypeId(parser.document_start), root })
+        Ok(schema)
     }
 }
 
@@ -27,12 +37,27 @@ struct Parser {
     /// The index of the current document's first type.
     document_start: usize,
     elements: usize,
+    /// The types that the current document has used, and not yet defined.
+    forward: IndexMap<String, TypeId>,
+    has_forward_references: bool,
+    /// A name that its document uses and never defines.
+    undefined: Option<String>,
 }
 
 impl Parser {
+    fn documents(&mut self, text: &str, dependencies: &[Dependency]) -> Result<TypeId, SchemaError> {
+        for Dependency { name, text } in dependencies {
+            self.document(text).map_err(|error| error.within(format_args!("reference {name}")))?;
+        }
+        self.document(text)
+    }
+
     fn document(&mut self, text: &str) -> Result<TypeId, SchemaError> {
         self.document_start = self.types.len();
-        self.any(Json::parse(text).or_else(|_| Json::parse(&without_comments(text)))?, "")
+        let root = self.any(Json::parse(text).or_else(|_| Json::parse(&without_comments(text)))?, "")?;
+        let Some((name, _)) = self.forward.iter().min_by_key(|(_, id)| **id) else { return Ok(root) };
+        self.undefined = Some(name.clone());
+        Err(unknown(name))
     }
 
     fn any(&mut self, json: Json, namespace: &str) -> Result<TypeId, SchemaError> {
@@ -81,8 +106,9 @@ impl Parser {
             self.aliases(&mut members)?.iter().map(|alias| qualify(alias, namespace)).collect::<Result<_, _>>()?;
         let doc = doc(&mut members);
         // The name is defined first, because a record's fields may use it. Two references may both define a type.
-        let id =
-            self.add(Type { name: Some(name.clone()), doc, aliases, is_error: keyword == "error", ..Type::default() });
+        let id = self.forward.swap_remove(&name).unwrap_or_else(|| self.add(Type::default()));
+        self.types[id.0] =
+            Type { name: Some(name.clone()), doc, aliases, is_error: keyword == "error", ..Type::default() };
         if self.names.insert(name.clone(), id).is_some_and(|earlier| earlier.0 >= self.document_start) {
             invalid!("the type {name} is defined twice; refer to it by its name");
         }
@@ -135,11 +161,19 @@ impl Parser {
         self.count(aliases.len()).map(|()| aliases)
     }
 
-    fn lookup(&self, name: &str, namespace: &str) -> Result<TypeId, SchemaError> {
-        match self.names.get(&qualify(name, namespace)?).or_else(|| self.names.get(name)) {
-            Some(id) => Ok(*id),
-            None => invalid!("unknown type {name:?}: define it before its use, or add a reference to its schema"),
+    fn lookup(&mut self, name: &str, namespace: &str) -> Result<TypeId, SchemaError> {
+        let full_name = qualify(name, namespace)?;
+        let known = self.names.get(&full_name).or_else(|| self.forward.get(&full_name));
+        if let Some(id) = known.or_else(|| self.names.get(name)) {
+            return Ok(*id);
         }
+        if self.undefined.as_ref() == Some(&full_name) {
+            return Err(unknown(name));
+        }
+        let id = self.add(Type { name: Some(full_name.clone()), ..Type::default() });
+        self.forward.insert(full_name, id);
+        self.has_forward_references = true;
+        Ok(id)
     }
 
     fn add(&mut self, new: Type) -> TypeId {
@@ -154,6 +188,10 @@ impl Parser {
         }
         Ok(())
     }
+}
+
+fn unknown(name: &str) -> SchemaError {
+    SchemaError(format!("unknown type {name:?}: define it, or add a reference to its schema"))
 }
 
 fn enumeration(members: &mut Members) -> Result<Kind, SchemaError> {

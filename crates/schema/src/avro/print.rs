@@ -1,34 +1,74 @@
 //! Writes a schema with its attributes in the order of Java's `Schema.toString`, which Confluent's registry stores.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::{Field, Kind, Schema, TypeId, split_name};
 use crate::json::sorted_members;
+use crate::limits::MAX_DEPTH;
 use crate::schema::Form;
 use crate::{Json, Members};
 
 impl Schema {
     pub(crate) fn print(&self, form: Form) -> Json {
-        Printer { schema: self, form, defined: HashSet::new() }.any(self.root, "")
+        Printer::new(self, form, self.first_own).any(self.root, "")
+    }
+
+    /// With the definitions of the referenced types. `None` if no single valid text can hold them.
+    pub(crate) fn print_inlined(&self, form: Form) -> Option<String> {
+        if self.first_own == TypeId(0) {
+            return Some(self.print(form).to_string());
+        }
+        let text = Printer::new(self, form, TypeId(0)).any(self.root, "").to_string();
+        (self.has_one_meaning_per_name() && Json::parse(&text).is_ok()).then_some(text)
+    }
+
+    /// Several references may define a type.
+    fn has_one_meaning_per_name(&self) -> bool {
+        let outline =
+            |id| Printer::new(self, Form::Normalized, TypeId(self.types.len())).definition(id, "").to_string();
+        let mut first = HashMap::new();
+        (0..self.types.len()).map(TypeId).all(|id| {
+            let Some(name) = &self[id].name else { return true };
+            let this = outline(id);
+            *first.entry(name).or_insert_with(|| this.clone()) == this
+        })
     }
 }
 
 struct Printer<'a> {
     schema: &'a Schema,
     form: Form,
-    defined: HashSet<TypeId>,
+    /// The types before this one are only named.
+    first_defined: TypeId,
+    defined: HashSet<&'a str>,
+    depth: usize,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    fn new(schema: &'a Schema, form: Form, first_defined: TypeId) -> Self {
+        Self { schema, form, first_defined, defined: HashSet::new(), depth: 0 }
+    }
+
     fn any(&mut self, id: TypeId, enclosing: &str) -> Json {
+        let schema = self.schema;
+        // A chain of names has any length. Beyond this depth the text does not parse anyway.
+        if let Some(name) = &schema[id].name
+            && (id < self.first_defined || self.depth > MAX_DEPTH + 1 || !self.defined.insert(name))
+        {
+            return relative(name, enclosing).into();
+        }
+        self.depth += 1;
+        let json = self.definition(id, enclosing);
+        self.depth -= 1;
+        json
+    }
+
+    fn definition(&mut self, id: TypeId, enclosing: &str) -> Json {
         let this = &self.schema[id];
         let mut out = Members::new();
         let mut namespace = enclosing;
         set(&mut out, "type", Some(if this.is_error { "error" } else { this.kind.name() }));
         if let Some(name) = &this.name {
-            if id < self.schema.first_own || !self.defined.insert(id) {
-                return relative(name, enclosing).into();
-            }
             namespace = split_name(name).0;
             set(&mut out, "name", Some(this.short_label()));
             set(&mut out, "namespace", (namespace != enclosing).then_some(namespace));

@@ -94,7 +94,8 @@ impl<'a> Compiler<'a> {
         }
         for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
             if let Some(reference) = read(json, keyword, "a string", Json::as_str)? {
-                node.all_of.push(self.subschema(self.resolver.resolve(json, reference)?)?);
+                let target = self.resolver.resolve(json, reference)?;
+                node.all_of.push(self.subschema(target)?);
             }
         }
         // Up to draft 7, `$ref` replaces the keywords beside it.

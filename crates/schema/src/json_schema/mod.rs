@@ -4,6 +4,7 @@
 
 mod compare;
 mod compile;
+mod meta_schema;
 mod resolve;
 mod validate;
 

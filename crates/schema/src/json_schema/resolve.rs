@@ -1,10 +1,11 @@
-//! Finds the target of a `$ref` in a schema and its registered references. A URI is only a name: nothing is fetched.
+//! Finds the target of a `$ref` in a schema, its registered references and the meta-schemas. A URI is only a name: nothing is fetched.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 
 use percent_encoding::percent_decode_str;
 
+use super::meta_schema;
 use crate::error::invalid;
 use crate::limits::{MAX_ELEMENTS, MAX_NAME_BYTES};
 use crate::{Json, SchemaError};
@@ -38,9 +39,12 @@ impl<'a> Resolver<'a> {
         draft.is_some_and(|draft| draft.len() <= MAX_NAME_BYTES && draft.contains("/draft/20"))
     }
 
-    pub(super) fn resolve(&self, object: &Json, reference: &str) -> Result<&'a Json, SchemaError> {
-        let scope = self.scope(object);
+    pub(super) fn resolve(&mut self, object: &Json, reference: &str) -> Result<&'a Json, SchemaError> {
         let (uri, fragment) = reference.split_once('#').unwrap_or((reference, ""));
+        if let Some(built_in) = meta_schema::find(uri).filter(|_| !self.targets.contains_key(uri)) {
+            self.add(uri, built_in)?;
+        }
+        let scope = self.scope(object);
         let named = |base| self.targets.get(&join(base, uri)).copied();
         let resource = if uri.is_empty() { Some(scope.resource) } else { named(&scope.base).or_else(|| named("")) };
         let Some(resource) = resource else {

@@ -4,7 +4,7 @@ use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _};
 
 use super::{Schema, write};
-use crate::limits::Budget;
+use crate::limits::{Budget, MAX_DEPTH};
 use crate::{DataError, varint};
 
 /// The memory of the smallest table of fields in a `DynamicMessage`.
@@ -12,18 +12,26 @@ pub(super) const MESSAGE_BYTES: usize = 640;
 
 impl Schema {
     pub fn decode(&self, mut payload: &[u8]) -> Result<DynamicMessage, DataError> {
-        let mut message: Option<MessageDescriptor> = None;
-        for _ in 0..varint::read_size(&mut payload)? {
-            let index = varint::read_size(&mut payload)?;
-            let found = match &message {
-                None => self.file.messages().nth(index),
-                // Some serializers count the entry types of maps, and some do not.
-                Some(outer) => (outer.child_messages().nth(index).filter(|inner| !inner.is_map_entry()))
-                    .or_else(|| outer.child_messages().filter(|inner| !inner.is_map_entry()).nth(index)),
-            };
-            message = Some(found.ok_or_else(|| DataError::new(format!("the schema has no message at index {index}")))?);
+        let count = varint::read_size(&mut payload)?;
+        if count > MAX_DEPTH {
+            return Err(DataError::new(format!("the record has more than {MAX_DEPTH} message indexes")));
         }
-        decode_message(&message.map_or_else(|| self.message(None), Ok)?, payload, &mut Budget::default(), 0)
+        let indexes = (0..count).map(|_| varint::read_size(&mut payload)).collect::<Result<Vec<_>, _>>()?;
+        let decode = |counts_entries| {
+            let message = self
+                .message_at(&indexes, counts_entries)
+                .map_err(|index| DataError::new(format!("the schema has no message at index {index}")))?;
+            decode_message(&message, payload, &mut Budget::default(), 0)
+        };
+        let fits = |outcome: &Result<DynamicMessage, DataError>| {
+            outcome.as_ref().is_ok_and(|message| message.unknown_fields().next().is_none())
+        };
+        let compiled = decode(true);
+        // Serializers disagree about the indexes of such a text, so only the fields can tell which message was written.
+        if self.map_fields.precede_a_message && count > 1 && !fits(&compiled) {
+            return Some(decode(false)).filter(fits).unwrap_or(compiled);
+        }
+        compiled
     }
 }
 

@@ -1,6 +1,13 @@
 //! The imports that Confluent's clients never upload, besides `google/protobuf/*`, which `protox` has.
 
 pub(super) const META: &str = "confluent/meta.proto";
+pub(super) const META_OPTIONS: [&str; 5] = [
+    "confluent.file_meta",
+    "confluent.message_meta",
+    "confluent.field_meta",
+    "confluent.enum_meta",
+    "confluent.enum_value_meta",
+];
 
 /// The source text of a built-in import.
 pub(super) fn source(path: &str) -> Option<String> {

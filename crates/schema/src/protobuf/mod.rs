@@ -5,11 +5,13 @@ mod built_in;
 mod compare;
 mod from_json;
 mod json_names;
+mod numbering;
 mod options;
 mod parse;
 mod prescan;
 mod print;
 mod to_json;
+mod undeclared;
 mod vet;
 pub mod well_known;
 mod write;
@@ -25,6 +27,7 @@ use crate::DataError;
 pub use binary::encode;
 pub(crate) use compare::compare;
 pub(crate) use from_json::from_json;
+pub(crate) use numbering::Entries;
 pub use to_json::to_json;
 
 /// The JSON member that holds, in base64, the fields that the schema does not declare.
@@ -35,6 +38,8 @@ pub struct Schema {
     file: FileDescriptor,
     /// The type of each field as the source wrote it, by the field's full name.
     written_types: HashMap<String, String>,
+    undeclared: undeclared::Undeclared,
+    pub(crate) map_fields: numbering::MapFields,
 }
 
 impl Schema {
@@ -54,13 +59,7 @@ impl Schema {
 
     /// The declared messages, outer ones first.
     pub(crate) fn messages(&self) -> Vec<MessageDescriptor> {
-        let mut messages: Vec<_> = self.file.messages().collect();
-        let mut next = 0;
-        while let Some(message) = messages.get(next).cloned() {
-            messages.extend(message.child_messages().filter(|child| !child.is_map_entry()));
-            next += 1;
-        }
-        messages
+        with_nested(self.file.messages().collect())
     }
 
     pub(crate) fn serialized(&self) -> String {
@@ -72,6 +71,20 @@ impl Schema {
 #[must_use]
 pub fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+}
+
+/// Appends the messages that these declare, at any depth.
+fn with_nested(mut messages: Vec<MessageDescriptor>) -> Vec<MessageDescriptor> {
+    let mut next = 0;
+    while let Some(message) = messages.get(next).cloned() {
+        messages.extend(message.child_messages().filter(|child| !child.is_map_entry()));
+        next += 1;
+    }
+    messages
+}
+
+fn qualified(scope: &str, name: &str) -> String {
+    if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") }
 }
 
 /// A scalar's keyword, or a full name.

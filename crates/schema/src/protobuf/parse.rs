@@ -9,8 +9,9 @@ use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{Kind, ReflectMessage as _};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
+use super::undeclared::{Extensions, Undeclared};
 use super::vet::Vetting;
-use super::{Schema, binary, built_in, json_names, prescan};
+use super::{Entries, Schema, binary, built_in, json_names, numbering, prescan, qualified};
 use crate::error::invalid;
 use crate::limits::Budget;
 use crate::schema::Form;
@@ -24,7 +25,7 @@ impl Schema {
         let schema = Self::link(text, dependencies)?;
         // The registry stores text, so a descriptor is usable only if its text is.
         if descriptor_bytes(text).is_some() {
-            Self::link(&schema.print(Form::Canonical), dependencies)
+            Self::link(&schema.print(Form::Canonical, Entries::AsWritten), dependencies)
         } else {
             Ok(schema)
         }
@@ -41,12 +42,30 @@ impl Schema {
         let mut written_types = HashMap::new();
         let declared = file.file_descriptor_proto();
         collect_types(declared.package(), &declared.message_type, &mut written_types);
+        let mut map_fields = numbering::MapFields::default();
+        if descriptor_bytes(text).is_none() {
+            map_fields.collect(declared.package(), &declared.message_type);
+        }
         files.insert(NAME.to_owned(), file);
+
+        let extensions = Extensions::of(files.values().map(File::file_descriptor_proto));
+        let mut undeclared = Undeclared::new();
+        let texts = dependencies.iter().map(|each| (each.name.as_str(), each.text.as_str())).chain([(NAME, text)]);
+        for (name, _) in texts.filter(|(_, text)| descriptor_bytes(text).is_none()) {
+            let mut declared = files[name].file_descriptor_proto().clone();
+            let removed = extensions.remove_others(&mut declared);
+            if !removed.is_empty() {
+                files.insert(name.to_owned(), declared.into());
+            }
+            if name == NAME {
+                undeclared = removed;
+            }
+        }
 
         let mut compiler = protox::Compiler::with_file_resolver(Imports(files));
         compiler.open_file(NAME).map_err(explain)?;
         let file = compiler.descriptor_pool().get_file_by_name(NAME).expect("the compiler has added the file");
-        let schema = Self { file, written_types };
+        let schema = Self { file, written_types, undeclared, map_fields };
         schema.check_groups().map(|()| schema)
     }
 
@@ -138,7 +157,7 @@ fn disambiguated(file: &FileDescriptorProto, encoded: impl FnOnce() -> Vec<u8>) 
 
 fn collect_types(scope: &str, messages: &[DescriptorProto], types: &mut HashMap<String, String>) {
     for message in messages {
-        let name = if scope.is_empty() { message.name().to_owned() } else { format!("{scope}.{}", message.name()) };
+        let name = qualified(scope, message.name());
         for field in &message.field {
             types.extend(field.type_name.clone().map(|written| (format!("{name}.{}", field.name()), written)));
         }

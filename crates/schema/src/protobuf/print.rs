@@ -1,6 +1,6 @@
 //! Writes a file as source text without comments, in the layout of Confluent's registry.
 //!
-//! Records name their message by its position, so no form changes the position of a message.
+//! Records name their message by its position, so only [`Entries::Last`] changes the position of one.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -13,20 +13,21 @@ use prost_reflect::{
 
 use super::json_names::{self, camel_case};
 use super::options::{assignments, quote};
-use super::{Schema, oneof_of, type_name};
+use super::{Entries, Schema, oneof_of, type_name};
 use crate::schema::Form;
 
 const MAX_FIELD_NUMBER: i64 = (1 << 29) - 1;
 
 impl Schema {
-    pub(crate) fn print(&self, form: Form) -> String {
-        Printer { schema: self, is_normalized: form == Form::Normalized }.file()
+    pub(crate) fn print(&self, form: Form, entries: Entries) -> String {
+        Printer { schema: self, is_normalized: form == Form::Normalized, entries }.file()
     }
 }
 
 struct Printer<'a> {
     schema: &'a Schema,
     is_normalized: bool,
+    entries: Entries,
 }
 
 /// The messages of a scope that are not written yet. `None` is one that a map or group field declares.
@@ -57,7 +58,8 @@ impl Printer<'_> {
         let imports = self.ordered(declared.dependency.iter().zip(0..).map(import), String::clone).concat();
         let groups = file.extensions().filter(ExtensionDescriptor::is_group).map(|extension| extension.kind());
         let types = self.declarations(Pending::new(file.messages(), groups), file.enums(), file.extensions());
-        sections([head, imports, statements(&file.options()), types, file.services().map(|s| service(&s)).collect()])
+        let services = file.services().map(|service| self.service(&service)).collect();
+        sections([head, imports, statements(&self.options("", &file.options())), types, services])
     }
 
     /// Writes the messages that precede the next `count` implicit ones.
@@ -87,7 +89,8 @@ impl Printer<'_> {
             let head = format!("extend .{}", extension.containing_message().full_name());
             let start =
                 format!("{}{}", self.label(declared), self.type_of(extension.full_name(), &kind, extension.is_group()));
-            let line = self.finish_field(&start, declared, &kind, &extension.options());
+            let options = self.options(extension.full_name(), &extension.options());
+            let line = self.finish_field(&start, declared, &kind, options);
             if extension.is_group() {
                 out += &(self.preceding(&mut pending, 1) + &block(&head, &line));
             } else {
@@ -104,14 +107,31 @@ impl Printer<'_> {
         let declared = message.descriptor_proto();
         let fields = declared.field.iter().filter_map(|field| message.get_field_by_name(field.name()));
         let fields = self.ordered(fields, FieldDescriptor::number);
-        let declares_message = |field: &&FieldDescriptor| field.is_group() || is_plain_map(field);
-        let groups = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|extension| extension.kind());
-        let implicit = fields.iter().filter(declares_message).map(FieldDescriptor::kind).chain(groups);
-        let mut pending = Pending::new(message.child_messages(), implicit);
+        let mut children: Vec<_> = message.child_messages().collect();
+        children.sort_by_key(|child| self.entries == Entries::Last && child.is_map_entry());
+        // No record names an entry, so entries may swap their positions.
+        let entries = children.iter().filter(|child| child.is_map_entry()).cloned();
+        let entries = self.ordered(entries, |entry| entry.name().to_owned());
+        children.iter_mut().filter(|child| child.is_map_entry()).zip(entries).for_each(|(slot, entry)| *slot = entry);
+        let pending = |spells_entries: bool| {
+            let declaring = fields.iter().filter(|field| field.is_group() || (!spells_entries && is_plain_map(field)));
+            let groups = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|group| group.kind());
+            Pending::new(children.iter().cloned(), declaring.map(FieldDescriptor::kind).chain(groups))
+        };
+        // Java would not count an implicit entry among the messages before a declared one.
+        let shifts = pending(false).0.iter().skip_while(|child| child.is_some()).any(Option::is_some);
+        let was_spelled = |child: &MessageDescriptor| {
+            child.is_map_entry() && !self.schema.map_fields.entries.contains(child.full_name())
+        };
+        let spells_entries = shifts && (self.entries != Entries::AsWritten || children.iter().any(was_spelled));
+        let mut pending = pending(spells_entries);
+        let is_map = |field: &FieldDescriptor| !spells_entries && is_plain_map(field);
+        let declares_message = |field: &&FieldDescriptor| field.is_group() || is_map(field);
+        let line = |field: &FieldDescriptor| self.field(field, is_map(field), &conflicts);
 
         let mut plain = String::new();
         for field in fields.iter().filter(|field| oneof_of(field).is_none()) {
-            plain += &(self.preceding(&mut pending, declares_message(&field).into()) + &self.field(field, &conflicts));
+            plain += &(self.preceding(&mut pending, declares_message(&field).into()) + &line(field));
         }
         let mut oneofs = String::new();
         for oneof in self.ordered(message.oneofs(), |oneof| oneof.fields().map(|field| field.number()).min()) {
@@ -119,15 +139,16 @@ impl Printer<'_> {
                 self.ordered(oneof.fields().filter(|field| oneof_of(field).is_some()), FieldDescriptor::number);
             if !members.is_empty() {
                 oneofs += &self.preceding(&mut pending, members.iter().filter(declares_message).count());
-                let lines = members.iter().map(|field| self.field(field, &conflicts)).collect();
-                oneofs += &block(&format!("oneof {}", oneof.name()), &sections([statements(&oneof.options()), lines]));
+                let lines = members.iter().map(line).collect();
+                let options = statements(&self.options(oneof.full_name(), &oneof.options()));
+                oneofs += &block(&format!("oneof {}", oneof.name()), &sections([options, lines]));
             }
         }
         let reserved = declared.reserved_range.iter().map(|range| (range.start(), i64::from(range.end()) - 1));
         let extensible = declared.extension_range.iter().map(|range| (range.start(), i64::from(range.end()) - 1));
         sections([
             self.ranges("reserved", reserved, MAX_FIELD_NUMBER) + &self.reserved_names(&declared.reserved_name),
-            statements(&message.options()),
+            statements(&self.options(message.full_name(), &message.options())),
             plain,
             oneofs,
             self.ranges("extensions", extensible, MAX_FIELD_NUMBER),
@@ -135,25 +156,25 @@ impl Printer<'_> {
         ])
     }
 
-    fn field(&self, field: &FieldDescriptor, conflicts: &HashSet<String>) -> String {
+    fn field(&self, field: &FieldDescriptor, is_map: bool, conflicts: &HashSet<String>) -> String {
         let (declared, kind) = (field.field_descriptor_proto(), field.kind());
         let type_of = |field: &FieldDescriptor| self.type_of(field.full_name(), &field.kind(), field.is_group());
         let start = match &kind {
-            Kind::Message(entry) if is_plain_map(field) => {
+            Kind::Message(entry) if is_map => {
                 format!("map<{}, {}>", type_of(&entry.map_entry_key_field()), type_of(&entry.map_entry_value_field()))
             }
             _ if oneof_of(field).is_some() => type_of(field),
             _ => format!("{}{}", self.label(declared), type_of(field)),
         };
+        let options = self.options(field.full_name(), &field.options());
         if field.json_name() == field.name() && conflicts.contains(&camel_case(field.name())) {
             let written = FieldDescriptorProto { json_name: None, ..declared.clone() };
-            return self.finish_field(&start, &written, &kind, &field.options());
+            return self.finish_field(&start, &written, &kind, options);
         }
-        self.finish_field(&start, declared, &kind, &field.options())
+        self.finish_field(&start, declared, &kind, options)
     }
 
-    fn finish_field(&self, start: &str, field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) -> String {
-        let mut options = assignments(options);
+    fn finish_field(&self, start: &str, field: &FieldDescriptorProto, kind: &Kind, mut options: Vec<String>) -> String {
         options.extend(field.default_value.as_ref().map(|default| match kind {
             Kind::String => format!("default = {}", quote(default)),
             // A descriptor holds these already escaped.
@@ -184,6 +205,7 @@ impl Printer<'_> {
     fn type_of(&self, field: &str, kind: &Kind, is_group: bool) -> String {
         match (kind, self.schema.written_types.get(field)) {
             _ if is_group => "group".to_owned(),
+            (Kind::Message(entry), _) if entry.is_map_entry() => format!(".{}", entry.full_name()),
             (Kind::Message(_) | Kind::Enum(_), Some(written)) if !self.is_normalized => written.clone(),
             (Kind::Message(_) | Kind::Enum(_), _) => format!(".{}", type_name(kind)),
             _ => type_name(kind).to_owned(),
@@ -196,13 +218,41 @@ impl Printer<'_> {
         // The first value is the default, and stays first.
         let values = self.ordered(values.enumerate(), |(index, value)| (*index > 0, value.number()));
         let values = values.iter().map(|(_, value)| {
-            format!("{} = {}{};\n", value.name(), value.number(), brackets(&assignments(&value.options())))
+            format!(
+                "{} = {}{};\n",
+                value.name(),
+                value.number(),
+                brackets(&self.options(value.full_name(), &value.options()))
+            )
         });
         let reserved = declared.reserved_range.iter().map(|range| (range.start(), range.end().into()));
         let reserved =
             self.ranges("reserved", reserved, i32::MAX.into()) + &self.reserved_names(&declared.reserved_name);
-        let body = sections([reserved, statements(&enumeration.options()), values.collect()]);
+        let options = statements(&self.options(enumeration.full_name(), &enumeration.options()));
+        let body = sections([reserved, options, values.collect()]);
         block(&format!("enum {}", enumeration.name()), &body)
+    }
+
+    fn service(&self, service: &ServiceDescriptor) -> String {
+        let end = |is_stream, message: MessageDescriptor| {
+            format!("({}.{})", if is_stream { "stream " } else { "" }, message.full_name())
+        };
+        let methods = service.methods().map(|method| {
+            let (input, output) =
+                (end(method.is_client_streaming(), method.input()), end(method.is_server_streaming(), method.output()));
+            let head = format!("rpc {} {input} returns {output}", method.name());
+            let options = statements(&self.options(method.full_name(), &method.options()));
+            if options.is_empty() { head + ";\n" } else { block(&head, &options) }
+        });
+        let options = statements(&self.options(service.full_name(), &service.options()));
+        block(&format!("service {}", service.name()), &sections([options, methods.collect()]))
+    }
+
+    /// One `name = value` for each option of the element with this full name.
+    fn options(&self, element: &str, declared: &DynamicMessage) -> Vec<String> {
+        let mut options = assignments(declared);
+        options.extend(self.schema.undeclared.get(element).into_iter().flatten().cloned());
+        options
     }
 
     fn ranges(&self, keyword: &str, ranges: impl Iterator<Item = (i32, i64)>, max: i64) -> String {
@@ -234,22 +284,8 @@ fn is_plain_map(field: &FieldDescriptor) -> bool {
     field.is_map() && type_name(&field.kind()) == entry()
 }
 
-fn service(service: &ServiceDescriptor) -> String {
-    let end = |is_stream, message: MessageDescriptor| {
-        format!("({}.{})", if is_stream { "stream " } else { "" }, message.full_name())
-    };
-    let methods = service.methods().map(|method| {
-        let (input, output) =
-            (end(method.is_client_streaming(), method.input()), end(method.is_server_streaming(), method.output()));
-        let (head, options) =
-            (format!("rpc {} {input} returns {output}", method.name()), statements(&method.options()));
-        if options.is_empty() { head + ";\n" } else { block(&head, &options) }
-    });
-    block(&format!("service {}", service.name()), &sections([statements(&service.options()), methods.collect()]))
-}
-
-fn statements(options: &DynamicMessage) -> String {
-    assignments(options).iter().map(|assignment| format!("option {assignment};\n")).collect()
+fn statements(options: &[String]) -> String {
+    options.iter().map(|assignment| format!("option {assignment};\n")).collect()
 }
 
 fn brackets(options: &[String]) -> String {

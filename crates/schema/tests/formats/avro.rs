@@ -20,7 +20,7 @@ fn the_canonical_form_keeps_defaults_and_names_its_references() {
 fn invalid_schemas_name_the_cause() {
     expect![[r#"
         invalid JSON: expected value at line 2 column 8
-        record R: field a: unknown type "integer": define it before its use, or add a reference to its schema
+        record R: field a: unknown type "integer": define it, or add a reference to its schema
         record R: invalid name "a-b": use letters, digits and underscores, and no digit first
         invalid default for field a of R: expected string, not null
         the union has int twice
@@ -178,4 +178,37 @@ fn a_leap_second_is_refused() {
         assert_eq!(copies(&schema, &[time]), "a leap second cannot be encoded\n");
         assert!(copies(&schema, &[&time.replace("60", "59")]).contains("23:59:59"), "{time}");
     }
+}
+
+#[test]
+fn a_type_may_be_used_before_its_definition() {
+    let kind = "{'type':'enum','name':'E','symbols':['A']}";
+    let late = record(&format!("{{'name':'a','type':['null','E']}},{{'name':'b','type':{kind}}}"));
+    let early = record(&format!("{{'name':'a','type':['null',{kind}]}},{{'name':'b','type':'E'}}"));
+    assert_eq!(late.canonical(), early.canonical());
+    assert_eq!(copies(&late, &["{'a':'A','b':'A'}"]), "{\"a\":\"A\",\"b\":\"A\"}\n");
+}
+
+#[test]
+fn a_long_chain_of_names_does_not_overflow_the_stack() {
+    let link = |n| format!("{{'type':'record','name':'R{n}','fields':[{{'name':'a','type':'R{}'}}]}}", n + 1);
+    let end = "{'type':'fixed','name':'R2000','size':1}";
+    let forward = format!("[{},{end}]", (0..2000).map(link).collect::<Vec<_>>().join(","));
+    assert_eq!(refusals(Avro, &[&forward]), "nested more than 128 levels deep\n");
+    let backward = format!("[{end},{}]", (0..2000).rev().map(link).collect::<Vec<_>>().join(","));
+    assert_eq!(parse_with(Avro, "'R0'", &[("R0", &backward)]).unwrap().inlined(), None);
+}
+
+#[test]
+fn references_are_inlined_if_they_agree() {
+    let holder = |name, size| {
+        format!(
+            "{{'type':'record','name':'{name}','fields':[{{'name':'f','type':{{'type':'fixed','name':'F','size':{size}}}}}]}}"
+        )
+    };
+    let inlined =
+        |size| parse_with(Avro, "['A','B']", &[("A", &holder("A", 1)), ("B", &holder("B", size))]).unwrap().inlined();
+    let whole = format!("[{},{{'type':'record','name':'B','fields':[{{'name':'f','type':'F'}}]}}]", holder("A", 1));
+    assert_eq!(inlined(1), Some(whole.replace('\'', "\"")));
+    assert_eq!(inlined(2), None);
 }

@@ -17,8 +17,9 @@ fn parse_with(format: Format, text: &str, references: &[(&str, &str)]) -> Result
     let schema = parse(&text.replace('\'', "\""))?;
     schema.validate(true).map_err(|error| error.to_string())?;
     assert_eq!(parse(schema.canonical()).unwrap().canonical(), schema.canonical());
-    for same in [schema.normalized()].into_iter().chain(schema.serialized()) {
-        assert_eq!(parse(&same).unwrap().normalized(), schema.normalized());
+    assert_eq!(parse(&schema.normalized()).unwrap().normalized(), schema.normalized());
+    for same in schema.serialized().into_iter().chain(schema.with_map_entries_spelled(false)) {
+        assert_eq!(Some(parse(&same).unwrap().normalized()), schema.with_map_entries_spelled(true));
     }
     Ok(schema)
 }

@@ -274,3 +274,65 @@ fn a_single_extension_number_may_have_options() {
     let schema = parse(Protobuf, "message M {\n  extensions 5 [verification = UNVERIFIED];\n}");
     assert!(schema.canonical().contains("extensions 5"));
 }
+
+#[test]
+fn the_fields_decide_between_two_readings_of_an_index() {
+    let schema = message("map<bool, bool> m = 1; message A { int32 a = 1; } message B { int32 b = 2; string s = 1; }");
+    assert!(schema.hides_map_entries() && !parse(Protobuf, &schema.serialized().unwrap()).hides_map_entries());
+    let shown = [&[4, 0, 2, 8, 5][..], &[4, 0, 2, 16, 5], &[4, 0, 2, 10, 1, b'x'], &[4, 0, 4, 16, 5]];
+    expect![[r#"
+        {"a":5}
+        {"s":"","b":5}
+        {"s":"x","b":0}
+        {"s":"","b":5}
+    "#]]
+    .assert_eq(&shown.map(|record| format!("{}\n", schema.decode(record).unwrap())).concat());
+}
+
+#[test]
+fn undeclared_options_are_kept_in_the_text() {
+    let text = r#"syntax = "proto3"; package p; option (z) = -1e999; option (a.b).c = -2; option java_package = "x";
+        message M { option (m) = {a: "x\" , - \n" b: [1, 2] c {d: -1.5}}; int32 n = 1 [(validate.rules).int32.gt = 0, deprecated = true];
+          oneof o { option (o) = true; E e = 2 [doc = "\001"]; } }
+        enum E { option (e) = 2; option (e) = 1; A = 0 [(v) = B]; }
+        service S { option (s) = 0.5; rpc Get (M) returns (M) { option (google.api.http) = { get: "/m" }; } }"#;
+    let schema = Schema::parse(Protobuf, text, &[]).unwrap();
+    expect![[r#"
+        syntax = "proto3";
+        package p;
+
+        option java_package = "x";
+        option (a.b).c = -2;
+        option (z) = -1e999;
+
+        message M {
+          option (m) = { a: "x\" , - \n" b: [1, 2] c { d: -1.5 } };
+
+          int32 n = 1 [deprecated = true, (validate.rules).int32.gt = 0];
+
+          oneof o {
+            option (o) = true;
+
+            E e = 2 [doc = "\001"];
+          }
+        }
+        enum E {
+          option (e) = 2;
+          option (e) = 1;
+
+          A = 0 [(v) = B];
+        }
+
+        service S {
+          option (s) = 0.5;
+
+          rpc Get (.p.M) returns (.p.M) {
+            option (google.api.http) = { get: "/m" };
+          }
+        }
+    "#]]
+    .assert_eq(schema.canonical());
+    assert_eq!(Schema::parse(Protobuf, schema.canonical(), &[]).unwrap().canonical(), schema.canonical());
+    parse_with(Protobuf, "import 'm.proto'; message N { optional p.M m = 1; }", &[("m.proto", text)]).unwrap();
+    assert!(refusals(Protobuf, &["option java_package = 1;"]).contains("java_package"));
+}
