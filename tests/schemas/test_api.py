@@ -7,7 +7,7 @@ from importlib.resources import files
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
-from schemas.rest import Registry, record
+from schemas.rest import Registry, record, referring
 
 
 def test_equal_schemas_share_an_id_however_they_are_written(registry):
@@ -102,6 +102,51 @@ def test_a_new_version_inherits_the_data_contract(registry):
     assert registry.get("/subjects/contract/metadata?key=major&value=1")["id"] == first
 
 
+def test_an_update_changes_only_the_metadata_or_the_rules(registry):
+    registry.register("update-part", record("Part"))
+    registry.register("update", record("U", part="Part") | referring(Part=("update-part", 1)))
+    first, rules = registry.get("/subjects/update/versions/1"), {"ruleSet": {"domainRules": [{"name": "positive"}]}}
+    a, b = ({"metadata": {"properties": {"owner": owner}}} for owner in "ab")
+    steps = [(2, a, a), (2, a, a), (3, rules, a | rules), (4, b, b | rules), (5, a, a | rules)]
+    for version, change, contract in steps:
+        registry.register("update", change)
+        latest = registry.get("/subjects/update/versions/latest")
+        assert latest == first | contract | {"version": version, "id": latest["id"], "guid": latest["guid"]}
+    assert latest["id"] == registry.get("/subjects/update/versions/3")["id"] != first["id"]
+
+
+def test_only_versions_of_one_compatibility_group_are_compared(registry):
+    def major(number, **fields):
+        return record("G", **fields) | {"metadata": {"properties": {"major": number}}}
+
+    registry.register("grouped", major("1", a="int"))
+    assert registry.refusal("POST", "/subjects/grouped/versions", major("2", a="string")).code == 40901
+    assert registry.call("PUT", "/config/grouped", {"compatibilityGroup": "major"}) == {"compatibilityGroup": "major"}
+    registry.register("grouped", major("2", a="string"))
+    for body, version in [(major("1", a="boolean"), 1), (major("2", a="long"), 2), (record("G", a="long"), 2)]:
+        assert f"(version {version})" in registry.refusal("POST", "/subjects/grouped/versions", body).message
+    registry.register("grouped", major("1", a="long"))
+    registry.call("PUT", "/config/grouped", {"compatibilityGroup": ""})
+    assert registry.refusal("POST", "/subjects/grouped/versions", major("3", a="string")).code == 40901
+
+
+def test_an_alias_leads_to_another_subject(registry):
+    first = registry.register("aliased", record("A"))
+    registry.call("PUT", "/config/alias", {"alias": "aliased"})
+    assert registry.get("/config/alias") == {"compatibilityLevel": "BACKWARD", "alias": "aliased"}
+    assert registry.register("alias", record("A")) == first
+    assert registry.call("POST", "/subjects/alias", record("A"))["id"] == first
+    assert registry.call("POST", "/subjects/alias/versions", record("A", "b"))["subject"] == "aliased"
+    assert registry.get("/subjects/alias/versions") == registry.get("/subjects/aliased/versions") == [1, 2]
+    assert registry.get("/subjects/alias/versions/1")["id"] == first
+    assert not registry.call("POST", "/compatibility/subjects/alias/versions", record("A", c="int"))["is_compatible"]
+    assert registry.call("DELETE", "/subjects/alias/versions/2") == 2
+    registry.register("alias-user", record("B", a="A") | referring(A=("aliased", 1)))
+    assert registry.refusal("PUT", "/config/aliased", {"alias": "other"}).code == 42206
+    registry.call("PUT", "/config/alias", {"alias": ""})
+    assert registry.refusal("GET", "/subjects/alias/versions").code == 40401
+
+
 def test_confluents_client_administers_a_subject(broker):
     with SchemaRegistryClient({"url": broker.registry_url}) as client:
         schema = Schema(record("Managed")["schema"], "AVRO")
@@ -127,13 +172,18 @@ def test_bad_requests_get_a_code_and_a_cause(registry):
         (("GET", "/subjects/bad/versions/0"), 42202, "latest"),
         (("GET", "/schemas/ids/99999999999"), 40403, "not found"),
         (("GET", "/config/bad"), 40408, "'bad'"),
-        (("GET", "/subjects/:.other:s/versions"), 42208, "context"),
+        (("GET", "/subjects/:*:s/versions"), 42208, "context"),
+        (("GET", "/subjects/:.__GLOBAL:s/versions"), 42208, "no subjects"),
+        (("GET", "/contexts/a:b/subjects"), 400, "colon"),
         (("GET", f"/subjects/{'x' * 513}/versions"), 42208, "512"),
         (("PUT", "/config/bad", {"compatibility": "SIDEWAYS"}), 42203, "FULL_TRANSITIVE"),
-        (("PUT", "/config/bad", {"alias": "other"}), 422, "alias"),
+        (("PUT", "/config/bad", {"defaultRuleSet": {}}), 422, "defaultRuleSet"),
+        (("PUT", "/config", {"alias": "other"}), 422, "Only a subject"),
+        (("PUT", "/config/bad", {"messageIndexes": "ANY"}), 422, "COMPILED"),
         (("PUT", "/mode/bad", {"mode": "OFF"}), 42204, "READONLY"),
         ((*register, b"{"), 400, "line 1"),
         ((*register, {}), 42201, "schema"),
+        ((*register, {"metadata": {}}), 42201, "empty"),
         ((*register, {"schema": "{}", "schemaType": "XML"}), 42201, "PROTOBUF"),
         ((*register, record("R", a="Unknown")), 42201, "Unknown"),
         ((*register, {"schema": "[" * 100_000}), 42201, "Invalid schema"),
@@ -183,6 +233,14 @@ def test_an_invalid_avro_default_is_refused_only_with_normalize(registry):
     body = {"schema": json.dumps({"type": "record", "name": "Lax", "fields": fields})}
     assert "invalid default" in registry.refusal("POST", "/subjects/lax/versions?normalize=true", body).message
     assert registry.get(f"/schemas/ids/{registry.register('lax', body)}/schema")["fields"] == fields
+
+
+def test_a_new_field_needs_a_default_of_its_type(registry):
+    registry.register("unfit", record("Unfit"))
+    fields = [{"name": "a", "type": "string", "default": None}]
+    body = {"schema": json.dumps({"type": "record", "name": "Unfit", "fields": fields})}
+    refused = registry.refusal("POST", "/subjects/unfit/versions", body)
+    assert refused.code == 40901 and "'a': the field has an invalid default" in refused.message
 
 
 def test_what_javas_json_library_tolerates_is_accepted(registry):

@@ -7,6 +7,7 @@ from collections import Counter
 from pathlib import Path
 
 from harness.kafka import QUICK_START_JVM
+from schemas.rest import referring
 from schemas.seeded import Choices, verdict
 
 DEFAULTS = {"null": None, "boolean": True, "int": 1, "long": 2, "float": 0.5, "double": 1.5, "bytes": "b", "string": ""}
@@ -57,18 +58,70 @@ def avro_type(pick, place, enclosing, kinds=None):
     return {"fields": fields, "type": kind, **name}, []
 
 
+def java(pairs):
+    """For each writer's and reader's schema, the verdict and the writer's as Java prints it."""
+    class_path = Path(os.environ["AVRO_CLASS_PATH"]).read_text().strip()
+    done = subprocess.run(["java", *QUICK_START_JVM, "-cp", class_path, Path(__file__).with_name("AvroOracle.java")],
+                          input="".join(f"{writer}\t{reader}\n" for writer, reader in pairs),
+                          stdout=subprocess.PIPE, text=True, check=True)
+    return [line.split("\t") for line in done.stdout.splitlines()]
+
+
+def without_parts(schema):
+    """The schema with names in place of its inner named types, and those by their names, innermost first."""
+    parts = {}
+
+    def visit(node):
+        if isinstance(node, list):
+            return [visit(each) for each in node]
+        if not isinstance(node, dict):
+            return node
+        node = {key: visit(each) if key in ("type", "fields", "items", "values") else each
+                for key, each in node.items()}
+        if "namespace" not in node or node["name"] == schema["name"]:
+            return node
+        parts[name := f"{node['namespace']}.{node['name']}"] = node
+        return name
+
+    return visit(schema), parts
+
+
+def test_a_schema_is_found_by_its_inlined_form_and_with_forward_references(registry, long):
+    cases = []
+    for seed in range(500 if long else 60):
+        whole = avro_type(Choices(seed, 0, 0), "_", "", ["record"])[0]
+        (top, parts), references = without_parts(whole), {}
+        for name, part in parts.items():
+            used = {other: references[other] for other in references if f'"{other}"' in json.dumps(part)}
+            registry.register(f"part-{seed}-{name}", {"schema": json.dumps(part)} | referring(**used))
+            references[name] = (f"part-{seed}-{name}", 1)
+        used = {name: target for name, target in references.items() if f'"{name}"' in json.dumps(top)}
+        schema_id = registry.register(f"whole-{seed}", {"schema": json.dumps(top)} | referring(**used))
+        definitions = [{"name": f"z{index}", "type": part} for index, part in enumerate(reversed(parts.values()))]
+        forward = top | {"fields": top["fields"] + definitions}
+        cases.append((seed, schema_id, json.dumps(whole), json.dumps(forward), used))
+    assert sum(bool(case[-1]) for case in cases) > len(cases) / 3
+    served = [registry.get(f"/schemas/ids/{case[1]}?format=resolved")["schema"] for case in cases]
+    texts = [text for case, resolved in zip(cases, served, strict=True) for text in (case[2], resolved, case[3])]
+    printed = (canonical for _, canonical in java((text, '"null"') for text in texts))
+    for (seed, schema_id, whole, forward, _), resolved in zip(cases, served, strict=True):
+        assert next(printed) == next(printed) == resolved
+        for text in (whole, resolved):
+            for path in ("", "?normalize=true", "/versions"):
+                assert registry.call("POST", f"/subjects/whole-{seed}{path}", {"schema": text})["id"] == schema_id
+        forward_id = registry.register(f"forward-{seed}", {"schema": forward})
+        assert registry.get(f"/schemas/ids/{forward_id}")["schema"] == next(printed), forward
+        changed = json.loads(whole) | {"doc": "another"}
+        assert registry.refusal("POST", f"/subjects/whole-{seed}", {"schema": json.dumps(changed)}).code == 40403
+
+
 def test_verdicts_and_canonical_text_equal_javas(registry, long):
     pairs = []
     for seed in range(500 if long else 100):
         texts = [json.dumps(avro_type(Choices(seed, variant, 0.12), "_", "", ["record"])[0]) for variant in range(16)]
         pairs += [(f"avro-{seed}", texts[0], reader) for reader in sorted(set(texts) - {texts[0]})]
-    class_path = Path(os.environ["AVRO_CLASS_PATH"]).read_text().strip()
-    java = subprocess.run(["java", *QUICK_START_JVM, "-cp", class_path, Path(__file__).with_name("AvroOracle.java")],
-                          input="".join(f"{writer}\t{reader}\n" for _, writer, reader in pairs),
-                          stdout=subprocess.PIPE, text=True, check=True)
     counts, registered = Counter(), set()
-    for (subject, writer, reader), line in zip(pairs, java.stdout.splitlines(), strict=True):
-        expected, canonical = line.split("\t")
+    for (subject, writer, reader), (expected, canonical) in zip(pairs, java(each[1:] for each in pairs), strict=True):
         if subject not in registered:
             registered.add(subject)
             assert registry.get(f"/schemas/ids/{registry.register(subject, {'schema': writer})}")["schema"] == canonical

@@ -114,6 +114,26 @@ def test_acls_decide_per_subject(secured):
     assert alice.call("DELETE", "/subjects/one-value") == [1]
 
 
+def test_an_alias_or_a_context_gives_no_further_rights(secured):
+    admin, carol = (as_user(secured.brokers[0], user) for user in ("admin", "carol"))
+    hidden = [admin.register(subject, record("Hidden")) for subject in ("not-hers", ":.other:hers-a")]
+    add_acls(secured, "carol", "ALLOW ALL PREFIXED hers-", "ALLOW ALL PREFIXED :.hers:")
+    wait_for("the ACLs", lambda: carol.refusal("GET", "/subjects/:.hers:a/versions").code == 40401)
+    carol.register(":.hers:a", record("Hers"))
+    assert carol.get("/contexts") == [".", ".hers"]
+    carol.call("PUT", "/config/hers-alias", {"alias": "not-hers"})
+    for denied in [
+        *(("GET", f"/subjects/hers-alias{end}") for end in ("/versions", "/versions/1", "/versions/1/referencedby",
+                                                            "/metadata")),
+        *(("POST", path, record("Hidden")) for path in ("/subjects/hers-alias", "/subjects/hers-alias/versions",
+                                                        "/compatibility/subjects/hers-alias/versions")),
+        ("DELETE", "/subjects/hers-alias"), ("DELETE", "/subjects/hers-alias/versions/1"),
+        ("GET", "/contexts/.other/subjects/hers-a/versions"), ("GET", f"/schemas/ids/{hidden[1]}?subject=hers-a"),
+        ("PUT", "/config/:.hers:", {"compatibility": "NONE"}),
+    ]:
+        assert carol.refusal(*denied).code == 40301, denied
+
+
 def test_an_indirect_reference_must_be_readable_too(secured):
     admin, bob = (as_user(secured.brokers[0], user) for user in ("admin", "bob"))
     admin.register("private", record("Inner", salary="int"))

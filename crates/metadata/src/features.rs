@@ -41,7 +41,8 @@ pub const MIRROR_VERSION: Feature = Feature { name: "mirror.version", min_level:
 pub const REMOTE_STORAGE_VERSION: Feature = Feature { name: "remote.storage.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables the schema registry's connections between brokers, and the topic configs that validate schema ids.
-pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 1 };
+/// Level 2 adds contexts, aliases, compatibility groups and the config of message indexes.
+pub const SCHEMA_VERSION: Feature = Feature { name: "schema.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables ACLs, SCRAM credentials and client quotas in the metadata log.
 pub const SECURITY_VERSION: Feature = Feature { name: "security.version", min_level: 0, max_level: 1 };

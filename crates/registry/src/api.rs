@@ -9,8 +9,8 @@ mod settings;
 mod subjects;
 
 use axum::Router;
-use axum::http::Method;
 use axum::http::request::Parts;
+use axum::http::{Method, Uri};
 use axum::routing::{get, post};
 use serde_json::json;
 use subtle::ConstantTimeEq as _;
@@ -29,7 +29,7 @@ pub fn routes() -> Router {
     let mode = get(settings::mode).put(settings::set_mode).delete(settings::delete_mode);
     Router::new()
         .route("/", get(async || reply(&json!({}))))
-        .route("/contexts", get(async || reply(&["."])))
+        .route("/contexts", get(subjects::contexts))
         .route(CLUSTER_ID_PATH, get(cluster_id))
         .route("/v1/metadata/version", get(async || reply(&json!({ "version": VERSION, "commitId": "unknown" }))))
         .route("/v1/operations/{subject}", get(subjects::operations))
@@ -58,12 +58,18 @@ pub fn routes() -> Router {
         .with_state(())
 }
 
+/// The routes are the same below `/contexts/{context}`. [`Call`] knows the context.
+pub fn without_context(uri: Uri) -> Uri {
+    let (Some(_), path) = input::split_path(uri.path()) else { return uri };
+    format!("{path}?{}", uri.query().unwrap_or_default()).parse().unwrap_or(uri)
+}
+
 /// Such a request needs no login, so that a tool can tell its cluster's registry from another before it sends a password.
 /// The id is not revealed to others, because it seeds the salts that hide which SCRAM users exist.
 pub fn confirms_cluster_id(registry: &Registry, head: &Parts) -> bool {
     let is_ours = |id: &str| id.as_bytes().ct_eq(registry.0.host.cluster_id().as_bytes()).into();
     head.method == Method::GET
-        && head.uri.path() == CLUSTER_ID_PATH
+        && input::split_path(head.uri.path()).1 == CLUSTER_ID_PATH
         && input::Query::parse(head.uri.query().unwrap_or_default()).get("clusterId").is_some_and(is_ours)
 }
 

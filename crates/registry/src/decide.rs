@@ -5,11 +5,12 @@ mod deletion;
 mod registration;
 mod settings;
 
-pub use candidate::{Candidate, Submission, look_up, look_up_verbatim};
+pub use candidate::{Candidate, Found, Submission, look_up, look_up_verbatim};
 pub use deletion::{delete_subject, delete_version};
 pub use registration::{Registered, register};
 pub use settings::{delete_config, delete_mode, set_config, set_mode};
 
+use crate::contexts;
 use crate::error::{Code, Result};
 use crate::records::{Mode, Record};
 use crate::state::State;
@@ -37,5 +38,9 @@ fn check_capacity(needed: usize, limit: usize, what: &str) -> Result<()> {
 }
 
 fn describe(scope: Option<&str>) -> String {
-    scope.map_or_else(|| "The registry".to_owned(), |subject| format!("Subject '{subject}'"))
+    match scope {
+        None => "The registry".to_owned(),
+        Some(context) if contexts::is_context(context) => format!("Context '{}'", contexts::name(context)),
+        Some(subject) => format!("Subject '{subject}'"),
+    }
 }

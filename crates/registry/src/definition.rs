@@ -5,6 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use vltava_schema::{Format, Reference, Schema};
 
+use crate::contexts;
+
 pub type Digest = [u8; 16];
 
 /// About what a parsed JSON value takes in memory besides its text, and what an object takes in addition.
@@ -24,6 +26,8 @@ pub struct Definition {
     pub metadata: Option<Box<Map<String, Value>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Box<Map<String, Value>>>,
+    /// Empty in a request that changes only the metadata or the rules.
+    #[serde(default, deserialize_with = "or_default")]
     pub schema: String,
 }
 
@@ -31,7 +35,12 @@ pub struct Definition {
 #[derive(Clone, Debug)]
 pub struct Summary {
     pub canonical: Digest,
+    /// With Protobuf's map entries spelled out, so that a file and its descriptor are equal.
     pub normalized: Digest,
+    /// See [`Schema::essence`].
+    pub essence: Option<Digest>,
+    /// If the text hides map entries, the normalized form with the message indexes that Java reads in it.
+    pub as_declared: Option<Digest>,
     /// The names that the record name strategies may use.
     pub names: Vec<String>,
 }
@@ -62,13 +71,40 @@ impl Definition {
         self.schema.len() + self.attachment_bytes() + parts.map(object_overhead).sum::<usize>()
     }
 
-    /// Whether all but the text is as `wanted` asks. Serializers omit the contract, and order references as they like.
-    pub fn has_attachments_of(&self, wanted: &Self) -> bool {
+    /// Whether the type, the metadata and the rules are as `wanted` asks. Serializers omit the last two.
+    pub fn has_contract_of(&self, wanted: &Self) -> bool {
         self.schema_type == wanted.schema_type
             && (wanted.metadata.is_none() || self.metadata == wanted.metadata)
             && (wanted.rule_set.is_none() || self.rule_set == wanted.rule_set)
-            && self.references.iter().all(|reference| wanted.references.contains(reference))
-            && wanted.references.iter().all(|reference| self.references.contains(reference))
+    }
+
+    /// Serializers order references as they like.
+    pub fn has_references_of(&self, other: &Self) -> bool {
+        self.references.iter().all(|reference| other.references.contains(reference))
+            && other.references.iter().all(|reference| self.references.contains(reference))
+    }
+
+    /// Takes the metadata and the rules that this one omits.
+    pub fn inherit_contract(&mut self, previous: &Self) {
+        self.metadata = self.metadata.take().or_else(|| previous.metadata.clone());
+        self.rule_set = self.rule_set.take().or_else(|| previous.rule_set.clone());
+    }
+
+    /// A reference without a context is in that of its schema.
+    pub fn qualify_references(&mut self, context: &str) {
+        if context != contexts::DEFAULT {
+            self.references.iter_mut().for_each(|each| each.subject = contexts::qualify(context, &each.subject));
+        }
+    }
+
+    /// A property of the metadata.
+    pub fn property(&self, name: &str) -> Option<&Value> {
+        self.metadata.as_ref()?.get("properties")?.get(name)
+    }
+
+    /// If not, the text certainly has no map field. Needs no parser.
+    pub fn may_have_map(&self) -> bool {
+        self.schema_type == Format::Protobuf && self.schema.contains("map")
     }
 
     fn contract(&self) -> impl Iterator<Item = String> {
@@ -82,9 +118,13 @@ impl Definition {
 
 impl Summary {
     pub fn of(schema: &Schema) -> Self {
+        let as_declared = schema.hides_map_entries().then(|| schema.with_map_entries_last(true)).flatten();
         Self {
             canonical: Md5::digest(schema.canonical()).into(),
-            normalized: Md5::digest(schema.normalized()).into(),
+            normalized: Md5::digest(schema.with_map_entries_spelled(true).unwrap_or_else(|| schema.normalized()))
+                .into(),
+            essence: schema.essence().map(|text| Md5::digest(text).into()),
+            as_declared: as_declared.map(|text| Md5::digest(text).into()),
             names: schema.record_name().into_iter().chain(schema.message_names()).collect(),
         }
     }

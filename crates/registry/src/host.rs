@@ -27,6 +27,11 @@ pub trait Host: Send + Sync {
 
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential>;
 
+    /// The finalized level of `schema.version`.
+    fn feature_level(&self) -> i16 {
+        1
+    }
+
     /// Whether changes go to the audit log.
     fn is_audited(&self) -> bool;
 }

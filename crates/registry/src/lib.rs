@@ -8,6 +8,7 @@
 //! - `server`, `login` and `api` serve HTTP. `validation` answers the broker's questions about produced records.
 
 mod api;
+mod contexts;
 mod decide;
 mod definition;
 mod error;

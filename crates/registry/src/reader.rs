@@ -14,7 +14,7 @@ use crate::log::{Chunk, Log};
 use crate::state::State;
 use crate::{Leader, LogError};
 
-/// [`Reader::recent`] trusts a snapshot for this long. A deletion waits as long before it is acknowledged.
+/// [`Reader::recent`] trusts a snapshot for this long. A deletion or a setting waits as long before it is acknowledged.
 pub const LEASE: Duration = Duration::from_millis(50);
 
 /// Once the leader has not answered for this long, [`Reader::recent`] stops waiting for it.
@@ -81,8 +81,9 @@ impl Reader {
         Err(progress.failure.as_ref().map_or_else(slow, |(_, error)| error.clone()).into())
     }
 
-    /// For queries whose positive answer only a deletion changes. It has every acknowledged deletion, unless the leader is
-    /// unreachable: known schemas stay readable then. A negative answer must be checked with [`Reader::current`].
+    /// For queries whose positive answer only a deletion or a setting changes. It has all that are acknowledged, unless the
+    /// leader is unreachable: known schemas stay readable then.
+    /// A negative answer must be checked with [`Reader::current`].
     pub async fn recent(&self) -> Arc<Snapshot> {
         let now = Instant::now();
         let waiting_since = {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use vltava_schema::Level;
 
+use crate::contexts;
 use crate::definition::Definition;
 
 /// The subject of the NOOP record that keeps the highest id. Other registries ignore NOOP records.
@@ -12,7 +13,7 @@ const HIGHEST_ID: &str = "__vltava_highest_id";
 const SKIPPED_IDS: &str = "__vltava_skipped_ids";
 const OWNED_TOPIC: &str = "__vltava_owned_topic";
 
-/// A subject, or with `None` the whole registry.
+/// A subject or a context, or with `None` the whole registry.
 pub type Scope = Option<String>;
 
 /// A record as the log holds it.
@@ -40,7 +41,8 @@ pub enum Record {
     ClearSubject(Scope),
     /// Outlives the compaction of permanently deleted schemas, so that their ids are not given again.
     HighestId(i32),
-    /// A restore writes it. The old cluster may have given out this many ids after its last backup point.
+    /// A restore and the forced promotion of a mirror write it. The old cluster may have given out this many ids after the
+    /// copy ended.
     SkippedIds(i32),
     /// The id of the topic that the registry has written a schema to. In a copy of that topic it has no effect.
     OwnedTopic(String),
@@ -64,6 +66,24 @@ pub struct Config {
     pub compatibility_level: Option<Level>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub normalize: Option<bool>,
+    /// The subject that requests for this one go to. It is not inherited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alias: Option<String>,
+    /// A property of the metadata. Only versions with the same value of it must be compatible.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compatibility_group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_indexes: Option<MessageIndexes>,
+}
+
+/// How records count the nested messages of a stored Protobuf text that hides map entries. Only their writers know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum MessageIndexes {
+    /// With the entries.
+    Compiled,
+    /// Without them.
+    Declared,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -129,18 +149,20 @@ impl Record {
     pub fn decode(encoded: &Encoded) -> Result<Option<Self>, serde_json::Error> {
         use serde::de::Error as _;
         let Key { keytype, subject, version, .. } = vltava_json::from_slice(&encoded.key)?;
-        if subject.as_deref().is_some_and(|subject| subject.starts_with(":.")) {
-            // Each context numbers its schemas by itself, so its ids would collide.
-            return Err(serde_json::Error::custom("only the default context is supported"));
+        if subject.as_deref().is_some_and(|subject| subject.starts_with(contexts::EXPLICIT_DEFAULT)) {
+            return Err(serde_json::Error::custom("a stored subject does not name the default context"));
         }
         let value = encoded.value.as_deref().filter(|value| !value.is_empty());
         let missing = serde_json::Error::missing_field;
         Ok(match keytype.as_str() {
-            "SCHEMA" => Some(Self::Version {
-                subject: subject.ok_or_else(|| missing("subject"))?,
-                version: version.ok_or_else(|| missing("version"))?,
-                value: value.map(vltava_json::from_slice).transpose()?,
-            }),
+            "SCHEMA" => {
+                let value: Option<VersionValue> = value.map(vltava_json::from_slice).transpose()?;
+                if value.as_ref().is_some_and(|value| value.definition.schema.is_empty()) {
+                    return Err(missing("schema"));
+                }
+                let subject = subject.ok_or_else(|| missing("subject"))?;
+                Some(Self::Version { subject, version: version.ok_or_else(|| missing("version"))?, value })
+            }
             "CONFIG" => Some(Self::Config(subject, value.map(vltava_json::from_slice).transpose()?)),
             "MODE" => Some(Self::Mode(subject, field(value, "mode")?)),
             "DELETE_SUBJECT" => Some(Self::DeleteSubject {
@@ -153,6 +175,14 @@ impl Record {
             "NOOP" if subject.as_deref() == Some(OWNED_TOPIC) => field(value, "topicId")?.map(Self::OwnedTopic),
             _ => None,
         })
+    }
+
+    /// The level of `schema.version` from which every broker gives the record its full meaning.
+    pub fn feature_level(&self) -> i16 {
+        let is_in_context = self.key_fields().1.is_some_and(|subject| contexts::of(subject) != contexts::DEFAULT);
+        let has_new_setting = matches!(self, Self::Config(_, Some(config))
+            if config.alias.is_some() || config.compatibility_group.is_some() || config.message_indexes.is_some());
+        if is_in_context || has_new_setting { 2 } else { 1 }
     }
 
     fn key_fields(&self) -> (&'static str, Option<&str>, Option<i32>) {

@@ -165,7 +165,8 @@ impl Server {
         let (body, _permit) = timeout(BODY_TIMEOUT, read).await.map_err(late)??;
         let _protection = (!head.method.is_safe()).then(|| peer.slot.protect());
         head.uri = without_extra_slashes(head.uri);
-        let call = Call::new(self.registry.clone(), principal, peer.address, &head, body);
+        let call = Call::new(self.registry.clone(), principal, peer.address, &head, body)?;
+        head.uri = api::without_context(head.uri);
         head.extensions.insert(call);
         let wait = head.headers.get(WAIT_HEADER).and_then(|millis| millis.to_str().ok()?.parse().ok());
         let may_change = !head.method.is_safe();

@@ -10,28 +10,32 @@ use imbl::{OrdMap, OrdSet};
 use vltava_schema::wire::{Guid, SchemaId};
 use vltava_types::TopicId;
 
+use crate::contexts;
 use crate::definition::{Definition, Digest, Summary};
 use crate::error::{Code, Error, Result};
-use crate::records::{Config, Mode, Scope};
+use crate::records::{Config, MessageIndexes, Mode, Scope};
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
     versions: OrdMap<(Arc<str>, i32), Version>,
-    /// The same versions, by schema id first. A schema exists for as long as a version has it.
-    uses: OrdMap<(i32, Arc<str>, i32), Version>,
+    /// The same versions, by context and schema id first. A schema exists for as long as a version has it.
+    uses: OrdMap<(Id, Arc<str>, i32), Version>,
     /// The id of each schema, by its GUID and by the digest of its definition. These differ only for imported schemas.
-    digests: OrdSet<(Digest, i32)>,
+    digests: OrdSet<(Digest, Id)>,
     configs: OrdMap<Scope, Config>,
     modes: OrdMap<Scope, Mode>,
     /// The keys that other registries spelled differently, each after our spelling.
     foreign_keys: OrdSet<(Bytes, Bytes)>,
-    /// At least every id that was ever given.
+    /// At least every id that was ever given, in any context. So only a copy or an import repeats an id in another context.
     highest_id: i32,
     ambiguous_id: Option<i32>,
     owned_topic: Option<String>,
     stored_bytes: usize,
     skipped_records: usize,
 }
+
+/// A context, and an id in it.
+type Id = (Arc<str>, i32);
 
 /// A version of a subject.
 #[derive(Clone, Debug)]
@@ -45,6 +49,7 @@ pub struct Version {
 /// A schema with an id.
 #[derive(Debug)]
 pub struct Stored {
+    pub context: Arc<str>,
     pub id: i32,
     pub guid: Guid,
     pub definition: Definition,
@@ -86,6 +91,24 @@ impl State {
         from.take_while(move |version| version.subject.starts_with(prefix)).filter(move |version| visible.has(version))
     }
 
+    /// As [`State::all_versions`], within the prefix's context, which may be [`contexts::ANY`].
+    pub fn matching<'a>(&'a self, prefix: &'a str, visible: Visible) -> impl Iterator<Item = &'a Version> {
+        let anywhere = prefix.strip_prefix(contexts::ANY);
+        self.all_versions(if anywhere.is_some() { "" } else { prefix }, visible).filter(move |version| {
+            let (context, name) = contexts::split(&version.subject);
+            anywhere.map_or(context == contexts::of(prefix), |prefix| name.starts_with(prefix))
+        })
+    }
+
+    /// The versions of a subject or of a context.
+    pub fn versions_in<'a>(&'a self, scope: &'a str, visible: Visible) -> Vec<&'a Version> {
+        if contexts::is_context(scope) {
+            self.matching(scope, visible).collect()
+        } else {
+            self.versions(scope, visible).collect()
+        }
+    }
+
     /// In ascending order.
     pub fn versions<'a>(
         &'a self,
@@ -104,39 +127,59 @@ impl State {
         found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {number} not found.")))
     }
 
-    pub fn schema(&self, id: SchemaId) -> Option<&Arc<Stored>> {
-        match id {
-            SchemaId::Id(id) => self.uses(id).next().map(|version| &version.schema),
-            SchemaId::Guid(guid) => self.with_digest(guid.0).next(),
-        }
+    pub fn schema(&self, context: &str, id: i32) -> Option<&Arc<Stored>> {
+        self.uses(context, id).next().map(|version| &version.schema)
     }
 
-    /// An import can give one schema, and so one GUID, several ids.
-    pub fn schemas(&self, id: SchemaId) -> Vec<&Arc<Stored>> {
-        match id {
-            SchemaId::Id(_) => self.schema(id).into_iter().collect(),
+    /// A GUID means the same in all contexts, and an import can give it several ids. Those in `context` come first.
+    pub fn schemas(&self, context: &str, id: SchemaId) -> Vec<&Arc<Stored>> {
+        let mut found: Vec<_> = match id {
+            SchemaId::Id(id) => self.schema(context, id).into_iter().collect(),
             SchemaId::Guid(guid) => self.with_digest(guid.0).collect(),
+        };
+        found.sort_by_key(|stored| *stored.context != *context);
+        found
+    }
+
+    /// The context in which a reader of `subject` means this id. A subject without a context that lacks the id stands for
+    /// a subject of that name in another context that has it.
+    pub fn context_of_id(&self, id: i32, subject: &str) -> Arc<str> {
+        let (context, name) = contexts::split(subject);
+        if context != contexts::DEFAULT || name.is_empty() || self.uses_in(id, subject).next().is_some() {
+            return context.into();
         }
+        let has_id = |other: &&Arc<str>| self.uses_in(id, &format!("{other}{name}")).next().is_some();
+        self.contexts().find(has_id).cloned().unwrap_or_default()
+    }
+
+    /// The contexts that have versions, in order.
+    pub fn contexts(&self) -> impl Iterator<Item = &Arc<str>> {
+        let from = |context: &str| {
+            let first = self.uses.range(((Arc::from(context), i32::MIN), Arc::default(), i32::MIN)..).next();
+            first.map(|(_, version)| &version.schema.context)
+        };
+        std::iter::successors(from(""), move |context| from(&format!("{context}\0")))
     }
 
     pub fn with_digest(&self, digest: Digest) -> impl Iterator<Item = &Arc<Stored>> {
-        let ids = self.digests.range((digest, i32::MIN)..=(digest, i32::MAX));
-        ids.filter_map(|(_, id)| self.uses(*id).next()).map(|version| &version.schema)
+        let from = self.digests.range((digest, (Arc::default(), i32::MIN))..);
+        from.take_while(move |(other, _)| *other == digest).filter_map(|(_, (context, id))| self.schema(context, *id))
     }
 
     /// The versions that have this schema, soft-deleted ones included, by subject and number.
-    pub fn uses(&self, id: i32) -> impl Iterator<Item = &Version> {
-        self.uses_from(id, Arc::default())
+    pub fn uses<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = &'a Version> + use<'a> {
+        self.uses_from((context.into(), id), Arc::default())
     }
 
     /// As [`State::uses`], within one subject.
     pub fn uses_in<'a>(&'a self, id: i32, subject: &str) -> impl Iterator<Item = &'a Version> {
-        self.uses_from(id, subject.into()).take_while(move |version| *version.subject == *subject)
+        let from = self.uses_from((contexts::of(subject).into(), id), subject.into());
+        from.take_while(move |version| *version.subject == *subject)
     }
 
-    fn uses_from(&self, id: i32, subject: Arc<str>) -> impl Iterator<Item = &Version> {
-        let from = self.uses.range((id, subject, i32::MIN)..).map(|(_, version)| version);
-        from.take_while(move |version| version.schema.id == id)
+    fn uses_from(&self, id: Id, subject: Arc<str>) -> impl Iterator<Item = &Version> {
+        let from = self.uses.range((id.clone(), subject, i32::MIN)..);
+        from.take_while(move |((other, ..), _)| *other == id).map(|(_, version)| version)
     }
 
     /// The versions that refer to one version of a subject, or with `None` to any. Visits all versions.
@@ -156,13 +199,28 @@ impl State {
         self.configs.get(&scope.map(str::to_owned))
     }
 
-    /// With the registry's values, or else the defaults, where the subject has none.
+    /// With the values of its context, then the registry's, and then the defaults, where the subject has none.
     pub fn config(&self, scope: Option<&str>) -> Config {
-        let layers = || [scope, None].into_iter().filter_map(|scope| self.own_config(scope));
+        let configs = || layers(scope).filter_map(|scope| self.own_config(scope));
         Config {
-            compatibility_level: Some(layers().find_map(|config| config.compatibility_level).unwrap_or_default()),
-            normalize: layers().find_map(|config| config.normalize),
+            compatibility_level: Some(configs().find_map(|config| config.compatibility_level).unwrap_or_default()),
+            normalize: configs().find_map(|config| config.normalize),
+            alias: self.own_config(scope).and_then(|config| config.alias.clone()),
+            compatibility_group: configs().find_map(|config| config.compatibility_group.clone()),
+            message_indexes: configs().find_map(|config| config.message_indexes),
         }
+    }
+
+    /// The subject that requests for this one go to. An alias of that subject is not followed.
+    pub fn alias(&self, subject: &str) -> Option<String> {
+        let alias = self.own_config(Some(subject))?.alias.as_deref().filter(|alias| !alias.is_empty())?;
+        Some(contexts::qualify(contexts::of(subject), alias))
+    }
+
+    /// Readers ask for an id without a subject, so the first of its subjects with a setting decides for all.
+    pub fn message_indexes(&self, context: &str, id: i32) -> Option<MessageIndexes> {
+        let own = self.uses(context, id).find_map(|version| self.own_config(Some(&version.subject))?.message_indexes);
+        own.or_else(|| self.config(Some(context)).message_indexes)
     }
 
     pub fn own_mode(&self, scope: Option<&str>) -> Option<Mode> {
@@ -170,10 +228,8 @@ impl State {
     }
 
     pub fn mode(&self, scope: Option<&str>) -> Mode {
-        match self.own_mode(None).unwrap_or_default() {
-            Mode::ReadOnlyOverride => Mode::ReadOnlyOverride,
-            inherited => self.own_mode(scope).unwrap_or(inherited),
-        }
+        let modes = || layers(scope).filter_map(|scope| self.own_mode(scope));
+        modes().find(|mode| *mode == Mode::ReadOnlyOverride).or_else(|| modes().next()).unwrap_or_default()
     }
 
     pub const fn highest_id(&self) -> i32 {
@@ -187,7 +243,8 @@ impl State {
 
     /// Whether the id has several definitions now.
     pub fn is_ambiguous(&self, stored: &Stored) -> bool {
-        self.ambiguous_id.is_some() && self.uses(stored.id).any(|other| other.schema.definition != stored.definition)
+        self.ambiguous_id.is_some()
+            && self.uses(&stored.context, stored.id).any(|other| other.schema.definition != stored.definition)
     }
 
     pub fn owns(&self, topic_id: TopicId) -> bool {
@@ -203,6 +260,12 @@ impl State {
             skipped_records: self.skipped_records,
         }
     }
+}
+
+/// The scopes whose settings apply, nearest first.
+fn layers(scope: Option<&str>) -> impl Iterator<Item = Option<&str>> {
+    let context = scope.map(contexts::of).filter(|context| *context != contexts::DEFAULT);
+    [scope, context].into_iter().filter(Option::is_some).chain([None, Some(contexts::GLOBAL)])
 }
 
 impl Visible {

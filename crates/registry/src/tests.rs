@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use expect_test::expect;
 use proptest::prelude::*;
 use vltava_schema::Reference;
-use vltava_schema::wire::SchemaId;
 
 use crate::decide::{self, Decision, Submission};
 use crate::definition::Definition;
 use crate::error::{Code, Result};
-use crate::records::{Config, Encoded, Mode};
+use crate::records::{Config, Encoded, Mode, Record};
 use crate::state::{State, Visible, Which};
 
 #[derive(Default)]
@@ -80,7 +79,7 @@ fn variant(subject: &str, number: u8) -> Submission {
 
 proptest! {
     #[test]
-    fn compaction_changes_nothing_and_no_id_is_given_twice(steps in prop::collection::vec((0..9_u8, "[ab]", 0..6_u8), 0..60)) {
+    fn compaction_changes_nothing_and_no_id_is_given_twice(steps in prop::collection::vec((0..9_u8, "(:\\.c:)?[ab]", 0..6_u8), 0..60)) {
         let (mut model, mut given) = (Model::default(), BTreeMap::new());
         for (kind, subject, number) in steps {
             match kind {
@@ -99,6 +98,55 @@ proptest! {
             }
         }
     }
+}
+
+/// A backup and a mirror both copy `_schemas` record by record, so they carry every kind alike.
+#[derive(Debug, PartialEq)]
+enum Carriage {
+    /// It means the same in the copy.
+    Copied,
+    /// It describes the topic that it was written to.
+    WithoutEffect,
+    /// It is copied too, and `admin::inventory` appends one after a restore or a forced promotion.
+    Appended,
+}
+
+/// Has no wildcard, so a new kind of record does not compile until it is declared.
+const fn carriage(record: &Record) -> Carriage {
+    match record {
+        Record::Version { .. }
+        | Record::Config(..)
+        | Record::Mode(..)
+        | Record::DeleteSubject { .. }
+        | Record::ClearSubject(_)
+        | Record::HighestId(_) => Carriage::Copied,
+        Record::OwnedTopic(_) => Carriage::WithoutEffect,
+        Record::SkippedIds(_) => Carriage::Appended,
+    }
+}
+
+#[test]
+fn a_copy_has_the_same_content_and_skips_ids_in_every_context() {
+    let (mut source, mut copy) = (Model::default(), Model::default());
+    let owned = Record::OwnedTopic("of the source".into());
+    source.commit(|_| Ok(Decision { records: vec![owned], response: () })).unwrap();
+    let alias = Config { alias: Some("s".into()), ..Config::default() };
+    source.commit(|state| decide::set_config(state, Some(":.c:a"), &alias)).unwrap();
+    for subject in ["s", ":.c:s", ":.c:gone"] {
+        source.register(&variant(subject, 0)).unwrap();
+    }
+    source.delete(":.c:gone", false).unwrap();
+    for encoded in &source.log {
+        if carriage(&Record::decode(encoded).unwrap().unwrap()) == Carriage::Copied {
+            copy.state.replay(encoded).unwrap();
+        }
+    }
+    assert_eq!((copy.content(), copy.state.alias(":.c:a")), (source.content(), Some(":.c:s".into())));
+
+    assert!(copy.copy(r#"{"keytype":"NOOP","subject":"__vltava_skipped_ids","magic":0}"#, r#"{"count":10000}"#));
+    assert_eq!(carriage(&Record::decode(&copy.log[0]).unwrap().unwrap()), Carriage::Appended);
+    assert_eq!(copy.register(&variant(":.c:s", 1)), Ok((10_003, 2)));
+    assert_eq!(copy.register(&variant(":.new:s", 1)), Ok((10_004, 1)));
 }
 
 #[test]
@@ -138,12 +186,12 @@ fn a_schema_under_another_spelling_of_its_key_stays_deleted() {
 fn an_unusable_record_is_skipped_and_keeps_its_id() {
     let mut model = Model::default();
     assert!(!model.copy("not JSON", "{}"));
-    assert!(!model.copy(r#"{"keytype":"SCHEMA","subject":":.other:s","version":1}"#, r#"{"id":1,"schema":"\"int\""}"#));
+    assert!(!model.copy(r#"{"keytype":"SCHEMA","subject":":.:s","version":1}"#, r#"{"id":1,"schema":"\"int\""}"#));
     assert!(
         !model.copy(r#"{"keytype":"SCHEMA","subject":"s","version":1}"#, r#"{"id":9,"schemaType":"XML","schema":""}"#)
     );
     assert!(model.copy(r#"{"keytype":"DELETE_SUBJECT","subject":"compacted"}"#, r#"{"version":3}"#));
-    assert!(model.state.schema(SchemaId::Id(1)).is_none());
+    assert!(model.state.schema("", 1).is_none());
     assert_eq!(model.register(&variant("t", 0)), Ok((10, 1)));
 }
 

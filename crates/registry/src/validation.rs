@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use vltava_schema::wire::SchemaId;
 
 use crate::Registry;
+use crate::contexts;
 use crate::error::{Code, Result};
 use crate::reader::Snapshot;
 use crate::state::Stored;
@@ -52,11 +53,16 @@ impl Registry {
         }
     }
 
-    /// The text that each id stands for, deleted or not. `None` for an unknown or ambiguous id.
+    /// The stored text of each id of the default context, deleted or not. `None` for an unknown or ambiguous id.
     pub async fn texts(&self, ids: &[i32]) -> Result<Vec<Option<String>>, String> {
+        self.texts_in(contexts::DEFAULT, ids).await
+    }
+
+    /// As [`Registry::texts`], in the context whose subjects have this prefix, such as `:.eu:`.
+    pub async fn texts_in(&self, context: &str, ids: &[i32]) -> Result<Vec<Option<String>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
         let text = |id: &i32| {
-            let stored = current.state.schema(SchemaId::Id(*id))?;
+            let stored = current.state.schema(context, *id)?;
             (!current.state.is_ambiguous(stored)).then(|| stored.definition.schema.clone())
         };
         Ok(ids.iter().map(text).collect())
@@ -82,7 +88,11 @@ impl Registry {
     }
 
     async fn is_registered(&self, snapshot: &Arc<Snapshot>, id: SchemaId, name: &SubjectName) -> bool {
-        for stored in snapshot.state.schemas(id) {
+        let alias = match name {
+            SubjectName::Exact(subject) => snapshot.state.alias(subject),
+            SubjectName::OfRecord { .. } => None,
+        };
+        for stored in snapshot.state.schemas(alias.as_deref().map_or(contexts::DEFAULT, contexts::of), id) {
             if self.is_live_under(snapshot, stored, name).await {
                 return true;
             }
@@ -91,7 +101,11 @@ impl Registry {
     }
 
     async fn is_live_under(&self, snapshot: &Arc<Snapshot>, stored: &Arc<Stored>, name: &SubjectName) -> bool {
-        let is_in = |subject: &str| snapshot.state.uses_in(stored.id, subject).any(|version| !version.is_deleted);
+        let is_in = |subject: &str| {
+            let alias = snapshot.state.alias(subject);
+            let mut uses = snapshot.state.uses_in(stored.id, alias.as_deref().unwrap_or(subject));
+            uses.any(|version| !version.is_deleted && version.schema.context == stored.context)
+        };
         match name {
             SubjectName::Exact(subject) => is_in(subject),
             SubjectName::OfRecord { prefix } => {

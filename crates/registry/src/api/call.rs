@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
@@ -13,15 +14,19 @@ use vltava_security::{AUDIT, Principal};
 
 use super::input::{self, Query};
 use crate::Registry;
+use crate::contexts;
 use crate::decide::{Decision, Submission};
 use crate::definition::Definition;
 use crate::error::{Code, Result};
 use crate::reader::{LEASE, Reader};
+use crate::records::Record;
 use crate::state::{State, Visible};
 
 #[derive(Clone)]
 pub struct Call {
     pub registry: Registry,
+    /// Of the names that have none.
+    pub context: String,
     pub query: Query,
     pub body: Bytes,
     principal: Principal,
@@ -31,9 +36,10 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn new(registry: Registry, principal: Principal, peer: SocketAddr, head: &Parts, body: Bytes) -> Self {
+    pub fn new(registry: Registry, principal: Principal, peer: SocketAddr, head: &Parts, body: Bytes) -> Result<Self> {
         let query = Query::parse(head.uri.query().unwrap_or_default());
-        Self { registry, query, body, principal, peer, method: head.method.clone(), uri: head.uri.clone() }
+        let context = input::context(head.uri.path())?;
+        Ok(Self { registry, context, query, body, principal, peer, method: head.method.clone(), uri: head.uri.clone() })
     }
 
     pub fn reader(&self) -> &Reader {
@@ -61,15 +67,35 @@ impl Call {
 
     /// Checks and authorizes the subject of a path.
     pub fn subject(&self, name: &str, operation: Operation) -> Result<String> {
-        let subject = input::subject(name)?;
-        self.authorize(operation, Some(subject))?;
-        Ok(subject.to_owned())
+        let subject = input::subject(&self.context, name)?;
+        self.authorize(operation, Some(&subject)).map(|()| subject)
     }
 
-    /// The schema in the body. [`Call::authorize_references`] must pass before it is parsed.
-    pub fn submission(&self, name: &str) -> Result<Submission> {
+    /// Follows the alias of a [`Call::subject`]. The operation must be allowed on its target too.
+    pub fn resolve(&self, state: &State, subject: &str, operation: Operation) -> Result<String> {
+        let Some(target) = state.alias(subject) else { return Ok(subject.to_owned()) };
+        let target = input::subject(contexts::DEFAULT, &target)?;
+        self.authorize(operation, Some(&target)).map(|()| target)
+    }
+
+    /// What the subjects of a listing begin with, for [`State::matching`].
+    pub fn subject_prefix(&self) -> String {
+        match self.query.all("subjectPrefix").next() {
+            None if self.context == contexts::DEFAULT => contexts::ANY.to_owned(),
+            prefix => contexts::qualify(&self.context, prefix.unwrap_or_default()),
+        }
+    }
+
+    /// The schema in the body. It needs [`Call::complete`], and then [`Call::authorize_references`] before it is parsed.
+    pub fn submission(&self, name: &str) -> Result<Arc<Submission>> {
         let subject = self.subject(name, Operation::Describe)?;
-        input::submission(subject, &self.body, self.query.flag("normalize")?)
+        input::submission(subject, &self.body, self.query.flag("normalize")?).map(Arc::new)
+    }
+
+    /// Resolves a submission's subject, and adds what the request leaves to the registry.
+    pub fn complete(&self, state: &State, given: &Arc<Submission>, operation: Operation) -> Result<Arc<Submission>> {
+        let subject = self.resolve(state, &given.subject, operation)?;
+        Ok(given.completed(state, subject).map_or_else(|| Arc::clone(given), Arc::new))
     }
 
     /// Direct and indirect references must be readable, because messages and descriptors reveal their content.
@@ -109,7 +135,15 @@ impl Call {
         &self,
         decide: impl Fn(&State) -> Result<Decision<T>> + Send + Sync + 'static,
     ) -> Result<T> {
-        let call = self.without_body();
+        let (call, level) = (self.without_body(), self.registry.0.host.feature_level());
+        let decide = move |state: &State| {
+            let decision = decide(state)?;
+            match decision.records.iter().map(Record::feature_level).find(|needed| *needed > level.max(1)) {
+                None => Ok(decision),
+                Some(needed) => Err(Code::NotPermitted
+                    .error(format!("This change needs schema.version {needed}. Run `vltava features upgrade`."))),
+            }
+        };
         let task = task::spawn(async move {
             let outcome = call.registry.0.writer.commit(call.reader(), decide).await;
             match &outcome {
@@ -120,7 +154,8 @@ impl Call {
             outcome
         });
         let outcome = task.await.map_err(|_| Code::Internal.error("The registry failed; see the broker's log."))??;
-        if self.method == Method::DELETE {
+        // A deletion or a config can end an answer that `Reader::recent` gives.
+        if self.method == Method::DELETE || self.method == Method::PUT {
             tokio::time::sleep(LEASE).await;
         }
         Ok(outcome.response)

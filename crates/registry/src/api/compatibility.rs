@@ -2,6 +2,7 @@
 
 use axum::extract::Path;
 use serde_json::json;
+use vltava_acl::Operation;
 
 use super::{Call, Reply, input, reply};
 use crate::decide::Candidate;
@@ -19,6 +20,7 @@ pub async fn with_version(call: Call, Path((subject, version)): Path<(String, St
 async fn test(call: &Call, subject: &str, which: Option<Which>) -> Reply {
     let (submission, is_verbose) = (call.submission(subject)?, call.query.flag("verbose")?);
     call.compute(move |call, state| {
+        let submission = call.complete(state, &submission, Operation::Describe)?;
         call.authorize_references(state, [&submission.definition])?;
         let candidate = Candidate::new(state, &submission)?;
         candidate.validate()?;

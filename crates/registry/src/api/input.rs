@@ -1,9 +1,11 @@
 //! Reads the paths, queries and bodies of requests.
 
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use vltava_schema::limits::{MAX_REFERENCES, MAX_SCHEMA_BYTES};
 
+use crate::contexts;
 use crate::decide::Submission;
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
@@ -13,9 +15,6 @@ use crate::state::{Visible, Which};
 
 /// A parsed value can take a hundred times as much memory as its text. A schema is one string.
 const MAX_JSON_VALUES: usize = 10_000;
-
-const DEFAULT_CONTEXT: &str = ":.:";
-const ANY_CONTEXT: &str = ":*:";
 
 #[derive(Clone)]
 pub struct Query(Vec<(String, String)>);
@@ -58,11 +57,6 @@ impl Query {
         })
     }
 
-    pub fn subject_prefix(&self) -> &str {
-        let prefix = self.get("subjectPrefix").unwrap_or_default();
-        prefix.strip_prefix(ANY_CONTEXT).or_else(|| prefix.strip_prefix(DEFAULT_CONTEXT)).unwrap_or(prefix)
-    }
-
     /// Applies `offset` and `limit`. A negative number means none.
     pub fn page<T>(&self, items: impl IntoIterator<Item = T>) -> Result<Vec<T>> {
         let count = |name| match self.get(name).map(str::parse::<i64>).transpose() {
@@ -73,22 +67,47 @@ impl Query {
     }
 }
 
-/// A name without its context. It is empty if only the context was named.
-pub fn unqualified(name: &str) -> Result<&str> {
-    let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
-    if name.starts_with(":.") || name.starts_with(ANY_CONTEXT) {
-        return Err(Code::InvalidSubject.error("The subject names a context. Only the default context is supported."));
-    }
-    Ok(name)
+/// The segment after a leading `/contexts/`, and the rest of the path.
+pub fn split_path(path: &str) -> (Option<&str>, &str) {
+    let Some(rest) = path.strip_prefix("/contexts/") else { return (None, path) };
+    let (context, rest) = rest.find('/').map_or((rest, "/"), |end| rest.split_at(end));
+    (Some(context), rest)
 }
 
-pub fn subject(name: &str) -> Result<&str> {
-    let name = unqualified(name)?;
-    if name.is_empty() || name.len() > MAX_SUBJECT_BYTES || name.contains(char::is_control) {
-        return Err(Code::InvalidSubject
-            .error(format!("A subject has 1 to {MAX_SUBJECT_BYTES} bytes and no control characters.")));
+/// The context of the names in a request that have none.
+pub fn context(path: &str) -> Result<String> {
+    let Some(segment) = split_path(path).0 else { return Ok(contexts::DEFAULT.to_owned()) };
+    let context = percent_decode_str(segment).decode_utf8().ok().and_then(|name| contexts::named(&name));
+    scope(&context.ok_or_else(|| Code::BadRequest.error("The name of a context is UTF-8 without a colon."))?, "")
+}
+
+/// A subject, or a context without one.
+pub fn scope(context: &str, name: &str) -> Result<String> {
+    let scope = contexts::qualify(context, name);
+    let is_nested = contexts::of(&scope) != contexts::DEFAULT && name.starts_with(contexts::EXPLICIT_DEFAULT);
+    if scope.starts_with(contexts::ANY) || is_nested {
+        return Err(Code::InvalidSubject.error("The subject must name one context."));
     }
-    Ok(name)
+    if scope.len() > MAX_SUBJECT_BYTES || scope.contains(char::is_control) {
+        return Err(invalid_subject());
+    }
+    Ok(scope)
+}
+
+pub fn subject(context: &str, name: &str) -> Result<String> {
+    let subject = scope(context, name)?;
+    match contexts::split(&subject) {
+        (_, "") => Err(invalid_subject()),
+        (contexts::GLOBAL, _) => {
+            Err(Code::InvalidSubject.error("The context .__GLOBAL has settings, and no subjects."))
+        }
+        _ => Ok(subject),
+    }
+}
+
+fn invalid_subject() -> Error {
+    Code::InvalidSubject
+        .error(format!("A subject has 1 to {MAX_SUBJECT_BYTES} bytes with its context, and no control characters."))
 }
 
 pub fn version(text: &str) -> Result<Which> {
@@ -125,7 +144,10 @@ pub fn submission(subject: String, body: &[u8], normalize: bool) -> Result<Submi
         }
     }
     for reference in &mut definition.references {
-        reference.subject = self::subject(&reference.subject)?.to_owned();
+        if reference.subject.starts_with(contexts::EXPLICIT_DEFAULT) && contexts::of(&subject) != contexts::DEFAULT {
+            return Err(Error::invalid_schema("a schema in a named context cannot refer to the default context"));
+        }
+        reference.subject = self::subject(contexts::DEFAULT, &reference.subject)?;
     }
     let guid = body.guid.filter(|guid| !guid.is_empty()).map(|guid| guid.parse()).transpose();
     // Clients write an absent number as 0 or -1.
@@ -137,5 +159,6 @@ pub fn submission(subject: String, body: &[u8], normalize: bool) -> Result<Submi
         id: given(body.id),
         version: given(body.version),
         guid: guid.map_err(|_| Error::invalid_schema("its guid is not a UUID"))?,
+        is_update: false,
     })
 }

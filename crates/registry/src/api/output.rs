@@ -1,6 +1,5 @@
 //! Writes responses.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -11,7 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
-use vltava_schema::Format;
+use vltava_schema::{Format, Schema};
 
 use super::Call;
 use crate::decide::Registered;
@@ -78,30 +77,36 @@ pub fn verbatim(text: impl Into<Body>) -> Response {
     response
 }
 
-/// A definition in the `format` that the query asks for. A format applies to one type of schema and leaves others as they are.
-pub async fn formatted<'a>(
+/// The definition of an id as it is served, in the `format` that the query asks for. A format applies to one type of schema
+/// and leaves others as they are.
+pub async fn formatted(
     call: &Call,
     snapshot: &Arc<Snapshot>,
-    definition: &'a Definition,
-) -> Result<Cow<'a, Definition>> {
-    match (call.query.get("format"), definition.schema_type) {
-        (Some("serialized"), Format::Protobuf) => {
-            let (snapshot, definition) = (Arc::clone(snapshot), definition.clone());
-            let serialize = move || {
-                let schema =
-                    snapshot.state.parse(&definition)?.serialized().expect("a Protobuf schema has a descriptor");
-                Ok(Cow::Owned(Definition { schema, ..definition }))
-            };
-            call.registry.0.workers.run(serialize).await
-        }
-        (None | Some("default" | "serialized"), _) => Ok(Cow::Borrowed(definition)),
-        (Some("resolved"), format) if format != Format::Avro || definition.references.is_empty() => {
-            Ok(Cow::Borrowed(definition))
-        }
-        (Some(other), _) => {
-            Err(Code::Unprocessable.error(format!("The format '{other}' is not supported for this schema.")))
-        }
+    context: &str,
+    id: i32,
+    mut definition: Definition,
+) -> Result<Definition> {
+    let convert: Option<fn(&Schema) -> Option<String>> = match (call.query.get("format"), definition.schema_type) {
+        (Some("serialized"), Format::Protobuf) => Some(Schema::serialized),
+        (Some("resolved"), Format::Avro) if !definition.references.is_empty() => Some(Schema::inlined),
+        (None | Some("default" | "serialized" | "resolved"), _) => None,
+        (Some(other), _) => return Err(Code::Unprocessable.error(format!("The format '{other}' is not supported."))),
+    };
+    if convert.is_none() && !(definition.may_have_map() && snapshot.state.message_indexes(context, id).is_some()) {
+        return Ok(definition);
     }
+    let (snapshot, context) = (Arc::clone(snapshot), context.to_owned());
+    let format = move || {
+        snapshot.state.settle_indexes(&context, id, &mut definition);
+        if let Some(convert) = convert {
+            definition.schema = convert(&snapshot.state.parse(&definition)?).ok_or_else(|| {
+                Code::Unprocessable
+                    .error("The references define one name differently, or are nested too deeply to inline.")
+            })?;
+        }
+        Ok(definition)
+    };
+    call.registry.0.workers.run(format).await
 }
 
 /// Gives the router's own errors the usual body. Serializers probe routes that may not exist, and parse the answer.

@@ -11,6 +11,8 @@ use vltava_schema::wire::SchemaId;
 
 use super::output::{VersionBody, formatted, listing, verbatim};
 use super::{Call, Reply, input, reply};
+use crate::contexts;
+use crate::decide::Registered;
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
 use crate::reader::Snapshot;
@@ -35,14 +37,19 @@ pub async fn list(call: Call) -> Reply {
         let is_latest = |version: &Version| {
             state.versions(&version.subject, visible).next_back().is_some_and(|latest| latest.number == version.number)
         };
-        let all = state.all_versions(call.query.subject_prefix(), visible);
+        let prefix = call.subject_prefix();
+        let all = state.matching(&prefix, visible);
         let page =
             call.query.page(all.filter(|each| call.may_read(&each.subject) && (!is_latest_only || is_latest(each))))?;
         if page.iter().map(|version| version.schema.definition.bytes()).sum::<usize>() > MAX_LISTED_BYTES {
             return Err(Code::Unprocessable
                 .error(format!("These schemas exceed {MAX_LISTED_BYTES} bytes. Use offset and limit.")));
         }
-        let bodies = page.into_iter().map(|each| VersionBody::new(&each.subject, each.into(), each.is_deleted));
+        let bodies = page.into_iter().map(|each| {
+            let mut registered = Registered::from(each);
+            state.settle_indexes(&each.schema.context, registered.id, &mut registered.definition);
+            VersionBody::new(&each.subject, registered, each.is_deleted)
+        });
         listing(call, &bodies.collect::<Vec<_>>())
     })
     .await
@@ -57,13 +64,18 @@ pub async fn by_guid(call: Call, Path(guid): Path<String>) -> Reply {
 }
 
 pub async fn ids_of_guid(call: Call, Path(guid): Path<String>) -> Reply {
-    let (_, stored) = find(&call, parse_guid(&guid)?).await?;
-    reply(&[json!({ "context": ".", "id": stored.id })])
+    let guid = parse_guid(&guid)?;
+    let (snapshot, _) = find(&call, guid).await?;
+    let mut all = snapshot.state.schemas(&call.context, guid);
+    all.retain(|stored| is_readable(&call, &snapshot.state, stored));
+    reply(&Vec::from_iter(
+        all.iter().map(|stored| json!({ "context": contexts::name(&stored.context), "id": stored.id })),
+    ))
 }
 
 pub async fn text(call: Call, Path(id): Path<String>) -> Reply {
     let (snapshot, stored) = find_unambiguous(&call, parse_id(&id)?).await?;
-    Ok(verbatim(formatted(&call, &snapshot, &stored.definition).await?.into_owned().schema))
+    Ok(verbatim(formatted(&call, &snapshot, &stored.context, stored.id, stored.definition.clone()).await?.schema))
 }
 
 pub async fn subjects(call: Call, Path(id): Path<String>) -> Reply {
@@ -84,14 +96,18 @@ async fn describe(call: &Call, id: SchemaId) -> Reply {
     let (snapshot, stored) = find_unambiguous(call, id).await?;
     let max_id =
         if call.query.flag("fetchMaxId")? { Some(call.reader().current().await?.state.highest_id()) } else { None };
-    let definition = formatted(call, &snapshot, &stored.definition).await?;
+    let definition = formatted(call, &snapshot, &stored.context, stored.id, stored.definition.clone()).await?;
     reply(&SchemaBody { guid: stored.guid.to_string(), definition: &definition, max_id })
 }
 
 async fn uses(call: &Call, id: &str) -> Result<Vec<Version>> {
-    let (id, visible) = (find(call, parse_id(id)?).await?.1.id, call.query.visible()?);
+    let (stored, visible) = (find(call, parse_id(id)?).await?.1, call.query.visible()?);
     call.compute(move |call, state| {
-        Ok(state.uses(id).filter(|each| visible.has(each) && call.may_read(&each.subject)).cloned().collect())
+        Ok(state
+            .uses(&stored.context, stored.id)
+            .filter(|each| visible.has(each) && call.may_read(&each.subject))
+            .cloned()
+            .collect())
     })
     .await
 }
@@ -109,12 +125,17 @@ async fn find_unambiguous(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, A
 }
 
 async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)> {
-    // The subject only selects a context, in which the id would mean another schema.
-    call.query.get("subject").map(input::unqualified).transpose()?;
+    // The subject only selects a context.
+    let subject = input::scope(&call.context, call.query.get("subject").unwrap_or_default())?;
     let readable = |state: &State| {
-        state.schema(id).ok_or_else(|| not_found(&id.to_string()))?;
-        let is_readable = |id: i32| state.uses(id).any(|version| call.may_read(&version.subject));
-        let found = state.schemas(id).into_iter().find(|stored| is_readable(stored.id));
+        let subject = state.alias(&subject).unwrap_or_else(|| subject.clone());
+        let context = match id {
+            SchemaId::Id(id) => state.context_of_id(id, &subject),
+            SchemaId::Guid(_) => contexts::of(&subject).into(),
+        };
+        let all = state.schemas(&context, id);
+        all.first().ok_or_else(|| not_found(&id.to_string()))?;
+        let found = all.into_iter().find(|stored| is_readable(call, state, stored));
         found.cloned().ok_or_else(|| Code::Forbidden.error(""))
     };
     let found = call.reader().find(readable).await;
@@ -122,6 +143,10 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
         call.deny(Operation::Describe, &format!("every subject of schema {id}"))?;
     }
     found
+}
+
+fn is_readable(call: &Call, state: &State, stored: &Stored) -> bool {
+    state.uses(&stored.context, stored.id).any(|version| call.may_read(&version.subject))
 }
 
 fn parse_id(text: &str) -> Result<SchemaId> {

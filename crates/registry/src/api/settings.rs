@@ -1,4 +1,4 @@
-//! `/config` and `/mode`, of a subject or of the whole registry.
+//! `/config` and `/mode`, of a subject, of a context or of the whole registry.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,11 @@ use vltava_acl::Operation;
 use vltava_schema::Level;
 
 use super::{Call, Reply, input, reply};
+use crate::contexts;
 use crate::decide;
 use crate::error::{Code, Result};
-use crate::records::{Config, Mode, Scope};
+use crate::limits::MAX_SUBJECT_BYTES;
+use crate::records::{Config, MessageIndexes, Mode, Scope};
 
 type ScopePath = Option<Path<String>>;
 
@@ -25,6 +27,12 @@ struct ConfigBody {
     compatibility_level: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     normalize: Option<bool>,
+    #[serde(skip_serializing_if = "is_blank")]
+    alias: Option<String>,
+    #[serde(skip_serializing_if = "is_blank")]
+    compatibility_group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message_indexes: Option<MessageIndexes>,
     #[serde(flatten, skip_serializing)]
     others: BTreeMap<String, Value>,
 }
@@ -53,7 +61,7 @@ pub async fn set_config(call: Call, path: ScopePath) -> Reply {
     let is_unset = |value: &Value| matches!(value, Value::Null | Value::Bool(false)) || value == "";
     if let Some((name, _)) = body.others.iter().find(|(_, value)| !is_unset(value)) {
         return Err(
-            Code::Unprocessable.error(format!("'{name}' is not supported. A config has compatibility and normalize."))
+            Code::Unprocessable.error(format!("'{name}' is not supported. A config has compatibility, normalize, alias, compatibilityGroup and messageIndexes."))
         );
     }
     let invalid = || {
@@ -61,7 +69,19 @@ pub async fn set_config(call: Call, path: ScopePath) -> Reply {
             .error(format!("Invalid compatibility level. Use one of {}.", Level::ALL.map(Level::name).join(", ")))
     };
     let level = body.compatibility.as_ref().or(body.compatibility_level.as_ref()).map(|name| name.parse::<Level>());
-    let change = Config { compatibility_level: level.transpose().map_err(|_| invalid())?, normalize: body.normalize };
+    if let Some(alias) = body.alias.as_deref().filter(|alias| !alias.is_empty()) {
+        input::subject(contexts::of(scope.as_deref().unwrap_or_default()), alias)?;
+    }
+    if body.compatibility_group.as_ref().is_some_and(|property| property.len() > MAX_SUBJECT_BYTES) {
+        return Err(Code::Unprocessable.error(format!("A compatibilityGroup has at most {MAX_SUBJECT_BYTES} bytes.")));
+    }
+    let change = Config {
+        compatibility_level: level.transpose().map_err(|_| invalid())?,
+        normalize: body.normalize,
+        alias: body.alias.clone(),
+        compatibility_group: body.compatibility_group.clone(),
+        message_indexes: body.message_indexes,
+    };
     if change == Config::default() {
         return Err(invalid());
     }
@@ -98,18 +118,26 @@ pub async fn delete_mode(call: Call, path: ScopePath) -> Reply {
     reply(&json!({ "mode": mode }))
 }
 
-/// Every user may read the registry's settings, which are the defaults of their own subjects.
+/// Every user may read the settings of the registry and of a context, which are the defaults of their own subjects.
 fn scope(call: &Call, path: ScopePath, operation: Operation) -> Result<Scope> {
-    match path {
-        Some(Path(name)) if !input::unqualified(&name)?.is_empty() => call.subject(&name, operation).map(Some),
-        _ if operation == Operation::Describe => Ok(None),
-        _ => call.authorize(operation, None).map(|()| None),
+    let name = path.map(|Path(name)| name).unwrap_or_default();
+    let scope = input::scope(&call.context, &name)?;
+    if !contexts::is_context(&scope) {
+        return call.subject(&name, operation).map(Some);
     }
+    if operation != Operation::Describe {
+        call.authorize(operation, None)?;
+    }
+    Ok(Some(scope).filter(|context| context != contexts::DEFAULT))
+}
+
+fn is_blank(text: &Option<String>) -> bool {
+    text.as_ref().is_none_or(String::is_empty)
 }
 
 fn check_own(call: &Call, scope: &Scope, is_set: bool, code: Code, what: &str) -> Result<()> {
     match scope {
-        Some(subject) if !is_set && !call.query.flag("defaultToGlobal")? => {
+        Some(subject) if !is_set && !contexts::is_context(subject) && !call.query.flag("defaultToGlobal")? => {
             Err(code.error(format!("Subject '{subject}' has no {what} of its own.")))
         }
         _ => Ok(()),

@@ -8,7 +8,8 @@ use vltava_acl::Operation;
 
 use super::output::{VersionBody, formatted, listing, verbatim};
 use super::{Call, Reply, input, reply};
-use crate::decide::{self, Registered, Submission};
+use crate::contexts;
+use crate::decide::{self, Decision, Found, Registered, Submission};
 use crate::error::{Code, Result};
 use crate::reader::Snapshot;
 use crate::state::{State, Version, Visible, Which};
@@ -18,13 +19,25 @@ type VersionPath = Path<(String, String)>;
 
 pub async fn list(call: Call) -> Reply {
     call.compute(|call, state| {
-        let visible = call.query.visible()?;
-        let mut subjects: Vec<&str> =
-            state.all_versions(call.query.subject_prefix(), visible).map(|each| &*each.subject).collect();
+        let (visible, prefix) = (call.query.visible()?, call.subject_prefix());
+        let mut subjects: Vec<&str> = state.matching(&prefix, visible).map(|each| &*each.subject).collect();
         subjects.dedup();
         let is_live = |subject| state.versions(subject, Visible::Live).next().is_some();
         subjects.retain(|subject| call.may_read(subject) && (visible != Visible::Deleted || !is_live(*subject)));
         listing(call, &call.query.page(subjects)?)
+    })
+    .await
+}
+
+/// The default context, and those with a readable subject.
+pub async fn contexts(call: Call) -> Reply {
+    call.compute(|call, state| {
+        let is_listed = |context: &str| {
+            context != contexts::DEFAULT
+                && state.matching(context, Visible::All).any(|each| call.may_read(&each.subject))
+        };
+        let named = state.contexts().map(|context| &**context).filter(|context| is_listed(context));
+        listing(call, &call.query.page([contexts::DEFAULT].into_iter().chain(named).map(contexts::name))?)
     })
     .await
 }
@@ -40,6 +53,7 @@ pub async fn versions(call: Call, Path(subject): Path<String>) -> Reply {
     let (subject, visible) = (call.subject(&subject, Operation::Describe)?, call.query.visible()?);
     let sign_of_deleted = if call.query.flag("deletedAsNegative")? { -1 } else { 1 };
     let state = &call.reader().current().await?.state;
+    let subject = call.resolve(state, &subject, Operation::Describe)?;
     state.version(&subject, Which::Latest, if visible == Visible::Live { visible } else { Visible::All })?;
     let number = |version: &Version| i64::from(version.number) * if version.is_deleted { sign_of_deleted } else { 1 };
     reply(&call.query.page(state.versions(&subject, visible).map(number))?)
@@ -52,12 +66,14 @@ pub async fn version(call: Call, path: VersionPath) -> Reply {
 
 pub async fn text(call: Call, path: VersionPath) -> Reply {
     let (snapshot, version) = find(&call, path).await?;
-    Ok(verbatim(formatted(&call, &snapshot, &version.schema.definition).await?.into_owned().schema))
+    let stored = &version.schema;
+    Ok(verbatim(formatted(&call, &snapshot, &stored.context, stored.id, stored.definition.clone()).await?.schema))
 }
 
 pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) -> Reply {
     let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
     call.compute(move |call, state| {
+        let subject = call.resolve(state, &subject, Operation::Describe)?;
         let number =
             state.version(&subject, which, if which == Which::Latest { Visible::Live } else { Visible::All })?.number;
         let referrers = state.referrers(&subject, Some(number), call.query.visible()?);
@@ -71,6 +87,7 @@ pub async fn referenced_by(call: Call, Path((subject, version)): VersionPath) ->
 pub async fn with_metadata(call: Call, Path(subject): Path<String>) -> Reply {
     let subject = call.subject(&subject, Operation::Describe)?;
     let query = |state: &State| {
+        let subject = call.resolve(state, &subject, Operation::Describe)?;
         let found = state.versions(&subject, call.query.visible()?).rfind(|version| {
             let properties =
                 version.schema.definition.metadata.as_ref().and_then(|metadata| metadata.get("properties"));
@@ -84,59 +101,86 @@ pub async fn with_metadata(call: Call, Path(subject): Path<String>) -> Reply {
 }
 
 pub async fn look_up(call: Call, Path(subject): Path<String>) -> Reply {
-    let (submission, visible) = (Arc::new(call.submission(&subject)?), call.query.visible()?);
+    let (submission, visible) = (call.submission(&subject)?, call.query.visible()?);
     let mut snapshot = call.reader().recent().await;
-    let mut found = search(&call, &snapshot, &submission, visible).await;
-    // A version that was registered since then takes precedence over a deleted one.
-    if !found.as_ref().is_ok_and(|version| !version.is_deleted) {
-        snapshot = call.reader().current().await?;
-        found = search(&call, &snapshot, &submission, visible).await;
+    let mut found = search(&call, &snapshot, &submission, Operation::Describe, visible).await;
+    // A version that was registered since then takes precedence over a deleted or a similar one.
+    if !found.as_ref().is_ok_and(|found| found.is_exact && !found.version.is_deleted) {
+        match call.reader().current().await {
+            Ok(current) => {
+                found = search(&call, &current, &submission, Operation::Describe, visible).await;
+                snapshot = current;
+            }
+            Err(_) if found.as_ref().is_ok_and(|found| !found.version.is_deleted) => {}
+            Err(error) => return Err(error),
+        }
     }
-    describe(&call, &snapshot, &found?).await
+    describe(&call, &snapshot, &found?.version).await
 }
 
 pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
-    let subject = call.subject(&subject, Operation::Write)?;
-    let submission = Arc::new(call.submission(&subject)?);
+    call.subject(&subject, Operation::Write)?;
+    let submission = call.submission(&subject)?;
+    let mut substitute = None;
     if submission.id.is_some() {
         // All subjects share the ids, and the highest one would end all registrations.
         call.authorize(Operation::AlterConfigs, None)?;
-    } else if submission.version.is_none() {
+    } else if submission.version.is_none() && !submission.definition.schema.trim().is_empty() {
         // Serializers register at each start. That must not wait for changes, or fail while the log has no leader.
         let snapshot = call.reader().recent().await;
-        if let Ok(version) = search(&call, &snapshot, &submission, Visible::Live).await {
-            return describe(&call, &snapshot, &version).await;
+        match search(&call, &snapshot, &submission, Operation::Write, Visible::Live).await {
+            Ok(Found { version, is_exact: true }) => return describe(&call, &snapshot, &version).await,
+            Ok(Found { version, is_exact: false }) => substitute = Some((snapshot, version)),
+            Err(_) => {}
         }
     }
     let user = call.without_body();
     let decide = move |state: &State| {
+        let submission = user.complete(state, &submission, Operation::Write)?;
         user.authorize_references(state, [&submission.definition])?;
         let decision = decide::register(state, &submission);
         if decision.as_ref().is_err_and(|error| error.code == Code::Incompatible) {
             user.authorize_conflicts(state, &submission.subject)?;
         }
-        decision
+        decision.map(|Decision { records, response }| Decision {
+            records,
+            response: (submission.subject.clone(), response),
+        })
     };
-    let registered = call.change(decide).await?;
-    let definition = formatted(&call, &call.reader().last(), &registered.definition).await?.into_owned();
-    reply(&VersionBody::new(&subject, Registered { definition, ..registered }, false))
+    match (call.change(decide).await, substitute) {
+        (Ok((subject, registered)), _) => respond(&call, &call.reader().last(), &subject, registered, false).await,
+        (Err(error), Some((snapshot, version)))
+            if matches!(error.code, Code::Incompatible | Code::NotPermitted | Code::Unavailable | Code::Busy) =>
+        {
+            describe(&call, &snapshot, &version).await
+        }
+        (Err(error), _) => Err(error),
+    }
 }
 
 pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {
     let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
-    reply(&call.change(move |state| decide::delete_subject(state, &subject, is_permanent)).await?)
+    let user = call.without_body();
+    let decide = move |state: &State| {
+        decide::delete_subject(state, &user.resolve(state, &subject, Operation::Delete)?, is_permanent)
+    };
+    reply(&call.change(decide).await?)
 }
 
 pub async fn delete_version(call: Call, Path((subject, version)): VersionPath) -> Reply {
     let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
-    let which = input::version(&version)?;
-    reply(&call.change(move |state| decide::delete_version(state, &subject, which, is_permanent)).await?)
+    let (which, user) = (input::version(&version)?, call.without_body());
+    let decide = move |state: &State| {
+        decide::delete_version(state, &user.resolve(state, &subject, Operation::Delete)?, which, is_permanent)
+    };
+    reply(&call.change(decide).await?)
 }
 
 async fn find(call: &Call, Path((subject, version)): VersionPath) -> Result<(Arc<Snapshot>, Version)> {
     let (subject, which) = (call.subject(&subject, Operation::Describe)?, input::version(&version)?);
     let visible = call.query.visible()?;
-    let query = |state: &State| state.version(&subject, which, visible).cloned();
+    let query =
+        |state: &State| state.version(&call.resolve(state, &subject, Operation::Describe)?, which, visible).cloned();
     if which == Which::Latest { call.reader().find_latest(query).await } else { call.reader().find(query).await }
 }
 
@@ -144,13 +188,18 @@ async fn search(
     call: &Call,
     snapshot: &Arc<Snapshot>,
     submission: &Arc<Submission>,
+    operation: Operation,
     visible: Visible,
-) -> Result<Version> {
-    if let Some(version) = decide::look_up_verbatim(&snapshot.state, submission).filter(|found| visible.has(found)) {
-        return Ok(version.clone());
+) -> Result<Found> {
+    let subject = call.resolve(&snapshot.state, &submission.subject, operation)?;
+    if subject == submission.subject
+        && let Some(version) = decide::look_up_verbatim(&snapshot.state, submission).filter(|found| visible.has(found))
+    {
+        return Ok(Found { version: version.clone(), is_exact: true });
     }
     let (user, snapshot, submission) = (call.without_body(), Arc::clone(snapshot), Arc::clone(submission));
     let look_up = move || {
+        let submission = user.complete(&snapshot.state, &submission, operation)?;
         user.authorize_references(&snapshot.state, [&submission.definition])?;
         decide::look_up(&snapshot.state, &submission, visible)
     };
@@ -158,8 +207,16 @@ async fn search(
 }
 
 async fn describe(call: &Call, snapshot: &Arc<Snapshot>, version: &Version) -> Reply {
-    let definition = formatted(call, snapshot, &version.schema.definition).await?.into_owned();
-    let registered =
-        Registered { id: version.schema.id, guid: version.schema.guid, version: version.number, definition };
-    reply(&VersionBody::new(&version.subject, registered, version.is_deleted))
+    respond(call, snapshot, &version.subject, version.into(), version.is_deleted).await
+}
+
+async fn respond(
+    call: &Call,
+    snapshot: &Arc<Snapshot>,
+    subject: &str,
+    registered: Registered,
+    is_deleted: bool,
+) -> Reply {
+    let definition = formatted(call, snapshot, contexts::of(subject), registered.id, registered.definition).await?;
+    reply(&VersionBody::new(subject, Registered { definition, ..registered }, is_deleted))
 }

@@ -3,8 +3,10 @@
 use vltava_schema::wire::Guid;
 use vltava_schema::{Format, Level, Schema};
 
+use crate::contexts;
 use crate::definition::{Definition, Summary};
 use crate::error::{Code, Error, Result};
+use crate::records::MessageIndexes;
 use crate::state::{State, Stored, Version, Visible, Which};
 
 /// The incompatibilities that one response lists.
@@ -20,6 +22,15 @@ pub struct Submission {
     pub id: Option<i32>,
     pub version: Option<i32>,
     pub guid: Option<Guid>,
+    /// It has the latest version's text, with other metadata or rules.
+    pub is_update: bool,
+}
+
+/// The result of a lookup.
+pub struct Found {
+    pub version: Version,
+    /// If not, a registration tries to add a version that suits the submission better.
+    pub is_exact: bool,
 }
 
 /// A parsed submission.
@@ -28,24 +39,65 @@ pub struct Candidate<'a> {
     pub definition: Definition,
     schema: Schema,
     state: &'a State,
-    subject: &'a str,
+    submission: &'a Submission,
     summary: Summary,
     normalize: bool,
 }
 
-/// The newest version with the submitted schema.
-pub fn look_up(state: &State, submission: &Submission, visible: Visible) -> Result<Version> {
+/// The newest version with the submitted schema, or else with one that can stand in for it.
+pub fn look_up(state: &State, submission: &Submission, visible: Visible) -> Result<Found> {
     state.version(&submission.subject, Which::Latest, visible)?;
-    let found = Candidate::new(state, submission)?.find(visible);
-    found.cloned().ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
+    let candidate = Candidate::new(state, submission)?;
+    let versions = || state.versions(&submission.subject, visible);
+    if let Some(version) = versions().rfind(|version| candidate.is(&version.schema)) {
+        return Ok(Found { version: version.clone(), is_exact: !candidate.settles(&version.schema) });
+    }
+    let similar = versions().rfind(|version| candidate.resembles(&version.schema)).cloned();
+    similar
+        .map(|version| Found { version, is_exact: false })
+        .ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
 }
 
 /// The usual case of [`look_up`], which needs no parser: the latest version has exactly this text.
 pub fn look_up_verbatim<'a>(state: &'a State, submission: &Submission) -> Option<&'a Version> {
     state.versions(&submission.subject, Visible::Live).next_back().filter(|latest| {
-        let stored = &latest.schema.definition;
-        stored.schema == submission.definition.schema && stored.has_attachments_of(&submission.definition)
+        let (stored, wanted) = (&latest.schema.definition, &submission.definition);
+        stored.schema == wanted.schema
+            && stored.has_contract_of(wanted)
+            && stored.has_references_of(wanted)
+            && !submission.omits_map_entries()
     })
+}
+
+impl Submission {
+    /// What it means under `subject`, which is its own or that one's alias. `None` if that is what it says.
+    pub fn completed(&self, state: &State, subject: String) -> Option<Self> {
+        let Definition { schema, metadata, rule_set, .. } = &self.definition;
+        let lacks_only_text = schema.trim().is_empty() && (metadata.is_some() || rule_set.is_some());
+        if subject == self.subject && contexts::of(&subject) == contexts::DEFAULT && !lacks_only_text {
+            return None;
+        }
+        let mut complete = Self { subject, ..self.clone() };
+        complete.definition.qualify_references(contexts::of(&complete.subject));
+        if lacks_only_text && let Ok(latest) = state.version(&complete.subject, Which::Latest, Visible::Live) {
+            let latest = &latest.schema;
+            complete.definition =
+                Definition { metadata: metadata.clone(), rule_set: rule_set.clone(), ..latest.definition.clone() };
+            complete.definition.inherit_contract(&latest.definition);
+            state.settle_indexes(&latest.context, latest.id, &mut complete.definition);
+            complete.is_update = true;
+        }
+        Some(complete)
+    }
+
+    /// Java's serializer spells out map entries, but if it asks for normalization, it does not count them in its records.
+    fn omits_map_entries(&self) -> bool {
+        self.normalize
+            && self.id.is_none()
+            && !self.is_update
+            && self.definition.schema_type == Format::Protobuf
+            && self.definition.schema.contains("map_entry")
+    }
 }
 
 impl<'a> Candidate<'a> {
@@ -60,40 +112,76 @@ impl<'a> Candidate<'a> {
             definition.references.dedup();
         }
         // The first reference with a name wins, so they must be in the order that is stored.
-        let schema = state.parse(&definition)?;
+        let mut schema = state.parse(&definition)?;
+        if submission.omits_map_entries()
+            && let Some(text) = schema.with_map_entries_last(false)
+        {
+            definition.schema = text;
+            schema = state.parse(&definition)?;
+        }
         definition.schema = if normalize { schema.normalized() } else { schema.canonical().to_owned() };
-        Ok(Self { summary: Summary::of(&schema), definition, schema, state, subject: &submission.subject, normalize })
+        Ok(Self { summary: Summary::of(&schema), definition, schema, state, submission, normalize })
     }
 
     pub fn validate(&self) -> Result<()> {
         self.schema.validate(self.normalize).map_err(Error::invalid_schema)
     }
 
-    pub fn find(&self, visible: Visible) -> Option<&'a Version> {
-        self.state.versions(self.subject, visible).rfind(|version| self.is(&version.schema))
-    }
-
     /// The stored text may be in another registry's canonical form.
     pub fn is(&self, stored: &Stored) -> bool {
+        let (theirs, ours) = (&stored.definition, &self.definition);
+        if !theirs.has_contract_of(ours) {
+            return false;
+        }
+        if !theirs.has_references_of(ours) {
+            // A generated Java class has the definitions of its references in its own text.
+            return ours.references.is_empty() && self.resembles(stored);
+        }
+        let is_imported_again = self.submission.id.is_some() && theirs.schema == self.submission.definition.schema;
+        if theirs.schema == ours.schema || is_imported_again {
+            return true;
+        }
+        let Some(other) = self.state.summary(stored) else { return false };
         // A file and the descriptor that was compiled from it spell type names differently.
-        let compares_normalized = self.normalize || self.definition.schema_type == Format::Protobuf;
-        let is_equivalent = |other: &Summary| {
-            other.canonical == self.summary.canonical
-                || (compares_normalized && other.normalized == self.summary.normalized)
+        let compares_normalized = self.normalize || ours.schema_type == Format::Protobuf;
+        let is_equal = other.canonical == self.summary.canonical
+            || (compares_normalized && other.normalized == self.summary.normalized);
+        let Some(as_declared) = other.as_declared else { return is_equal };
+        match self.state.message_indexes(&stored.context, stored.id) {
+            Some(MessageIndexes::Compiled) => is_equal,
+            Some(MessageIndexes::Declared) => as_declared == self.summary.normalized,
+            None => is_equal || as_declared == self.summary.normalized,
+        }
+    }
+
+    /// Whether clients disagree about the message indexes of this equal schema, and would not about the candidate's.
+    pub fn settles(&self, stored: &Stored) -> bool {
+        !self.schema.hides_map_entries() && self.state.has_disputed_indexes(stored)
+    }
+
+    /// Whether they differ only in which Avro types are references, or in where Protobuf's map entries are.
+    fn resembles(&self, stored: &Stored) -> bool {
+        let has_same_references = stored.definition.has_references_of(&self.definition);
+        let is_comparable = match self.definition.schema_type {
+            Format::Avro => !has_same_references,
+            Format::Protobuf => has_same_references,
+            Format::Json => false,
         };
-        stored.definition.has_attachments_of(&self.definition)
-            && (stored.definition.schema == self.definition.schema
-                || self.state.summary(stored).is_some_and(is_equivalent))
+        is_comparable
+            && stored.definition.has_contract_of(&self.definition)
+            && self.summary.essence.is_some()
+            && self.state.summary(stored).is_some_and(|other| other.essence == self.summary.essence)
     }
 
     pub fn level(&self) -> Level {
-        self.state.config(Some(self.subject)).compatibility_level.unwrap_or_default()
+        self.state.config(Some(&self.submission.subject)).compatibility_level.unwrap_or_default()
     }
 
     /// What keeps it from being the subject's next version.
     pub fn conflicts(&self) -> Result<Vec<String>> {
         let count = if self.level().is_transitive() { usize::MAX } else { 1 };
-        for version in self.state.versions(self.subject, Visible::Live).rev().take(count) {
+        let versions = self.state.versions(&self.submission.subject, Visible::Live).rev();
+        for version in versions.filter(|version| self.shares_group_with(&version.schema.definition)).take(count) {
             let messages = self.conflicts_with(version)?;
             if !messages.is_empty() {
                 return Ok(messages);
@@ -102,8 +190,19 @@ impl<'a> Candidate<'a> {
         Ok(Vec::new())
     }
 
+    /// Without metadata, it is in the group of the latest version, whose metadata it will inherit.
+    fn shares_group_with(&self, other: &Definition) -> bool {
+        let subject = &self.submission.subject;
+        let Some(property) = self.state.config(Some(subject)).compatibility_group else { return true };
+        let own = match self.state.versions(subject, Visible::Live).next_back() {
+            Some(latest) if self.definition.metadata.is_none() => &latest.schema.definition,
+            _ => &self.definition,
+        };
+        own.property(&property) == other.property(&property)
+    }
+
     pub fn conflicts_with(&self, Version { number, schema, .. }: &Version) -> Result<Vec<String>> {
-        if self.level() == Level::None {
+        if self.level() == Level::None || !self.shares_group_with(&schema.definition) {
             return Ok(Vec::new());
         }
         let old = self.state.parse(&schema.definition).map_err(|Error { code, message }| {

@@ -2,9 +2,10 @@
 
 use vltava_schema::Format;
 use vltava_schema::limits::MAX_SCHEMA_BYTES;
-use vltava_schema::wire::{Guid, SchemaId};
+use vltava_schema::wire::Guid;
 
 use super::{Candidate, Decision, Submission, check_capacity, check_writable};
+use crate::contexts;
 use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
 use crate::limits::{MAX_ENTRIES, MAX_STORED_BYTES, MAX_VERSIONS_PER_SUBJECT};
@@ -21,13 +22,19 @@ pub struct Registered {
 }
 
 /// Registering a schema that the subject has changes nothing, and succeeds in every mode.
+///
+/// A version with disputed message indexes does not count, so that new records get an id that all clients read alike.
 pub fn register(state: &State, submission: &Submission) -> Result<Decision<Registered>> {
     let subject = submission.subject.as_str();
     let candidate = Candidate::new(state, submission)?;
-    let existing = state.versions(subject, Visible::Live).rfind(|version| {
+    // An update that returns to earlier metadata or rules must still become the latest version.
+    let count = if submission.is_update { 1 } else { usize::MAX };
+    let is_numbered = submission.id.is_some() || submission.version.is_some();
+    let existing = state.versions(subject, Visible::Live).rev().take(count).find(|version| {
         submission.id.is_none_or(|id| id == version.schema.id)
             && submission.version.is_none_or(|number| number == version.number)
             && candidate.is(&version.schema)
+            && (is_numbered || !candidate.settles(&version.schema))
     });
     if let Some(existing) = existing {
         return Ok(Decision { records: vec![], response: existing.into() });
@@ -61,6 +68,10 @@ fn evolve(state: &State, submission: &Submission, candidate: Candidate<'_>) -> R
     for reference in &candidate.definition.references {
         let live = state.version(&reference.subject, Which::Number(reference.version), Visible::Live);
         live.map_err(|_| Error::unresolved(reference))?;
+        if let Some(target) = state.alias(&reference.subject) {
+            let name = &reference.name;
+            return Err(Error::invalid_schema(format_args!("the reference '{name}' names an alias; use '{target}'")));
+        }
     }
     let conflicts = candidate.conflicts()?;
     if !conflicts.is_empty() {
@@ -73,11 +84,11 @@ fn evolve(state: &State, submission: &Submission, candidate: Candidate<'_>) -> R
     let mut definition = candidate.definition;
     // A serializer that registers a new version must not drop the subject's rules, such as a field's encryption.
     if let Ok(latest) = state.version(subject, Which::Latest, Visible::Live) {
-        definition.metadata = definition.metadata.or_else(|| latest.schema.definition.metadata.clone());
-        definition.rule_set = definition.rule_set.or_else(|| latest.schema.definition.rule_set.clone());
+        definition.inherit_contract(&latest.schema.definition);
     }
     let digest = definition.digest();
-    if let Some(same) = state.with_digest(digest).find(|stored| stored.definition == definition) {
+    let mut in_context = state.with_digest(digest).filter(|stored| *stored.context == *contexts::of(subject));
+    if let Some(same) = in_context.find(|stored| stored.definition == definition) {
         return Ok(Registered::new(same, version));
     }
     let id = state.highest_id().checked_add(1).ok_or_else(|| Code::NotPermitted.error("All schema ids are used."))?;
@@ -91,10 +102,12 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
     if state.version(subject, Which::Number(version), Visible::All).is_ok_and(|old| old.schema.id != id) {
         return taken(format!("Version {version} of subject '{subject}'"));
     }
-    if let Some(stored) = state.schema(SchemaId::Id(id)) {
+    let context = contexts::of(subject);
+    if let Some(stored) = state.schema(context, id) {
         return if candidate.is(stored) { Ok(Registered::new(stored, version)) } else { taken(format!("The id {id}")) };
     }
-    if let Some(guid) = submission.guid.filter(|guid| state.with_digest(guid.0).any(|other| !candidate.is(other))) {
+    let is_rival = |other: &Stored| *other.context == *context && !candidate.is(other);
+    if let Some(guid) = submission.guid.filter(|guid| state.with_digest(guid.0).any(|other| is_rival(other))) {
         return taken(format!("The GUID {guid}"));
     }
     // The source's GUID is a digest of the source's text, so that text is kept. Base64 has neither of these characters.

@@ -1,19 +1,27 @@
-//! The configs and modes of subjects and of the whole registry. A subject can have them before it has a version.
+//! The configs and modes of subjects, of contexts and of the whole registry. A subject can have them before it has a version.
 
 use super::{Decision, check_capacity, check_writable, describe};
+use crate::contexts;
 use crate::error::{Code, Error, Result};
 use crate::limits::MAX_ENTRIES;
 use crate::records::{Config, Mode, Record};
 use crate::state::{State, Visible};
 
-/// Keeps the values that `change` omits.
+/// Keeps the values that `change` omits. An empty text removes a value.
 pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result<Decision<()>> {
     check_writable(state, scope)?;
     let old = state.own_config(scope);
     check_capacity(state.usage().configs + usize::from(old.is_none()), MAX_ENTRIES, "configs")?;
+    if change.alias.as_ref().is_some_and(|alias| !alias.is_empty()) {
+        check_may_be_alias(state, scope)?;
+    }
+    let text = |of: fn(&Config) -> Option<String>| of(change).or_else(|| of(old?)).filter(|text| !text.is_empty());
     let config = Config {
         compatibility_level: change.compatibility_level.or_else(|| old?.compatibility_level),
         normalize: change.normalize.or_else(|| old?.normalize),
+        alias: text(|config| config.alias.clone()),
+        compatibility_group: text(|config| config.compatibility_group.clone()),
+        message_indexes: change.message_indexes.or_else(|| old?.message_indexes),
     };
     let record = (old != Some(&config)).then(|| Record::Config(scope.map(str::to_owned), Some(config)));
     Ok(Decision { records: record.into_iter().collect(), response: () })
@@ -28,7 +36,7 @@ pub fn delete_config(state: &State, scope: Option<&str>) -> Result<Decision<Conf
 
 pub fn set_mode(state: &State, scope: Option<&str>, mode: Mode, is_forced: bool) -> Result<Decision<()>> {
     let live = match scope {
-        Some(subject) => state.versions(subject, Visible::Live).next(),
+        Some(scope) => state.versions_in(scope, Visible::Live).pop(),
         None => state.all_versions("", Visible::Live).next(),
     };
     if mode == Mode::Import && state.mode(scope) != Mode::Import && live.is_some() && !is_forced {
@@ -45,6 +53,17 @@ pub fn set_mode(state: &State, scope: Option<&str>, mode: Mode, is_forced: bool)
 pub fn delete_mode(state: &State, scope: Option<&str>) -> Result<Decision<Mode>> {
     let old = state.own_mode(scope);
     unset(scope, old.map(|_| Record::Mode(scope.map(str::to_owned), None)), old.unwrap_or_default())
+}
+
+/// Clients fetch a reference by its subject, so an alias would give them another schema.
+fn check_may_be_alias(state: &State, scope: Option<&str>) -> Result<()> {
+    let Some(subject) = scope.filter(|scope| !contexts::is_context(scope)) else {
+        return Err(Code::Unprocessable.error("Only a subject can have an alias."));
+    };
+    let Some(referrer) = state.referrers(subject, None, Visible::All).next() else { return Ok(()) };
+    let id = referrer.schema.id;
+    Err(Code::Referenced
+        .error(format!("Subject '{subject}' cannot have an alias: the schema with id {id} refers to it.")))
 }
 
 fn unset<T>(scope: Option<&str>, tombstone: Option<Record>, response: T) -> Result<Decision<T>> {

@@ -7,6 +7,7 @@ use vltava_schema::{Dependency, Reference, Resolution, Schema};
 use super::{State, Stored, Version, Visible, Which};
 use crate::definition::{Definition, Summary};
 use crate::error::{Error, Result};
+use crate::records::MessageIndexes;
 
 impl State {
     pub fn parse(&self, definition: &Definition) -> Result<Schema> {
@@ -20,6 +21,24 @@ impl State {
             let summary = Summary::of(&self.parse(&stored.definition).ok()?);
             Some(stored.summary.get_or_init(|| summary))
         })
+    }
+
+    /// Whether records are likely to name a message of this schema whose index serializers disagree about. Parses it.
+    pub fn has_disputed_indexes(&self, stored: &Stored) -> bool {
+        stored.definition.may_have_map()
+            && self.summary(stored).is_some_and(|summary| summary.as_declared.is_some() && summary.essence.is_none())
+            && self.message_indexes(&stored.context, stored.id).is_none()
+    }
+
+    /// If the stored text hides map entries, replaces it with one in which all clients find the configured indexes.
+    pub fn settle_indexes(&self, context: &str, id: i32, definition: &mut Definition) {
+        if definition.may_have_map()
+            && let Some(indexes) = self.message_indexes(context, id)
+            && let Some(schema) = self.parse(definition).ok().filter(Schema::hides_map_entries)
+        {
+            let moved = (indexes == MessageIndexes::Declared).then(|| schema.with_map_entries_last(false)).flatten();
+            definition.schema = moved.or_else(|| schema.with_map_entries_spelled(false)).expect("it is Protobuf");
+        }
     }
 
     /// With the version -1, the subject's latest.

@@ -3,9 +3,10 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use vltava_schema::wire::{Guid, SchemaId};
+use vltava_schema::wire::Guid;
 
 use super::{State, Stored, Version, Visible};
+use crate::contexts;
 use crate::records::{Encoded, Record, VersionValue};
 
 impl State {
@@ -64,10 +65,8 @@ impl State {
                 }
             }
             Record::ClearSubject(scope) => {
-                let cleared: Vec<_> = match &scope {
-                    Some(subject) => self.versions(subject, Visible::Deleted).cloned().collect(),
-                    None => self.all_versions("", Visible::Deleted).cloned().collect(),
-                };
+                let scope = scope.as_deref().unwrap_or(contexts::DEFAULT);
+                let cleared: Vec<_> = self.versions_in(scope, Visible::Deleted).into_iter().cloned().collect();
                 cleared.iter().for_each(|version| self.remove(&version.subject, version.number));
             }
             Record::HighestId(id) => self.highest_id = self.highest_id.max(id),
@@ -77,9 +76,11 @@ impl State {
     }
 
     fn add(&mut self, subject: Arc<str>, number: i32, value: VersionValue) {
-        let VersionValue { id, guid, definition, deleted } = value;
+        let VersionValue { id, guid, mut definition, deleted } = value;
+        let context: Arc<str> = contexts::of(&subject).into();
+        definition.qualify_references(&context);
         self.highest_id = self.highest_id.max(id);
-        let known = self.schema(SchemaId::Id(id));
+        let known = self.schema(&context, id);
         let schema = match known.filter(|known| known.definition == definition) {
             Some(known) => Arc::clone(known),
             None => {
@@ -90,15 +91,16 @@ impl State {
                 }
                 let digest = definition.digest();
                 let guid = guid.and_then(|guid| guid.parse().ok()).unwrap_or(Guid(digest));
-                self.digests.extend([(digest, id), (guid.0, id)]);
-                Arc::new(Stored { id, guid, definition, summary: OnceLock::new() })
+                self.digests.extend([digest, guid.0].map(|digest| (digest, (Arc::clone(&context), id))));
+                Arc::new(Stored { context, id, guid, definition, summary: OnceLock::new() })
             }
         };
         self.index(Version { subject, number, is_deleted: deleted, schema });
     }
 
     fn index(&mut self, version: Version) {
-        self.uses.insert((version.schema.id, Arc::clone(&version.subject), version.number), version.clone());
+        let id = (Arc::clone(&version.schema.context), version.schema.id);
+        self.uses.insert((id, Arc::clone(&version.subject), version.number), version.clone());
         self.versions.insert((Arc::clone(&version.subject), version.number), version);
     }
 
@@ -106,10 +108,11 @@ impl State {
         let Some(Version { schema, subject, .. }) = self.versions.remove(&(Arc::clone(subject), number)) else {
             return;
         };
-        self.uses.remove(&(schema.id, subject, number));
-        if self.uses(schema.id).next().is_none() {
-            self.digests.remove(&(schema.guid.0, schema.id));
-            self.digests.remove(&(schema.definition.digest(), schema.id));
+        let id = (Arc::clone(&schema.context), schema.id);
+        self.uses.remove(&(id.clone(), subject, number));
+        if self.schema(&schema.context, schema.id).is_none() {
+            self.digests.remove(&(schema.guid.0, id.clone()));
+            self.digests.remove(&(schema.definition.digest(), id));
             self.stored_bytes = self.stored_bytes.saturating_sub(schema.definition.bytes());
         }
     }

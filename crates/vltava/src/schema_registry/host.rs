@@ -8,6 +8,7 @@ use vltava_acl::{Operation, Requester};
 use vltava_broker::schemas::{self, Catalog, Location, SchemaUse, Scope, Strategy};
 use vltava_broker::{Broker, security};
 use vltava_client::{Connection, Options};
+use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_registry::{Guid, Host, Leader, LogError, Registry, SchemaId, SubjectName};
 use vltava_security::sasl::{ScramCredential, ScramMechanism};
 use vltava_types::BrokerId;
@@ -61,6 +62,10 @@ impl Host for BrokerHost {
 
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
         security::scram_credential(&self.0.upgrade()?.image(), mechanism, user)
+    }
+
+    fn feature_level(&self) -> i16 {
+        self.broker().map_or(0, |broker| SCHEMA_VERSION.level(&broker.image()))
     }
 
     fn is_audited(&self) -> bool {

@@ -1,0 +1,80 @@
+"""Contexts: namespaces for subjects, ids and settings."""
+
+import json
+
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
+
+from console.pages import create_topic, produce
+from schemas.rest import Registry, framed, record, referring
+from schemas.test_validation import VALUES, accepts
+from schemas.tools import vltava
+
+
+def test_a_context_has_its_own_subjects_references_and_settings(registry):
+    registry.register("ctx-part", record("Part", elsewhere="int"))
+    registry.register(":.eu:ctx-part", record("Part"))
+    whole = record("Whole", part="Part") | referring(Part=("ctx-part", 1))
+    inside = registry.call("POST", "/contexts/.eu/subjects/ctx-whole/versions", whole)
+    assert (inside["subject"], inside["references"][0]["subject"]) == (":.eu:ctx-whole", ":.eu:ctx-part")
+    assert registry.register(":.eu:ctx-whole", whole) == registry.register(":.eu:ctx-same", whole) == inside["id"]
+    assert registry.register("ctx-whole", whole) != inside["id"]
+    assert "elsewhere" not in registry.get(f"/contexts/eu/schemas/ids/{inside['id']}?format=resolved")["schema"]
+    assert registry.refusal("GET", f"/schemas/ids/{inside['id']}").code == 40403
+    assert registry.refusal("DELETE", "/subjects/:.eu:ctx-part").code == 42206
+    outward = record("Out", part="Part") | referring(Part=(":.:ctx-part", 1))
+    assert "default context" in registry.refusal("POST", "/subjects/:.eu:ctx-out/versions", outward).message
+
+    named = [":.eu:ctx-part", ":.eu:ctx-same", ":.eu:ctx-whole"]
+    assert registry.get("/contexts/:.eu:/subjects") == registry.get("/subjects?subjectPrefix=:.eu:") == named
+    assert registry.get("/subjects?subjectPrefix=ctx-") == ["ctx-part", "ctx-whole"]
+    assert registry.get("/subjects?subjectPrefix=:*:ctx-p") == [":.eu:ctx-part", "ctx-part"]
+    assert set(named) < set(registry.get("/subjects")) and {".", ".eu"} <= set(registry.get("/contexts"))
+
+    registry.call("PUT", "/contexts/.eu/config", {"compatibility": "NONE"})
+    registry.register(":.eu:ctx-same", record("Other"))
+    assert registry.refusal("POST", "/subjects/ctx-whole/versions", record("Other")).code == 40901
+    registry.call("PUT", "/mode/:.eu:", {"mode": "READONLY"})
+    assert registry.refusal("POST", "/subjects/:.eu:ctx-new/versions", record("New")).code == 42205
+    registry.register("ctx-new", record("New"))
+
+
+def test_confluents_serializers_use_a_context_by_its_url(broker):
+    where, value = SerializationContext("in-context", MessageField.VALUE), {"n": "x"}
+    with SchemaRegistryClient({"url": f"{broker.registry_url}/contexts/.url"}) as client:
+        data = AvroSerializer(client, record("InContext", n="string")["schema"])(value, where)
+        assert client.get_subjects() == [":.url:in-context-value"]
+    for end in ("/contexts/.url", ""):
+        with SchemaRegistryClient({"url": broker.registry_url + end}) as client:
+            assert AvroDeserializer(client)(data, where) == value
+
+
+def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    versions = [("t-value", 1, record("Default")), (":.a:part", 1, record("Part")), (":.b:u-value", 1, record("B")),
+                (":.a:whole", 2, record("Whole", part="Part") | referring(part=("part", 1)))]
+    produce(cluster, "_schemas", [
+        {"key": json.dumps({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}),
+         "value": json.dumps({"subject": subject, "version": 1, "id": schema_id} | body)}
+        for subject, schema_id, body in versions])
+    for subject, name in [("", "Default"), ("t-value", "Default"), ("absent", "Default"), (":.a:", "Part"),
+                          ("u-value", "B")]:
+        assert registry.get(f"/schemas/ids/1/schema?subject={subject}")["name"] == name
+    assert registry.get("/contexts/.a/subjects/part/versions/1/referencedby") == [2]
+    assert registry.get("/contexts") == [".", ".a", ".b"]
+    assert registry.register(":.b:new", record("New")) == 3
+    registry.erase(":.b:u-value")
+    assert registry.get("/schemas/ids/1/schema")["name"] == "Default"
+
+    create_topic(cluster, "v", configs=VALUES)
+    assert not accepts(cluster, "v", {"value": framed(2)})
+    registry.call("PUT", "/config/v-value", {"alias": ":.a:whole"})
+    assert accepts(cluster, "v", {"value": framed(2)}) and not accepts(cluster, "v", {"value": framed(1)})
+
+    vltava(cluster, "features", "downgrade", "schema.version=1")
+    for request in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:
+        assert "schema.version 2" in registry.refusal(*request).message
+    assert registry.register("s", record("C")) == 4

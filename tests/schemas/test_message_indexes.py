@@ -1,0 +1,145 @@
+"""Nested Protobuf messages keep their positions, as protoc counts them and as Confluent's Java client does."""
+
+import base64
+import random
+import re
+
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+
+from schemas.rest import framed
+from schemas.test_protobuf_oracle import compiled
+from schemas.tools import vltava, write
+
+EVENT = """syntax = "proto3"; message Outer { map<string, string> labels = 1;
+           message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; } }"""
+
+
+def source(rng, name="Outer", depth=0):
+    """A message with maps, fields and nested messages in any order."""
+    parts = []
+    for number in rng.sample(range(1, 9), rng.randrange(1 if depth else 3, 6)):
+        kind = rng.choice(["map", "map", "field"] + ["unused", "used"] * (depth < 2))
+        if kind in ("unused", "used"):
+            parts.append(source(rng, f"N{depth}{number}", depth + 1))
+        start = {"map": f"map<string, {rng.choice(['int32', 'Outer'])}>", "field": "bool", "used": f"N{depth}{number}"}
+        if kind in start:
+            parts.append(f"{start[kind]} f_{number} = {number};")
+    return f"message {name} {{ {' '.join(rng.sample(parts, len(parts)))} }}"
+
+
+def as_java_prints(message):
+    """Java prints a generated class's descriptor, with its entries."""
+    def field(each):
+        kind = each.type_name or each.Type.Name(each.type).removeprefix("TYPE_").lower()
+        return f"{'repeated ' * (each.label == each.LABEL_REPEATED)}{kind} {each.name} = {each.number};"
+
+    parts = ["option map_entry = true;"] * message.options.map_entry
+    parts += [*map(field, message.field), *map(as_java_prints, message.nested_type)]
+    return f"message {message.name} {{ {' '.join(parts)} }}"
+
+
+def java_indexes(text, counts_entries=True):
+    """Java counts the declarations of a text. A serializer that normalizes skips the entries."""
+    indexes, path, counts = {}, [], [0]
+    for name, end in re.findall(r"message (\w+) \{|(\})", text):
+        if end:
+            path.pop()
+            counts.pop()
+            continue
+        is_entry = name.endswith("Entry")
+        path.append((name, counts[-1]))
+        counts[-1] += counts_entries or not is_entry
+        counts.append(0)
+        if not is_entry:
+            indexes[tuple(each for each, _ in path)] = [index for _, index in path]
+    return indexes
+
+
+def protoc_indexes(file):
+    return java_indexes(as_java_prints(file.message_type[0]))
+
+
+def descriptor(text, directory):
+    """protoc refuses an explicit entry, so another option stands in for its mark."""
+    file = FileDescriptorProto.FromString(compiled(text.replace("map_entry", "deprecated"), directory)[0])
+    pending = list(file.message_type)
+    for message in pending:
+        pending += message.nested_type
+        if message.options.deprecated:
+            message.options.ClearField("deprecated")
+            message.options.map_entry = True
+    return file
+
+
+def shape(message):
+    """All but the order of fields and entries."""
+    fields = sorted((each.number, each.name, each.label, each.type, each.type_name) for each in message.field)
+    return message.name, message.options.map_entry, fields, sorted(map(shape, message.nested_type))
+
+
+def forms(text, directory):
+    """What Go or a person, Python and Java send."""
+    file = descriptor(text, directory)
+    texts = {"source": text, "python": base64.b64encode(file.SerializeToString()).decode(),
+             "java": f'syntax = "proto3"; {as_java_prints(file.message_type[0])}'}
+    return file, {name: {"schemaType": "PROTOBUF", "schema": each} for name, each in texts.items()}
+
+
+def served(registry, schema_id):
+    text, serialized = (registry.get(f"/schemas/ids/{schema_id}{end}")["schema"] for end in ("", "?format=serialized"))
+    return text, FileDescriptorProto.FromString(base64.b64decode(serialized))
+
+
+def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_path, long):
+    shifted, seeds = 0, range(300 if long else 15)
+    for seed in seeds:
+        text = f'syntax = "proto3"; {source(random.Random(seed))}'
+        file, bodies = forms(text, tmp_path)
+        shifted += java_indexes(text) != protoc_indexes(file)
+        for writer, query in [(writer, query) for writer in bodies for query in ("", "?normalize=true")]:
+            subject = f"indexes-{seed}-{writer}-{len(query)}"
+            answer = registry.call("POST", f"/subjects/{subject}/versions{query}", bodies[writer])
+            printed, serialized = served(registry, answer["id"])
+            reparsed = descriptor(printed, tmp_path)
+            assert answer["schema"] == printed
+            assert shape(reparsed.message_type[0]) == shape(serialized.message_type[0]) == shape(file.message_type[0])
+            omits_entries = writer == "java" and query
+            written = java_indexes(bodies["java"]["schema"], counts_entries=not omits_entries)
+            assert protoc_indexes(reparsed) == protoc_indexes(serialized) == written, (subject, text)
+            assert java_indexes(printed) == (java_indexes(text) if writer == "source" else written), (subject, text)
+            assert writer != "source" or "map_entry" not in printed
+            equivalent = [{"schemaType": "PROTOBUF", "schema": printed}, *([] if omits_entries else bodies.values())]
+            for body, end in [(bodies[writer], query), *((body, "") for body in equivalent)]:
+                assert registry.call("POST", f"/subjects/{subject}{end}", body)["id"] == answer["id"], (subject, text)
+    assert shifted > len(seeds) / 3
+
+
+def test_a_lookup_gives_no_id_under_which_its_records_would_be_misread(registry, tmp_path):
+    bodies = forms(EVENT, tmp_path)[1]
+    counting = registry.register("misread", bodies["python"])
+    assert registry.refusal("POST", "/subjects/misread?normalize=true", bodies["java"]).code == 40403
+    assert registry.call("POST", "/subjects/misread/versions?normalize=true", bodies["java"])["id"] != counting
+    assert registry.call("POST", "/subjects/misread", bodies["java"])["id"] == counting
+
+    bodies = forms(EVENT.replace("= 1;", "= 1; Paid p = 2; Refunded r = 3;", 1), tmp_path)[1]
+    only_fields = registry.register("only-fields", bodies["python"])
+    assert registry.call("POST", "/subjects/only-fields?normalize=true", bodies["java"])["id"] == only_fields
+
+
+def test_a_stored_text_that_hides_entries_is_superseded_or_settled(cluster, registry, tmp_path):
+    bodies = forms(EVENT, tmp_path)[1]
+    old = registry.register("hidden", bodies["source"])
+    assert registry.call("POST", "/subjects/hidden", bodies["python"])["id"] == old
+    registry.call("PUT", "/mode/hidden", {"mode": "READONLY"})
+    assert registry.register("hidden", bodies["python"]) == old
+    registry.call("DELETE", "/mode/hidden")
+    assert registry.register("hidden", bodies["source"]) == old
+    assert registry.register("hidden", bodies["python"]) == registry.register("hidden", bodies["java"]) != old
+
+    write(cluster, "hidden", [framed(old, bytes([4, 0, 2, 8, 5]))])
+    for setting, name in [("COMPILED", "Paid"), ("DECLARED", "Refunded")]:
+        registry.call("PUT", "/config/hidden", {"messageIndexes": setting})
+        text, file = served(registry, old)
+        assert java_indexes(text) == protoc_indexes(file) and java_indexes(text)["Outer", name] == [0, 1]
+        assert registry.get("/schemas?subjectPrefix=hidden")[0]["schema"] == text
+        assert name.lower() in vltava(cluster, "consume", "hidden", "--values", "--decode")
