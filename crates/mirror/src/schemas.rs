@@ -36,8 +36,8 @@ pub type Texts = Vec<(String, String)>;
 
 /// This broker's schema registry.
 pub trait Registry: Send + Sync + 'static {
-    /// The schema that each id stands for.
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<Texts>, String>>;
+    /// The schema that each id stands for in the context of its subject.
+    fn texts<'a>(&'a self, ids: &'a [(&'a str, i32)]) -> BoxFuture<'a, Result<Vec<Texts>, String>>;
 }
 
 pub enum Verdict {
@@ -54,6 +54,8 @@ pub struct Subjects {
     next_offset: Offset,
     /// By the topic that their subject names.
     versions: BTreeMap<Option<String>, Versions>,
+    /// The subject that each alias stands for.
+    aliases: BTreeMap<String, String>,
     /// The topics that [`conflicts`] has found safe with these versions.
     safe_topics: BTreeSet<String>,
 }
@@ -91,15 +93,15 @@ pub async fn judge(
         if local.is_none() && may_copy && topics.iter().any(|topic| subjects.used_by(topic).next().is_some()) {
             return Ok(Verdict::CopyRegistry);
         }
-        let theirs = Vec::from_iter(subjects.versions.values().flat_map(BTreeMap::values));
+        let theirs = Vec::from_iter(subjects.versions.values().flatten());
         let mut others = BTreeMap::new();
         for versions in theirs.chunks(IDS_PER_LOOKUP) {
-            let ids = Vec::from_iter(versions.iter().map(|version| version.id));
+            let ids = Vec::from_iter(versions.iter().map(|((subject, _), version)| (subject.as_str(), version.id)));
             let ours = match local {
                 Some(_) => node.registry.texts(&ids).await.map_err(Failure::new)?,
                 None => vec![vec![]; ids.len()],
             };
-            let different = versions.iter().zip(ours).filter(|(version, ours)| !subjects.is_same(version, ours));
+            let different = versions.iter().map(|(_, version)| *version).zip(ours).filter(|(version, ours)| !subjects.is_same(version, ours));
             others.extend(different.map(|(version, ours)| (version.id, !ours.is_empty())));
         }
         let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &others)?)));
@@ -189,14 +191,22 @@ impl Subjects {
         Ok(())
     }
 
-    /// Ignores every record that is not a version of a subject.
+    /// Ignores every record that is neither a version of a subject nor its settings.
     fn apply(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
         let parse = |json: Option<&[u8]>| json.and_then(|json| vltava_json::from_slice::<Value>(json).ok());
-        let Some(key) = parse(key).filter(|key| key["keytype"] == "SCHEMA") else { return };
-        let Some((subject, version)) = key["subject"].as_str().zip(key["version"].as_i64()) else { return };
+        let Some(key) = parse(key) else { return };
+        let Some(subject) = key["subject"].as_str() else { return };
+        if key["keytype"] == "CONFIG" {
+            self.safe_topics.clear();
+            match parse(value).as_ref().and_then(|config| config["alias"].as_str()) {
+                Some(target) => self.aliases.insert(subject.to_owned(), target.to_owned()),
+                None => self.aliases.remove(subject),
+            };
+        }
+        let Some(version) = key["version"].as_i64().filter(|_| key["keytype"] == "SCHEMA") else { return };
         self.safe_topics.clear();
         let versions = self.versions.entry(owner(subject)).or_default();
-        match parse(value).as_ref().and_then(Version::of) {
+        match parse(value).and_then(|value| Version::of(subject, &value)) {
             Some(schema) => versions.insert((subject.to_owned(), version), schema),
             None => versions.remove(&(subject.to_owned(), version)),
         };
@@ -221,7 +231,11 @@ impl Subjects {
     fn used_by(&self, topic: &str) -> impl Iterator<Item = i32> {
         let owners: Vec<_> = match topic.starts_with("dlq.") {
             true => self.versions.values().collect(),
-            false => [Some(topic.to_owned()), None].iter().filter_map(|owner| self.versions.get(owner)).collect(),
+            false => {
+                let aliased = self.aliases.iter().filter(|(alias, _)| owner(alias).is_none_or(|it| it == topic));
+                let owners = aliased.map(|(_, target)| owner(target)).chain([Some(topic.to_owned()), None]);
+                owners.filter_map(|owner| self.versions.get(&owner)).collect()
+            }
         };
         owners.into_iter().flat_map(|versions| versions.values().map(|version| version.id))
     }
@@ -235,9 +249,14 @@ impl Subjects {
 }
 
 impl Version {
-    fn of(value: &Value) -> Option<Self> {
+    fn of(subject: &str, value: &Value) -> Option<Self> {
         let reference = |it: &Value| {
-            Some((it["name"].as_str()?.to_owned(), (it["subject"].as_str()?.to_owned(), it["version"].as_i64()?)))
+            let target = match split(it["subject"].as_str()?) {
+                ("", name) => format!("{}{name}", split(subject).0),
+                (":.:", name) => name.to_owned(),
+                (context, name) => format!("{context}{name}"),
+            };
+            Some((it["name"].as_str()?.to_owned(), (target, it["version"].as_i64()?)))
         };
         Some(Self {
             id: value["id"].as_i64()?.try_into().ok()?,
@@ -248,8 +267,14 @@ impl Version {
     }
 }
 
+/// A subject's context, such as `:.eu:`, and its name there.
+fn split(subject: &str) -> (&str, &str) {
+    subject.split_at(subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or(0, |end| end + 3))
+}
+
 /// The topic that a subject is named after.
 fn owner(subject: &str) -> Option<String> {
+    let (_, subject) = split(subject);
     subject.strip_suffix("-value").or(subject.strip_suffix("-key")).map(str::to_owned)
 }
 
@@ -281,7 +306,16 @@ mod tests {
         assert_eq!(unsafe_after("a-value", Some(1)), [""; 0]);
         assert_eq!(unsafe_after("b-key", Some(2)), ["b", "dlq.q"]);
         assert_eq!(unsafe_after("b-key", None), [""; 0]);
+        assert_eq!(unsafe_after(":.eu:a-value", Some(2)), ["a", "dlq.q"]);
         assert_eq!(unsafe_after("com.example.Payment", Some(3)), ["a", "b", "dlq.q"]);
+    }
+
+    #[test]
+    fn a_topic_uses_the_subject_that_its_alias_stands_for() {
+        let mut subjects = Subjects::default();
+        apply(&mut subjects, "a-value", Some(json!({ "id": 7, "schema": "A" })));
+        subjects.apply(Some(br#"{"keytype":"CONFIG","subject":"b-value"}"#), Some(br#"{"alias":"a-value"}"#));
+        assert_eq!(["b", "c"].map(|topic| Vec::from_iter(subjects.used_by(topic))), [vec![7], vec![]]);
     }
 
     #[test]

@@ -8,9 +8,10 @@ use tokio::time::Instant;
 use vltava_schema::wire::SchemaId;
 
 use crate::Registry;
+use crate::contexts;
 use crate::error::{Code, Result};
 use crate::reader::Snapshot;
-use crate::state::{Stored, Visible, Which};
+use crate::state::Stored;
 
 /// A producer's connection starts no other request meanwhile, so this is short. The producer retries.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,19 +54,17 @@ impl Registry {
         }
     }
 
-    /// What each id stands for, deleted or not: its type with its text, and then the name and the text of everything that
-    /// it references. Empty for an unknown or ambiguous id.
-    pub async fn texts(&self, ids: &[i32]) -> Result<Vec<Vec<(String, String)>>, String> {
+    /// What each id stands for in the context of its subject, deleted or not: its type with its text, and then the name and
+    /// the text of everything that it references. Empty for an unknown or ambiguous id.
+    pub async fn texts(&self, ids: &[(&str, i32)]) -> Result<Vec<Vec<(String, String)>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
-        let texts = |id: &i32| {
-            let stored = current.state.schema(SchemaId::Id(*id)).filter(|it| !current.state.is_ambiguous(it))?;
+        let texts = |(subject, id): &(&str, i32)| {
+            let stored = current.state.schema(contexts::of(subject), *id).filter(|it| !current.state.is_ambiguous(it))?;
             let mut texts = vec![(stored.definition.schema_type.to_string(), stored.definition.schema.clone())];
             let (mut open, mut seen) = (Vec::from_iter(&stored.definition.references), BTreeSet::new());
             while let Some(reference) = open.pop() {
                 if seen.insert(reference) {
-                    let found =
-                        current.state.version(&reference.subject, Which::Number(reference.version), Visible::All);
-                    let definition = &found.ok()?.schema.definition;
+                    let definition = &current.state.target(reference).ok()?.schema.definition;
                     texts.push((reference.name.clone(), definition.schema.clone()));
                     open.extend(&definition.references);
                 }
@@ -95,7 +94,11 @@ impl Registry {
     }
 
     async fn is_registered(&self, snapshot: &Arc<Snapshot>, id: SchemaId, name: &SubjectName) -> bool {
-        for stored in snapshot.state.schemas(id) {
+        let alias = match name {
+            SubjectName::Exact(subject) => snapshot.state.alias(subject),
+            SubjectName::OfRecord { .. } => None,
+        };
+        for stored in snapshot.state.schemas(alias.as_deref().map_or(contexts::DEFAULT, contexts::of), id) {
             if self.is_live_under(snapshot, stored, name).await {
                 return true;
             }
@@ -104,7 +107,11 @@ impl Registry {
     }
 
     async fn is_live_under(&self, snapshot: &Arc<Snapshot>, stored: &Arc<Stored>, name: &SubjectName) -> bool {
-        let is_in = |subject: &str| snapshot.state.uses_in(stored.id, subject).any(|version| !version.is_deleted);
+        let is_in = |subject: &str| {
+            let alias = snapshot.state.alias(subject);
+            let mut uses = snapshot.state.uses_in(stored.id, alias.as_deref().unwrap_or(subject));
+            uses.any(|version| !version.is_deleted && version.schema.context == stored.context)
+        };
         match name {
             SubjectName::Exact(subject) => is_in(subject),
             SubjectName::OfRecord { prefix } => {

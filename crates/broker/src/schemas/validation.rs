@@ -22,8 +22,8 @@ pub trait Catalog: Send + Sync {
     /// Whether this cluster's registry has written a schema to `_schemas`. Fails if it cannot tell.
     fn owns_topic(&self) -> BoxFuture<'_, Result<bool, String>>;
 
-    /// The schema that each id stands for. Fails if the registry cannot tell.
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<vltava_mirror::Texts>, String>>;
+    /// The schema that each id stands for in the context of its subject. Fails if the registry cannot tell.
+    fn texts<'a>(&'a self, ids: &'a [(&'a str, i32)]) -> BoxFuture<'a, Result<Vec<vltava_mirror::Texts>, String>>;
 }
 
 /// A schema id in a record.

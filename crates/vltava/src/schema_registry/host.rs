@@ -8,6 +8,7 @@ use vltava_acl::{Operation, Requester};
 use vltava_broker::schemas::{self, Catalog, Location, SchemaUse, Scope, Strategy};
 use vltava_broker::{Broker, security};
 use vltava_client::{Connection, Options};
+use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_registry::{Guid, Host, Leader, LogError, Registry, SchemaId, SubjectName};
 use vltava_security::sasl::{ScramCredential, ScramMechanism};
 use vltava_types::BrokerId;
@@ -63,6 +64,10 @@ impl Host for BrokerHost {
         security::scram_credential(&self.0.upgrade()?.image(), mechanism, user)
     }
 
+    fn feature_level(&self) -> i16 {
+        self.broker().map_or(0, |broker| SCHEMA_VERSION.level(&broker.image()))
+    }
+
     fn is_audited(&self) -> bool {
         self.broker().is_ok_and(|broker| schemas::is_audited(&broker))
     }
@@ -98,7 +103,7 @@ impl Catalog for RegistryCatalog {
         Box::pin(self.0.owns_topic())
     }
 
-    fn texts<'a>(&'a self, ids: &'a [i32]) -> BoxFuture<'a, Result<Vec<schemas::Texts>, String>> {
+    fn texts<'a>(&'a self, ids: &'a [(&'a str, i32)]) -> BoxFuture<'a, Result<Vec<schemas::Texts>, String>> {
         Box::pin(self.0.texts(ids))
     }
 }
