@@ -1,19 +1,27 @@
-//! Appends each record's value to a file, as one line.
+//! Appends each record's value to a file, as one line. After a rotation, it continues in the new file of that name.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Context as _;
 use vltava_host::fs::{self, FileExt as _};
 use vltava_host::task;
 
+use super::reader::identity;
 use crate::{Config, ConfigError, FileAccess, Kind, Record, Setting, Sink, SinkError, Value};
 
+/// How often a put writes its lines, if a rotation interrupts each attempt.
+const MAX_ATTEMPTS: usize = 3;
+
 pub(crate) struct FileSink {
+    /// A blocking task holds it during each operation.
+    output: Option<Output>,
+}
+
+struct Output {
     path: PathBuf,
     access: FileAccess,
-    file: Option<Arc<fs::File>>,
+    file: Option<fs::File>,
 }
 
 impl Sink for FileSink {
@@ -21,14 +29,11 @@ impl Sink for FileSink {
         &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to.")];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        Ok(Self { path: config.path("file")?, access: config.files().clone(), file: None })
+        Ok(Self { output: Some(Output { path: config.path("file")?, access: config.files().clone(), file: None }) })
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
-        let (path, access) = (self.path.clone(), self.access.clone());
-        let opened = task::blocking(move || access.check(&path).and_then(|()| open(&path))).await;
-        self.file = Some(Arc::new(opened.with_context(|| format!("cannot open {}", self.path.display()))?));
-        Ok(())
+        self.run("open", |output| output.current().map(drop)).await
     }
 
     async fn put(&mut self, records: &[Record]) -> Result<(), SinkError> {
@@ -44,26 +49,74 @@ impl Sink for FileSink {
             }
             lines.push(b'\n');
         }
-        self.write(move |mut file| file.write_all(&lines)).await?;
+        self.run("write", move |output| output.append(&lines)).await?;
         let cause = || anyhow::anyhow!("a field has bytes that are not UTF-8, which a line of text cannot hold");
         rejected.map_or(Ok(()), |index| Err(SinkError::Rejected { index, cause: cause() }))
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.write(|file| if file.metadata()?.is_file() { file.sync_data() } else { Ok(()) }).await
+        self.run("write", |output| output.sync()).await
     }
 }
 
 impl FileSink {
-    async fn write(&self, work: impl FnOnce(&fs::File) -> io::Result<()> + Send + 'static) -> anyhow::Result<()> {
-        let file = self.file.clone().context("the sink has not started")?;
-        task::blocking(move || work(&file)).await.with_context(|| format!("cannot write {}", self.path.display()))
+    async fn run(
+        &mut self,
+        action: &'static str,
+        work: impl FnOnce(&mut Output) -> io::Result<()> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let mut output = self.output.take().context("an earlier write was cancelled")?;
+        let (outcome, output) = task::blocking(move || (work(&mut output), output)).await;
+        let path = &self.output.insert(output).path;
+        outcome.with_context(|| format!("cannot {action} {}", path.display()))
+    }
+}
+
+impl Output {
+    /// A rotated file may be compressed and deleted at any time. Lines are therefore safe only if their file still has
+    /// its name after the write. If not, they are written again, and both files may have them.
+    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        for _ in 0..MAX_ATTEMPTS {
+            self.current()?.write_all(lines)?;
+            if self.is_current()? {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other("it was replaced during each write"))
+    }
+
+    /// The file that has the name now. The next commit also covers the lines of the previous one, so that one is synced.
+    fn current(&mut self) -> io::Result<&mut fs::File> {
+        if !self.is_current()? {
+            self.sync()?;
+            self.access.check(&self.path)?;
+            self.file = Some(open(&self.path)?);
+        }
+        Ok(self.file.as_mut().expect("it was opened"))
+    }
+
+    /// A pipe or a terminal is never rotated.
+    fn is_current(&self) -> io::Result<bool> {
+        let Some(opened) = self.file.as_ref().map(fs::File::metadata).transpose()? else { return Ok(false) };
+        if !opened.is_file() {
+            return Ok(true);
+        }
+        match fs::metadata(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            named => Ok(identity(&named?) == identity(&opened)),
+        }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        match &self.file {
+            Some(file) if file.metadata()?.is_file() => file.sync_data(),
+            _ => Ok(()),
+        }
     }
 }
 
 /// Ends a line that a crash or a full disk left incomplete, so that the next record does not join it.
 fn open(path: &Path) -> io::Result<fs::File> {
-    let is_new = !path.exists();
     let mut file = fs::OpenOptions::new().create(true).read(path.is_file()).append(true).open(path)?;
     let (metadata, mut last) = (file.metadata()?, *b"\n");
     if metadata.is_file() && metadata.len() > 0 {
@@ -72,8 +125,14 @@ fn open(path: &Path) -> io::Result<fs::File> {
     if last != *b"\n" {
         file.write_all(b"\n")?;
     }
-    if is_new && let Some(directory) = path.canonicalize()?.parent() {
-        fs::sync_dir(directory)?;
+    // Whoever created an empty file may not have made its name durable.
+    if metadata.is_file()
+        && metadata.len() == 0
+        && let Some(directory) = path.canonicalize().ok().as_deref().and_then(Path::parent)
+    {
+        // The worker may have been given the file without the right to read its directory.
+        fs::sync_dir(directory)
+            .or_else(|error| if error.kind() == io::ErrorKind::PermissionDenied { Ok(()) } else { Err(error) })?;
     }
     Ok(file)
 }
