@@ -186,6 +186,7 @@ def test_settings_without_effect_are_warnings(make_worker, cluster, admin, tmp_p
     assert len(cluster.topic(name)[0]["replicas"]) == 2
     (configs,) = admin.describe_configs([ConfigResource("topic", name)]).values()
     assert configs.result(TIMEOUT)["retention.ms"].value == "123456789"
+    assert "vltava.converter.override.enable=true" in " ".join(worker.task(f"{name}-source")["warnings"])
     leak = {"transforms": "t", "transforms.t.type": "ReplaceField$Value", "transforms.t.exclud": "password"}
     status, body = worker.call("PATCH", f"/connectors/{name}-source/config", leak)
     assert status == 400 and "did you mean transforms.t.exclude?" in body["message"]

@@ -88,11 +88,13 @@ def test_a_running_sink_follows_altered_columns(make_worker, cluster, database, 
 
 def test_dots_name_the_schema(make_worker, cluster, database):
     database.sql("""CREATE SCHEMA sales; CREATE TABLE sales.orders (id int); CREATE TABLE sales.items (id int);
-                    CREATE TABLE "shop.Notes" (id int)""")
+                    CREATE TABLE "shop.Notes" (id int);
+                    CREATE TABLE "sales.orders" (id int); CREATE TABLE "released.a.b.c" (id int)""")
     cases = {
         "sales.orders": ("${topic}", "sales.orders"),
         "Items": ("postgres.Sales.${topic}", "sales.items"),
         "shop.Notes": ('"${topic}"', '"shop.Notes"'),
+        "released.a.b.c": ("${topic}", '"released.a.b.c"'),
         "nowhere.orders": ("${topic}", None),
         "server.sales.orders": ("${topic}", None),
     }

@@ -1,5 +1,6 @@
 """Records that nothing refuses, and that a task could still leave out without a word."""
 
+import json
 import signal
 import subprocess
 
@@ -64,3 +65,54 @@ def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, 
     worker = make_worker(PLAIN_JSON).start(sink(database, name, errors_tolerance="all"))
     expect_rows(database, f"SELECT id FROM {name}_copy ORDER BY id", "1\n4")
     wait_for_task(worker, f"{name}-sink", skipped_records=2)
+
+
+def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
+    out = tmp_path / "out"
+    make_worker().start(file_sink(name, out) | TEXT)
+
+    def rename_and_create():
+        out.rename(tmp_path / "out.1")
+        out.touch()
+
+    for number, rotate in enumerate([lambda: None, rename_and_create, out.unlink, lambda: out.write_text("")]):
+        rotate()
+        produce(cluster, name, [(None, b"%d" % number)])
+        expect_text(out, f"{number}\n")
+    assert (tmp_path / "out.1").read_text() == "0\n"
+
+
+def test_a_source_notices_another_table_of_the_same_name(make_worker, cluster, database, name):
+    """The worker is down during each change, so only the offset knows the old table."""
+
+    def fill(count, note):
+        return f"INSERT INTO {name} (note) SELECT '{note}' FROM generate_series(1, {count});"
+
+    def run_after(change, count):
+        database.sql(change)
+        worker.start(source(database, name, mode="incrementing"))
+        notes = [json.loads(record.value())["note"] for record in consume(cluster, name, count)]
+        gap = worker.task(f"{name}-source")["last_gap"]
+        worker.stop()
+        return "".join(notes), gap and gap["message"]
+
+    create, worker = f"CREATE TABLE {name} (id serial, note text);", make_worker(PLAIN_JSON)
+    # As earlier releases stored it.
+    offset = {"partition": {"protocol": "1", "table": f"public.{name}"}, "offset": {"incrementing": 1}}
+    (worker.directory / "offsets").write_text(json.dumps({f"{name}-source": [offset]}))
+    assert run_after(create + fill(3, "a"), 2) == ("aa", None)
+    assert run_after(f"VACUUM FULL {name};" + fill(1, "b"), 3) == ("aab", None)
+    notes, gap = run_after(f"DROP TABLE {name};" + create + fill(5, "c"), 8)
+    assert notes == "aabccccc" and "created again" in gap
+    notes, gap = run_after(f"TRUNCATE {name} RESTART IDENTITY;" + fill(6, "d"), 9)
+    assert notes == "aabcccccd" and "ids up to the offset 5 are not read" in gap
+
+
+def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name}_copy (id int, email text, note text)")
+    produce(cluster, name, encoded([(None, {"id": number, "email": "a", "card": "1"}) for number in (1, 2)]))
+    mask = {"transforms": "t", "transforms.t.type": "MaskField$Value", "transforms.t.fields": "crad"}
+    worker = make_worker(PLAIN_JSON).start(sink(database, name, fields_whitelist="id,emial,note") | mask)
+    gap = wait_for_task(worker, f"{name}-sink", records=2, gaps=1)["last_gap"]["message"]
+    assert 'fields.whitelist names "emial"' in gap and 'did you mean "email"?' in gap
+    wait_for("the warning", lambda: 'did you mean "card"?' in worker.log_text(), TIMEOUT)

@@ -85,6 +85,8 @@ pub enum Suite {
     LongPatterns,
     /// More seeds of the file source's model test.
     LongFiles,
+    /// More seeded chains of Connect's sources, transforms, converters and sinks.
+    LongConnect,
     /// The schema suite with more kills and more seeds.
     LongSchemas,
     /// Mirrors of Kafka 4.4, 3.9 and 2.8, under load and with Kafka Streams, and the migration runbook.
@@ -139,6 +141,7 @@ impl Suite {
         Self::LongStreams,
         Self::LongPatterns,
         Self::LongFiles,
+        Self::LongConnect,
         Self::LongSchemas,
         Self::LongMirror,
         Self::LongTiered,
@@ -177,6 +180,7 @@ impl Suite {
             Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
             Self::LongPatterns => "Patterns and host names beside Java",
             Self::LongFiles => "File rotation, more seeds",
+            Self::LongConnect => "Connect's values, more chains",
             Self::Schemas => "Schema registry and serializers",
             Self::LongSchemas => "Schema registry, more kills and seeds",
             Self::Workspace => "Workspace",
@@ -275,6 +279,7 @@ impl Suite {
             Self::Chaos => chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => with_cluster(&mut process_tests("cli")?),
             Self::Connect => run(&mut process_tests("connect")?),
+            Self::LongConnect => run(process_tests("connect")?.arg("--long")),
             Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
             Self::Queues => run(&mut process_tests("queues")?),
             Self::LongMirror => {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use crate::FileAccess;
 use crate::mask::mask;
+use crate::{FileAccess, spelling};
 
 /// Advice for whatever the standalone worker does not do.
 pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/develop/java-connect.md).";
@@ -222,7 +222,12 @@ impl Config {
 
     /// Records that a setting has no effect. The warning is logged when the settings are accepted, not at each restart.
     pub(crate) fn warn(&self, name: &str, reason: impl Display) {
-        let warning = format!("{}{name} has no effect: {reason}", self.prefix);
+        self.note(name, format!("has no effect: {reason}"));
+    }
+
+    /// As [`Config::warn`], for any statement about a setting.
+    pub(crate) fn note(&self, name: &str, statement: impl Display) {
+        let warning = format!("{}{name} {statement}", self.prefix);
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(warning);
     }
 
@@ -232,6 +237,12 @@ impl Config {
 
     pub(crate) fn with_files(self, files: FileAccess) -> Self {
         Self { files, ..self }
+    }
+
+    /// Takes the values of these settings from `other`, which also receives the warnings.
+    pub(crate) fn with_values_of(mut self, other: &Self, names: &[&str]) -> Self {
+        self.values.extend(names.iter().filter_map(|name| Some(((*name).to_owned(), other.get(name)?.to_owned()))));
+        Self { warnings: Arc::clone(&other.warnings), ..self }
     }
 
     pub(crate) const fn values(&self) -> &Properties {
@@ -272,11 +283,9 @@ impl Config {
     /// Fails if it is a misspelling of an absent setting that bears on the data, such as `exclud` for `exclude`.
     pub(crate) fn declared(self, settings: &[Setting], prefixes: &[String]) -> Result<Self, ConfigError> {
         for name in self.undeclared(settings, prefixes) {
-            let candidates = settings.iter().filter(|setting| setting.name.len().abs_diff(name.len()) <= 2);
-            let nearest = candidates
-                .map(|setting| (strsim::damerau_levenshtein(name, setting.name), setting))
-                .filter(|(distance, setting)| *distance <= if setting.name.len() < 8 { 1 } else { 2 })
-                .min_by_key(|(distance, _)| *distance);
+            let candidates =
+                settings.iter().filter_map(|setting| Some((spelling::distance(name, setting.name)?, setting)));
+            let nearest = candidates.min_by_key(|(distance, _)| *distance);
             let Some((_, meant)) = nearest else {
                 self.warn(name, "it is not a known setting");
                 continue;

@@ -144,6 +144,8 @@ impl Schema {
     pub(crate) const PRECISION: &str = "connect.decimal.precision";
     /// The precision of a source's column. It is never written as a parameter, which would change the bytes of JSON keys.
     pub(crate) const COLUMN_PRECISION: &str = "vltava.column.precision";
+    /// Holds a `TimeType` between the stages of a task. For the same reason, it is never written either.
+    pub(crate) const TIME_TYPE: &str = "vltava.time.type";
     pub(crate) const DEFAULT_PRECISION: i32 = 64;
     /// The parameters of an `int64` that is a timestamp, or one without a zone. They hold the nanoseconds of its unit.
     pub(crate) const TIMESTAMP_UNIT: &str = "vltava.timestamp.unit.nanos";
@@ -220,7 +222,7 @@ impl Schema {
 
     /// The parameters that converters write.
     pub(crate) fn written_parameters(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.parameters.iter().filter(|(name, _)| *name != Self::COLUMN_PRECISION)
+        self.parameters.iter().filter(|(name, _)| ![Self::COLUMN_PRECISION, Self::TIME_TYPE].contains(&name.as_str()))
     }
 
     /// The nanoseconds of a timestamp's unit, and whether it lacks a zone.

@@ -4,6 +4,7 @@ mod charset;
 pub(crate) mod header;
 pub(crate) mod json;
 mod number;
+pub(crate) mod overrides;
 mod registry;
 
 use std::sync::Arc;
@@ -71,6 +72,8 @@ pub(crate) struct Converter {
     /// [`KEY`], [`VALUE`] or [`HEADER`].
     setting: &'static str,
     format: Format,
+    /// Reads what `format` cannot. See [`overrides`].
+    fallback: Option<Format>,
 }
 
 enum Format {
@@ -97,23 +100,20 @@ fn is_named(class: &str, name: &str) -> bool {
 impl Converter {
     /// As in Kafka, the class and all its options come from the connector if it names a class, and else from the worker.
     pub(crate) fn new(setting: &'static str, connector: &Config, worker: &Config) -> Result<Self, ConfigError> {
+        Self::warn_of_ignored(setting, connector, &[]);
+        Self::build(setting, connector, worker)
+    }
+
+    fn build(setting: &'static str, connector: &Config, worker: &Config) -> Result<Self, ConfigError> {
         let prefix = format!("{setting}.");
         let config = if connector.get(setting).is_some() { connector } else { worker };
-        if connector.get(setting).is_none() {
-            let ignored = connector.section(&prefix);
-            for name in ignored.values().keys() {
-                ignored.warn(name, format!("the connector does not set {setting}, so the worker's converter applies"));
-            }
-        }
         let name = config.text(setting)?;
         let with_registry = || REGISTRY_CLASSES.iter().filter(|_| setting != HEADER);
         if let Some((_, format)) = with_registry().find(|(class, _)| is_named(class, name)) {
             let config = config.section(&prefix).declared(REGISTRY_SETTINGS, &registry::PREFIXES.map(str::to_owned))?;
             let part = if setting == KEY { Part::Key } else { Part::Value };
-            return Ok(Self {
-                setting,
-                format: Format::Registry(RegistryConverter::new(*format, part, &config)?.into()),
-            });
+            let format = Format::Registry(RegistryConverter::new(*format, part, &config)?.into());
+            return Ok(Self { setting, format, fallback: None });
         }
         let classes = || CLASSES.iter().filter(|class| setting == HEADER || class.name != SIMPLE_HEADER);
         let Some(class) = classes().find(|class| is_named(class.name, name)) else {
@@ -121,7 +121,8 @@ impl Converter {
             let names = names.filter_map(|class| class.rsplit('.').next()).collect::<Vec<_>>().join(", ");
             return Err(config.invalid(setting, format!("the available converters are {names}. {JAVA_WORKERS}")));
         };
-        Ok(Self { setting, format: (class.build)(&config.section(&prefix).declared(class.settings, &[])?)? })
+        let format = (class.build)(&config.section(&prefix).declared(class.settings, &[])?)?;
+        Ok(Self { setting, format, fallback: None })
     }
 
     /// Encodes the key or value of a record for `topic`. `None` is null.
@@ -152,7 +153,10 @@ impl Converter {
     }
 
     pub(crate) fn decode(&mut self, bytes: Option<&Bytes>) -> anyhow::Result<Data> {
-        self.format.decode(bytes, self.setting).context(self.setting)
+        let decoded = self.format.decode(bytes, self.setting).or_else(|error| {
+            self.fallback.as_mut().and_then(|fallback| fallback.decode(bytes, self.setting).ok()).ok_or(error)
+        });
+        decoded.context(self.setting)
     }
 }
 

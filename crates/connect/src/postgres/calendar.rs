@@ -5,9 +5,7 @@ use std::fmt::{self, Write as _};
 use jiff::SignedDuration;
 use jiff::civil::Date;
 
-pub(super) const NANOS_PER_MILLI: i64 = 1_000_000;
-pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
-pub(super) const NANOS_PER_DAY: i64 = SECONDS_PER_DAY * NANOS_PER_SECOND;
+use crate::time::{Meaning, NANOS_PER_DAY, NANOS_PER_SECOND, TimeType};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 const EPOCH: Date = Date::constant(1970, 1, 1);
@@ -66,6 +64,15 @@ impl Moment {
         i128::from(self.days) * i128::from(NANOS_PER_DAY) + i128::from(self.time.nanos - offset)
     }
 
+    pub(super) const fn is_instant(self) -> bool {
+        self.time.offset_seconds.is_some()
+    }
+
+    /// The type of [`Moment::epoch_nanos`].
+    pub(super) const fn time_type(self) -> TimeType {
+        if self.is_instant() { Meaning::Instant } else { Meaning::Local }.counted_in(1)
+    }
+
     pub(super) fn date_text(self) -> String {
         self.text(None, "")
     }
@@ -77,7 +84,7 @@ impl Moment {
 
     /// As [`Moment::plain_text`], and marks an instant as UTC.
     pub(super) fn zoned_text(self) -> String {
-        self.normalized_text(if self.time.offset_seconds.is_some() { "+00" } else { "" })
+        self.normalized_text(if self.is_instant() { "+00" } else { "" })
     }
 
     fn normalized_text(self, zone: &str) -> String {
@@ -117,11 +124,6 @@ impl TimeOfDay {
         let nanos = (hours * 3600 + minutes * 60 + seconds) * NANOS_PER_SECOND + fraction;
         let offset_seconds = if zone.is_empty() { None } else { Some(offset_seconds(zone.trim_start())?) };
         (minutes < 60 && seconds < 60 && nanos <= NANOS_PER_DAY).then_some(Self { nanos, offset_seconds })
-    }
-
-    /// Whether a column that keeps this many digits of a second holds the time.
-    pub(super) const fn fits(self, digits: u32) -> bool {
-        self.nanos % 10_i64.pow(9 - digits) == 0
     }
 }
 
@@ -181,7 +183,7 @@ mod tests {
         }
         // Julian day 0.
         assert_eq!(Moment::parse("4714-11-24 BC").unwrap().days, -2_440_588);
-        assert_eq!(Moment::from_epoch(-1, NANOS_PER_MILLI).plain_text(), "1969-12-31T23:59:59.999");
+        assert_eq!(Moment::from_epoch(-1, crate::time::NANOS_PER_MILLI).plain_text(), "1969-12-31T23:59:59.999");
     }
 
     #[test]

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use anyhow::{Context as _, ensure};
 use tokio_postgres::types::Type as Sql;
 
-use super::calendar::{Moment, NANOS_PER_MILLI, TimeOfDay};
+use super::calendar::{Moment, TimeOfDay};
+use super::destination::precision_and_scale;
 use super::driver::TimeZone;
 use super::names::quote;
-use super::number::{Number, precision_and_scale};
+use super::zones::SKIPPED_TIME;
+use crate::number::Number;
+use crate::time::{Meaning, NANOS_PER_MILLI};
 use crate::{Config, ConfigError, Field, Kind, Schema, Setting, Type, Value};
 
 pub(super) const NUMERIC_MAPPING: Setting = Setting::optional(
@@ -28,6 +31,12 @@ pub(super) const GRANULARITY: Setting = Setting::with_default(
     "connect_logical",
     "connect_logical keeps milliseconds. micros_ or nanos_ with long, string or iso_datetime_string keep all digits.",
 );
+pub(super) const UTC_OFFSET: Setting = Setting::with_default(
+    "vltava.utc.offset.enable",
+    Kind::Boolean,
+    "true",
+    "Whether the ISO string of a timestamptz ends with +00:00 if db.timezone is UTC.",
+);
 
 const MAX_BEST_FIT_PRECISION: i32 = 18;
 
@@ -38,6 +47,7 @@ pub(super) struct Mapping {
     numerics: Numerics,
     granularity: Granularity,
     is_utc: bool,
+    writes_offsets: bool,
 }
 
 /// Each variant includes the mappings of the variants before it.
@@ -52,8 +62,8 @@ enum Numerics {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Granularity {
     Logical,
-    Long { nanos_per_unit: i128 },
-    Digits { nanos_per_unit: i128 },
+    Long { nanos_per_unit: i64 },
+    Digits { nanos_per_unit: i64 },
     Iso { digits: usize },
 }
 
@@ -76,7 +86,7 @@ enum Decoder {
     Bytes,
     Date,
     Time,
-    Timestamp { granularity: Granularity, is_utc: bool },
+    Timestamp { granularity: Granularity, writes_offsets: bool },
     Text,
 }
 
@@ -97,6 +107,7 @@ impl Mapping {
             ("nanos_string", Granularity::Digits { nanos_per_unit: 1 }),
             ("nanos_iso_datetime_string", Granularity::Iso { digits: 9 }),
         ];
+        let is_utc = TimeZone::new(config)?.is_utc();
         Ok(Self {
             numerics: match config.get(NUMERIC_MAPPING.name) {
                 Some(_) => config.choice(NUMERIC_MAPPING.name, &numerics)?,
@@ -104,13 +115,14 @@ impl Mapping {
                 None => Numerics::Decimal,
             },
             granularity: config.choice(GRANULARITY.name, &granularities)?,
-            is_utc: TimeZone::new(config)?.is_utc(),
+            is_utc,
+            writes_offsets: config.flag(UTC_OFFSET.name)? || !is_utc,
         })
     }
 
     /// A type without a counterpart in Connect becomes a string, which PostgreSQL reads back as the same value.
     pub(super) fn column(self, column: &tokio_postgres::Column, is_optional: bool) -> Column {
-        let Self { granularity, is_utc, .. } = self;
+        let Self { granularity, is_utc, writes_offsets, .. } = self;
         let (decoder, schema) = match *column.type_() {
             Sql::BOOL => (Decoder::Boolean, Schema::new(Type::Boolean)),
             Sql::INT2 => (Decoder::Integer, Schema::new(Type::Int16)),
@@ -125,12 +137,17 @@ impl Mapping {
                 (Decoder::Time, Schema::logical(Type::Int32, Schema::TIME))
             }
             Sql::TIMESTAMP | Sql::TIMESTAMPTZ => {
+                let meaning = if is_utc && *column.type_() == Sql::TIMESTAMP { Meaning::Utc } else { Meaning::Instant };
                 let schema = match granularity {
-                    Granularity::Logical => Schema::logical(Type::Int64, Schema::TIMESTAMP),
-                    Granularity::Long { .. } => Schema::new(Type::Int64),
+                    Granularity::Logical => {
+                        meaning.counted_in(NANOS_PER_MILLI).mark(Schema::logical(Type::Int64, Schema::TIMESTAMP))
+                    }
+                    Granularity::Long { nanos_per_unit } => {
+                        meaning.counted_in(nanos_per_unit).mark(Schema::new(Type::Int64))
+                    }
                     Granularity::Digits { .. } | Granularity::Iso { .. } => Schema::new(Type::String),
                 };
-                (Decoder::Timestamp { granularity, is_utc }, schema)
+                (Decoder::Timestamp { granularity, writes_offsets }, schema)
             }
             _ => (Decoder::Text, Schema::new(Type::String)),
         };
@@ -158,9 +175,15 @@ impl Mapping {
 }
 
 impl Column {
-    /// As an item of a select list.
+    /// As an item of a select list. A local time that the zone skips stays without an offset, since it is no instant.
     pub(super) fn expression(&self) -> anyhow::Result<String> {
-        Ok(format!("s.{}{}", quote(&self.field.name)?, if self.needs_zone { "::timestamptz" } else { "" }))
+        let name = format!("s.{}", quote(&self.field.name)?);
+        Ok(match self.needs_zone {
+            true => format!(
+                "CASE WHEN {name}::timestamptz::timestamp = {name} THEN {name}::timestamptz::text ELSE {name}::text END"
+            ),
+            false => name,
+        })
     }
 
     pub(super) fn value(&mut self, text: &str) -> anyhow::Result<Value> {
@@ -180,16 +203,32 @@ impl Column {
             Decoder::Bytes => Value::Bytes(from_hex(text).context("the bytes are not in hex format")?.into()),
             Decoder::Date => Value::Int(Moment::parse(text).context(NO_LOGICAL_TYPE)?.days),
             Decoder::Time => self.millis(TimeOfDay::parse(text).context("not a time")?.nanos.into())?,
-            Decoder::Timestamp { granularity, is_utc } => {
-                let nanos = || Moment::parse(text).map(Moment::epoch_nanos).context(NO_LOGICAL_TYPE);
+            Decoder::Timestamp { granularity, writes_offsets } => {
+                let nanos = || {
+                    let moment = Moment::parse(text).context(NO_LOGICAL_TYPE)?;
+                    ensure!(
+                        moment.is_instant() || !self.needs_zone,
+                        "{SKIPPED_TIME}; to keep local times, set {}=micros_iso_datetime_string",
+                        GRANULARITY.name
+                    );
+                    Ok(moment.epoch_nanos())
+                };
                 match granularity {
-                    Granularity::Logical => self.millis(nanos()?)?,
+                    Granularity::Logical => {
+                        let nanos = nanos()?;
+                        self.millis(nanos)?
+                    }
                     Granularity::Long { nanos_per_unit } => Value::Int(
-                        (nanos()? / nanos_per_unit).try_into().ok().context("the time does not fit an int64")?,
+                        (nanos()? / i128::from(nanos_per_unit))
+                            .try_into()
+                            .ok()
+                            .context("the time does not fit an int64")?,
                     ),
-                    Granularity::Digits { nanos_per_unit } => Value::String((nanos()? / nanos_per_unit).to_string()),
+                    Granularity::Digits { nanos_per_unit } => {
+                        Value::String((nanos()? / i128::from(nanos_per_unit)).to_string())
+                    }
                     Granularity::Iso { digits } => {
-                        Value::String(iso(text, digits, is_utc).unwrap_or_else(|| text.to_owned()))
+                        Value::String(iso(text, digits, writes_offsets).unwrap_or_else(|| text.to_owned()))
                     }
                 }
             }
@@ -212,12 +251,12 @@ impl Column {
     }
 }
 
-/// A timestamp of the years 1 to 9999 with a fraction of fixed width. Outside UTC it keeps its offset.
-fn iso(text: &str, digits: usize, is_utc: bool) -> Option<String> {
+/// A timestamp of the years 1 to 9999 with a fraction of fixed width. Only a `timestamptz` has an offset.
+fn iso(text: &str, digits: usize, writes_offsets: bool) -> Option<String> {
     let (date, time) = text.split_once(' ').filter(|(date, time)| date.len() == 10 && !time.ends_with("BC"))?;
     let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));
-    let offset = if is_utc { "" } else { offset };
+    let offset = if writes_offsets { offset } else { "" };
     let minutes = if offset.len() == "+01".len() { ":00" } else { "" };
     Some(format!("{date}T{time}.{fraction:0<digits$}{offset}{minutes}"))
 }

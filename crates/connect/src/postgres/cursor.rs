@@ -12,6 +12,7 @@ use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStre
 
 use super::columns::Column;
 use super::horizon;
+use super::identity::{self, Identity};
 use super::select::{Order, Place, cut};
 use super::tables::Table;
 use crate::{Data, Fields, Offsets, Position, Record, Schema, SourceBatch, Type, Value};
@@ -21,6 +22,7 @@ const FIELD_OVERHEAD_BYTES: usize = 64;
 
 pub(super) struct Cursor {
     pub(super) table: Arc<Table>,
+    identity: Option<Identity>,
     pub(super) columns: Vec<Column>,
     schema: Arc<Schema>,
     limits: Limits,
@@ -51,6 +53,7 @@ struct Row {
 /// Where the rows of a batch are, for errors.
 struct Origins {
     table: Arc<Table>,
+    identity: Option<Identity>,
     /// How many rows precede the batch.
     emitted: usize,
     places: Vec<Place>,
@@ -63,6 +66,7 @@ impl Cursor {
     pub(super) async fn declare(
         client: &Client,
         table: Arc<Table>,
+        identity: Option<Identity>,
         columns: Vec<Column>,
         order: &Order,
         after: Place,
@@ -78,7 +82,7 @@ impl Cursor {
         let mut schema = Schema::new(Type::Struct(columns.iter().map(|column| column.field.clone()).collect()));
         schema.name.clone_from(&table.name);
         let (schema, rows, places) = (Arc::new(schema), Vec::new(), Vec::new());
-        Ok(Self { table, columns, schema, limits, fetch: None, rows, places, emitted: 0, is_end: false })
+        Ok(Self { table, identity, columns, schema, limits, fetch: None, rows, places, emitted: 0, is_end: false })
     }
 
     pub(super) async fn next_batch(&mut self, client: &Client) -> anyhow::Result<SourceBatch> {
@@ -86,6 +90,7 @@ impl Cursor {
         let (count, covered) = cut(&self.places, self.is_end);
         let mut origins = Origins {
             table: Arc::clone(&self.table),
+            identity: self.identity,
             emitted: self.emitted,
             places: self.places.drain(..count).collect(),
             rejected: Vec::new(),
@@ -106,7 +111,7 @@ impl Cursor {
             }
         }
         if let Some(place) = covered {
-            batch.offsets.insert(self.table.partition.clone(), place.to_offset());
+            batch.offsets.insert(self.table.partition.clone(), identity::offset(place, self.identity));
         }
         batch.set_positions(move |index| origins.of_record(index));
         Ok(batch)
@@ -165,7 +170,7 @@ impl Origins {
         let previous = self.places[..index].last().filter(|previous| is_bulk || **previous != place);
         let resume = previous.map(|previous| {
             let mut offsets = Offsets::default();
-            offsets.insert(self.table.partition.clone(), previous.to_offset());
+            offsets.insert(self.table.partition.clone(), identity::offset(*previous, self.identity));
             offsets
         });
         Position::new(description, resume)

@@ -6,7 +6,6 @@ use tokio_postgres::types::Type as Sql;
 use tokio_postgres::{Client, Row, Statement};
 
 use super::names::quote;
-use super::number::precision_and_scale;
 
 /// Follows domains and arrays down to the type that parses a value. A table without columns has one row of nulls.
 /// `OFFSET 0` makes the server look each type up instead of scanning all.
@@ -145,4 +144,11 @@ impl Column {
         });
         Self { declared_type, shape, scalar }
     }
+}
+
+/// The precision and the scale in the type modifier of a `numeric` column, if it has them. After a header of 4, the
+/// precision is in the upper half, and the scale is a signed number of 11 bits.
+pub(super) fn precision_and_scale(type_modifier: i32) -> Option<(i32, i16)> {
+    let packed = type_modifier - 4;
+    (packed >= 0).then_some((packed >> 16, ((packed as i16) << 5) >> 5))
 }

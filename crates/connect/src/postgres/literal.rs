@@ -5,7 +5,7 @@ const INTERVAL_FIELDS: [i32; 6] = [1 << 2, 1 << 1, 1 << 3, 1 << 10, 1 << 11, 1 <
 const SECONDS: usize = 5;
 const MAX_FRACTION_DIGITS: usize = 6;
 
-type Convert<'a> = &'a dyn Fn(&str) -> anyhow::Result<String>;
+pub(super) type Convert<'a> = &'a dyn Fn(&str) -> anyhow::Result<String>;
 
 /// Converts each element of an array literal. The server checks its structure.
 pub(super) fn map_array(text: &str, convert: Convert<'_>) -> anyhow::Result<String> {

@@ -11,9 +11,9 @@ mod cursor;
 mod destination;
 mod driver;
 mod horizon;
+mod identity;
 mod literal;
 mod names;
-mod number;
 mod parameters;
 mod select;
 mod settings;
@@ -22,6 +22,7 @@ mod source;
 mod statement;
 mod tables;
 mod tls;
+mod zones;
 
 pub(crate) use sink::PostgresSink;
 pub(crate) use source::PostgresSource;

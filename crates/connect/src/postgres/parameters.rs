@@ -3,6 +3,7 @@
 //! PostgreSQL refuses a value that is out of range, but it silently rounds digits, drops offsets and guesses at dates.
 //! So a value passes only if its column will hold it unchanged. Errors do not quote values.
 
+use std::cell::RefCell;
 use std::error::Error;
 
 use anyhow::{Context as _, bail, ensure};
@@ -10,16 +11,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type as Sql, to_sql_checked};
-use vltava_schema::time::format_instant;
 
-use super::calendar::{Moment, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeOfDay};
+use super::calendar::{Moment, TimeOfDay};
 use super::destination::{Column, Scalar, Shape};
 use super::driver::TimeZone;
 use super::literal;
-use super::number::Number;
 use super::statement::Cell;
 use crate::converter::json;
-use crate::time::Temporal;
+use crate::number::Number;
+use crate::time::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
 use crate::{Config, ConfigError, Kind, Schema, Setting, Type, Value};
 
 pub(super) const COERCION: Setting = Setting::with_default(
@@ -37,7 +37,7 @@ pub(super) const EPOCH_UNIT: Setting = Setting::with_default(
     "timestamp.precision.mode",
     Kind::String,
     "microseconds",
-    "The unit of timestamp.fields.list: seconds, milliseconds, microseconds or nanoseconds.",
+    "The unit of timestamp.fields.list, unless a schema has one: seconds, milliseconds, microseconds or nanoseconds.",
 );
 
 const ROUNDED: &str = "the column would round or cut the value";
@@ -90,9 +90,28 @@ impl Rules {
             _ => None,
         };
         match count {
-            Some(count) => self.instant(Moment::from_epoch(count, self.nanos_per_epoch_unit), scalar),
+            Some(count) => {
+                let configured = Meaning::Instant.counted_in(self.nanos_per_epoch_unit);
+                self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
+            }
             None => self.value(&cell.value, cell.schema, shape, scalar),
         }
+    }
+
+    /// The times in a parameter that the server converts between an instant and a local time of `db.timezone`.
+    pub(super) fn converted_times(&self, parameter: &Parameter, column: Column) -> anyhow::Result<Vec<Moment>> {
+        let (Scalar::Timestamp { has_zone, .. }, Some(text), false) =
+            (column.scalar, &parameter.text, self.is_utc || self.coerces)
+        else {
+            return Ok(Vec::new());
+        };
+        let times = RefCell::new(Vec::new());
+        let collect = |text: &str| {
+            times.borrow_mut().extend(Moment::parse(text).filter(|time| time.is_instant() != has_zone));
+            Ok(String::new())
+        };
+        map_elements(text, column.shape, &collect)?;
+        Ok(times.into_inner())
     }
 
     fn value(&self, value: &Value, schema: Option<&Schema>, shape: Shape, scalar: Scalar) -> anyhow::Result<Parameter> {
@@ -120,34 +139,22 @@ impl Rules {
     /// A string in PostgreSQL's syntax for the column.
     fn literal(&self, text: &str, shape: Shape, scalar: Scalar) -> anyhow::Result<String> {
         use Scalar::{Boolean, BuiltIn, Bytes, Integer, Json, UserDefined};
-        let single = |text: &str| self.literal(text, Shape::Single, scalar);
-        match shape {
-            _ if matches!(scalar, Boolean | Integer | Bytes | Json | BuiltIn | UserDefined) => Ok(text.to_owned()),
-            _ if scalar == (Scalar::Text { max_chars: None }) => Ok(text.to_owned()),
-            Shape::Single => Ok(self.string(text, scalar)?.into_element()?.unwrap_or_default()),
-            Shape::Array => literal::map_array(text, &single),
-            Shape::Range => literal::map_range(text, &single),
-            Shape::ArrayOfRanges => literal::map_array(text, &|range| literal::map_range(range, &single)),
+        if matches!(scalar, Boolean | Integer | Bytes | Json | BuiltIn | UserDefined | Scalar::Text { max_chars: None })
+        {
+            return Ok(text.to_owned());
         }
+        map_elements(text, shape, &|text| Ok(self.string(text, scalar)?.into_element()?.unwrap_or_default()))
     }
 
     fn single(&self, value: &Value, schema: Option<&Schema>, scalar: Scalar) -> anyhow::Result<Parameter> {
         let takes_text = matches!(scalar, Scalar::Text { .. } | Scalar::ShortText { .. } | Scalar::UserDefined);
+        let takes_time =
+            matches!(scalar, Scalar::Date | Scalar::Time { .. } | Scalar::Timestamp { .. } | Scalar::Interval { .. });
         match (value, scalar) {
             (Value::Int(number), Scalar::Integer) => Ok(number.to_string().into()),
-            (Value::Int(number), _) => match Temporal::of(schema) {
-                Some(Temporal::Date) => self.date(Moment::from_days(*number), scalar),
-                Some(Temporal::Time) => self.time(*number, scalar),
-                Some(Temporal::Timestamp) => self.instant(Moment::from_epoch(*number, NANOS_PER_MILLI), scalar),
-                None => match (schema.and_then(Schema::timestamp_unit), scalar) {
-                    (Some((unit, is_local)), Scalar::Timestamp { .. } | Scalar::Date) => {
-                        let Some(text) = format_instant(i128::from(*number) * i128::from(unit)) else {
-                            bail!("the timestamp is outside the calendar")
-                        };
-                        self.string(if is_local { text.trim_end_matches('Z') } else { &text }, scalar)
-                    }
-                    _ => self.number(number.to_string(), scalar),
-                },
+            (Value::Int(number), _) => match TimeType::of(schema) {
+                Some(time) if takes_time || Temporal::of(schema).is_some() => self.count(*number, time, scalar),
+                _ => self.number(number.to_string(), scalar),
             },
             (Value::Float(number), Scalar::Real) if f64::from(*number as f32) == *number => {
                 Ok(format!("{:?}", *number as f32).into())
@@ -238,8 +245,10 @@ impl Rules {
             Scalar::Time { digits, has_zone } => {
                 let time = TimeOfDay::parse(text.trim_ascii());
                 self.require(time.is_some(), NOT_ISO)?;
-                let is_kept =
-                    |time: TimeOfDay| time.fits(digits) && (has_zone || time.offset_seconds.unwrap_or(0) == 0);
+                let is_kept = |time: TimeOfDay| {
+                    fits(Meaning::TimeOfDay.counted_in(1), time.nanos.into(), digits)
+                        && (has_zone || time.offset_seconds.unwrap_or(0) == 0)
+                };
                 self.require(time.is_none_or(is_kept), ROUNDED)?;
             }
             Scalar::Interval { modifier } => self.require(literal::interval_fits(text, modifier), ROUNDED)?,
@@ -262,6 +271,19 @@ impl Rules {
         })
     }
 
+    fn count(&self, count: i64, time: TimeType, scalar: Scalar) -> anyhow::Result<Parameter> {
+        let instant = || Moment::from_epoch(count, time.unit_nanos);
+        match time.meaning {
+            Meaning::Date => self.date(Moment::from_days(count), scalar),
+            Meaning::TimeOfDay => self.time(count.saturating_mul(time.unit_nanos), scalar),
+            Meaning::Instant | Meaning::Utc => self.timestamp(instant(), scalar),
+            Meaning::Local => {
+                let Moment { days, time } = instant();
+                self.timestamp(Moment { days, time: TimeOfDay { offset_seconds: None, ..time } }, scalar)
+            }
+        }
+    }
+
     fn date(&self, date: Moment, scalar: Scalar) -> anyhow::Result<Parameter> {
         match scalar {
             Scalar::Date | Scalar::Timestamp { .. } => self.moment(date, scalar),
@@ -269,20 +291,22 @@ impl Rules {
         }
     }
 
-    fn time(&self, millis: i64, scalar: Scalar) -> anyhow::Result<Parameter> {
-        ensure!((0..=NANOS_PER_DAY / NANOS_PER_MILLI).contains(&millis), "the time is not within a day");
-        let text = TimeOfDay { nanos: millis * NANOS_PER_MILLI, offset_seconds: None }.to_string();
+    fn time(&self, nanos: i64, scalar: Scalar) -> anyhow::Result<Parameter> {
+        ensure!((0..=NANOS_PER_DAY).contains(&nanos), "the time is not within a day");
+        let text = TimeOfDay { nanos, offset_seconds: None }.to_string();
         match scalar {
             Scalar::Time { .. } | Scalar::Interval { .. } => self.string(&text, scalar),
             _ => self.time_as_text(&text, scalar),
         }
     }
 
-    fn instant(&self, instant: Moment, scalar: Scalar) -> anyhow::Result<Parameter> {
+    fn timestamp(&self, moment: Moment, scalar: Scalar) -> anyhow::Result<Parameter> {
         match scalar {
-            Scalar::Date | Scalar::Timestamp { .. } => self.moment(instant, scalar),
-            Scalar::Time { .. } if instant.days == 0 || self.coerces => self.string(&instant.time.to_string(), scalar),
-            _ => self.time_as_text(&instant.plain_text(), scalar),
+            Scalar::Date | Scalar::Timestamp { .. } => self.moment(moment, scalar),
+            Scalar::Time { .. } if moment.days == 0 || self.coerces => {
+                self.string(&format!("{}{}", moment.time, if moment.is_instant() { "+00" } else { "" }), scalar)
+            }
+            _ => self.time_as_text(&moment.plain_text(), scalar),
         }
     }
 
@@ -296,13 +320,16 @@ impl Rules {
 
     /// For a date or a timestamp column.
     fn moment(&self, moment: Moment, scalar: Scalar) -> anyhow::Result<Parameter> {
-        let TimeOfDay { nanos, offset_seconds } = moment.time;
+        let (time, nanos) = (moment.time_type(), moment.epoch_nanos());
         let Scalar::Timestamp { digits, has_zone } = scalar else {
-            self.require(nanos == 0 && offset_seconds.unwrap_or(0) == 0, "a date column would drop the time of day")?;
+            // Connect writes a date as its midnight in UTC.
+            let time = if moment.time.offset_seconds == Some(0) { Meaning::Utc.counted_in(1) } else { time };
+            let is_kept = time.convert(nanos, TimeType::DATE).ok() == Some(moment.days.into());
+            self.require(is_kept, "a date column would drop the time of day")?;
             return Ok(moment.date_text().into());
         };
-        self.require(moment.time.fits(digits), ROUNDED)?;
-        let needs_zone = !has_zone && !self.is_utc && offset_seconds.is_some();
+        self.require(fits(time, nanos, digits), ROUNDED)?;
+        let needs_zone = !has_zone && !self.is_utc && moment.is_instant();
         Ok(Parameter { text: Some(moment.zoned_text()), needs_zone })
     }
 
@@ -345,6 +372,21 @@ impl ToSql for Parameter {
     }
 
     to_sql_checked!();
+}
+
+/// Whether a column that keeps this many digits of a second holds the time.
+fn fits(time: TimeType, count: i128, digits: u32) -> bool {
+    time.convert(count, time.meaning.counted_in(10_i64.pow(9 - digits))).is_ok()
+}
+
+/// Converts a literal, or each of its elements and bounds.
+fn map_elements(text: &str, shape: Shape, convert: literal::Convert<'_>) -> anyhow::Result<String> {
+    match shape {
+        Shape::Single => convert(text),
+        Shape::Array => literal::map_array(text, convert),
+        Shape::Range => literal::map_range(text, convert),
+        Shape::ArrayOfRanges => literal::map_array(text, &|range| literal::map_range(range, convert)),
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -150,9 +150,14 @@ impl Order {
         self.timestamp.is_none() && self.incrementing.is_none()
     }
 
+    /// The id as SQL, if the rows are ordered by it alone.
+    pub(super) fn only_id(&self) -> Option<&str> {
+        self.incrementing.as_deref().filter(|_| self.timestamp.is_none())
+    }
+
     /// Selects the greatest id above `after` as text, if the rows are ordered by id alone.
     pub(super) fn select_greatest_id(&self, relation: &str, after: Option<i64>) -> Option<String> {
-        let id = self.incrementing.as_ref().filter(|_| self.timestamp.is_none())?;
+        let id = self.only_id()?;
         let condition = after.map(|after| format!(" WHERE {id} > {after}")).unwrap_or_default();
         Some(format!("SELECT max({id})::text FROM {relation} s{condition}"))
     }

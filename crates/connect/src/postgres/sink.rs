@@ -4,7 +4,7 @@
 //! that it began with. So each transaction describes its tables again, after its writes have locked them, and starts
 //! over if one has changed. A rejection, too, counts only if the description was current.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use futures::future::{MaybeDone, maybe_done};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement};
 
+use super::calendar::Moment;
 use super::connection::Database;
 use super::destination::{Catalog, Destination};
 use super::parameters::{self, Parameter, Rules};
 use super::statement::{DOTTED_TOPIC_ADVICE, Plan, Planner};
-use super::{driver, settings};
+use super::{driver, settings, zones};
 use crate::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 
 const MAX_PREPARED_STATEMENTS: usize = 256;
@@ -35,8 +36,15 @@ pub(crate) struct PostgresSink {
     batch_size: usize,
     /// How many records followed the one that the last put rejected. The worker puts these next.
     remaining: usize,
-    /// The updates that found no row since the last report: how many, and the position of the first.
-    missed_updates: Option<(usize, String)>,
+    /// Since the last report: how many records, and the position of the first.
+    losses: BTreeMap<Loss, (usize, String)>,
+}
+
+/// What a record can lose although its statement succeeds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Loss {
+    MissedUpdate,
+    AmbiguousTime,
 }
 
 struct Options {
@@ -61,6 +69,9 @@ struct Session {
     statements: HashMap<String, Statement>,
     /// The last change to a table, until a transaction commits.
     last_change: Option<String>,
+    /// The names in `fields.whitelist` that were not reported as misspelt.
+    unreported_fields: Vec<String>,
+    gaps: Vec<String>,
 }
 
 struct Write {
@@ -69,6 +80,8 @@ struct Write {
     statement: Statement,
     parameters: Vec<Parameter>,
     is_update: bool,
+    /// The times that the server converts by `db.timezone`, with their columns.
+    converted_times: Vec<(String, Moment)>,
 }
 
 enum Step {
@@ -83,8 +96,8 @@ enum Step {
 #[derive(Default)]
 struct Done {
     count: usize,
-    /// The indexes of the updates that found no row.
-    missed: Vec<usize>,
+    /// With the indexes of their records.
+    losses: Vec<(usize, Loss)>,
 }
 
 impl Sink for PostgresSink {
@@ -147,15 +160,26 @@ impl Sink for PostgresSink {
             max_batch_size: batch_size,
             batch_size,
             remaining: 0,
-            missed_updates: None,
+            losses: BTreeMap::new(),
         })
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
         let client = self.database.connect().await?;
         let catalog = Catalog::new(&client).await.context("cannot read the database's catalog")?;
-        let (tables, used, verified, statements) = Default::default();
-        self.session = Some(Session { client, catalog, tables, used, verified, statements, last_change: None });
+        let (tables, used, verified, statements, gaps) = Default::default();
+        let unreported_fields = self.options.planner.included_fields().to_vec();
+        self.session = Some(Session {
+            client,
+            catalog,
+            tables,
+            used,
+            verified,
+            statements,
+            last_change: None,
+            unreported_fields,
+            gaps,
+        });
         Ok(())
     }
 
@@ -168,9 +192,9 @@ impl Sink for PostgresSink {
         while written < records.len() {
             let batch = &records[written..][..self.batch_size.min(records.len() - written)];
             match session.write(&self.options, batch).await {
-                Ok(Done { count, missed }) => {
-                    for index in missed {
-                        self.missed_updates.get_or_insert_with(|| (0, position(&batch[index]))).0 += 1;
+                Ok(Done { count, losses }) => {
+                    for (index, loss) in losses {
+                        self.losses.entry(loss).or_insert_with(|| (0, position(&batch[index]))).0 += 1;
                     }
                     written += count;
                     self.batch_size = self.max_batch_size.min(self.batch_size.saturating_mul(2));
@@ -188,10 +212,17 @@ impl Sink for PostgresSink {
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let describe = |(count, first)| {
-            format!("insert.mode=update found no row for {count} records, the first at {first}; upsert would add them")
+        let describe = |(loss, (count, first))| match loss {
+            Loss::MissedUpdate => format!(
+                "insert.mode=update found no row for {count} records, the first at {first}; upsert would add them"
+            ),
+            Loss::AmbiguousTime => format!(
+                "{count} records, the first at {first}, have an instant whose local time occurs twice in db.timezone; \
+                 a timestamptz column would tell the two apart"
+            ),
         };
-        self.missed_updates.take().map(describe).into_iter().collect()
+        let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
+        std::mem::take(&mut self.losses).into_iter().map(describe).chain(others).collect()
     }
 }
 
@@ -247,12 +278,35 @@ impl Session {
             }
             count += 1;
         }
+        let mut losses = self.check_times(&writes).await?;
         let Some(missed) = self.execute(options, &writes).await? else {
             self.forget();
             return Ok(Done::default());
         };
         self.last_change = None;
-        Ok(Done { count, missed })
+        losses.extend(missed.into_iter().map(|index| (index, Loss::MissedUpdate)));
+        Ok(Done { count, losses })
+    }
+
+    /// Rejects a local time that does not exist. An instant keeps its right local time, even if that is ambiguous.
+    async fn check_times(&self, writes: &[Write]) -> Result<Vec<(usize, Loss)>, SinkError> {
+        let mut times = Vec::new();
+        for write in writes {
+            times.extend(write.converted_times.iter().map(|(column, time)| (write.index, column, *time)));
+        }
+        let moments: Vec<_> = times.iter().map(|(_, _, time)| *time).collect();
+        let mut losses = Vec::new();
+        for moved in zones::moved(&self.client, &moments).await? {
+            let (index, column, time) = times[moved];
+            if !time.is_instant() {
+                let (problem, setting) = (zones::SKIPPED_TIME, parameters::COERCION.name);
+                let cause = anyhow!("column {column}: {problem}; change the column, or set {setting}=true");
+                return Err(SinkError::Rejected { index, cause });
+            }
+            losses.push((index, Loss::AmbiguousTime));
+        }
+        losses.dedup();
+        Ok(losses)
     }
 
     async fn step(&mut self, options: &Options, record: &Record, index: usize) -> Result<Step, SinkError> {
@@ -266,20 +320,32 @@ impl Session {
                 (false, _) => Err(missing_table(&table, &record.topic).into()),
             };
         };
-        let mut parameters = Vec::with_capacity(plan.cells.len());
+        self.unreported_fields.retain(|name| {
+            let gap = options.planner.misspelling(name, record, |column| columns.contains_key(column));
+            gap.map(|gap| self.gaps.push(gap)).is_none()
+        });
+        let (mut parameters, mut converted_times) = (Vec::with_capacity(plan.cells.len()), Vec::new());
         for cell in &plan.cells {
             let name = &cell.column;
-            let parameter = match columns.get(name) {
-                Some(column) => options.rules.parameter(cell, *column).with_context(|| format!("column {name}")),
+            let column = match columns.get(name) {
+                Some(column) => *column,
                 None if options.adds_columns && !plan.is_delete => {
                     return Ok(Step::Alter(plan.add_columns(|name| !columns.contains_key(name))));
                 }
-                None => Err(anyhow!("table {table} has no column {name}; add it, or set auto.evolve=true")),
+                None => {
+                    return Err(rejected(anyhow!(
+                        "table {table} has no column {name}; add it, or set auto.evolve=true"
+                    )));
+                }
             };
-            parameters.push(parameter.map_err(rejected)?);
+            let parameter = options.rules.parameter(cell, column).with_context(|| format!("column {name}"));
+            let parameter = parameter.map_err(rejected)?;
+            let times = options.rules.converted_times(&parameter, column).map_err(rejected)?;
+            converted_times.extend(times.into_iter().map(|time| (name.clone(), time)));
+            parameters.push(parameter);
         }
         let statement = self.statement(&plan, &parameters).await.map_err(|error| options.classify(error, index))?;
-        Ok(Step::Write(Write { index, statement, parameters, is_update: plan.is_update() }))
+        Ok(Step::Write(Write { index, statement, parameters, is_update: plan.is_update(), converted_times }))
     }
 
     /// Names the table of a topic, and describes it if it is not known.
@@ -287,13 +353,33 @@ impl Session {
         if let Some(table) = self.used.get(topic) {
             return Ok(Arc::clone(table));
         }
-        let table = options.planner.table(topic)?;
+        let divided = options.planner.table(topic);
+        let table = match options.planner.undivided_table(topic) {
+            Some(undivided) if self.is_only_table(&undivided, divided.as_deref().ok()).await => undivided,
+            _ => divided?,
+        };
         if !self.tables.contains_key(&table) {
             let described = self.catalog.describe(&self.client, &table).await;
             let described = described.with_context(|| format!("cannot find table {table}{}", advice(topic)))?;
             self.tables.extend(described.map(|destination| (table.clone(), destination)));
         }
         Ok(Arc::clone(self.used.entry(Arc::clone(topic)).or_insert(table.into())))
+    }
+
+    /// Whether `table` exists and `other` does not. The server refuses to look up a name in another database.
+    async fn is_only_table(&self, table: &str, other: Option<&str>) -> bool {
+        if other.is_some_and(|other| self.tables.contains_key(other)) {
+            return false;
+        }
+        if self.tables.contains_key(table) {
+            return true;
+        }
+        if let Some(other) = other
+            && let Ok(Some(_)) = self.catalog.describe(&self.client, other).await
+        {
+            return false;
+        }
+        matches!(self.catalog.describe(&self.client, table).await, Ok(Some(_)))
     }
 
     async fn statement(

@@ -14,6 +14,7 @@ use super::connection::Database;
 use super::cursor::{Cursor, Limits};
 use super::driver;
 use super::horizon::{self, Horizon, Stall, Waits};
+use super::identity::{self, Identity};
 use super::select::{Attribute, Mode, Order, Place};
 use super::tables::{Selection, Table};
 use super::{blind_spots, settings};
@@ -51,6 +52,7 @@ struct Reader {
     batch_rows: usize,
     poll_interval: Duration,
     initial: Initial,
+    rereads_new_tables: bool,
     offsets: Offsets,
     /// By the table's relation.
     states: HashMap<String, TableState>,
@@ -133,6 +135,8 @@ impl Source for PostgresSource {
         columns::NUMERIC_MAPPING,
         columns::PRECISION_MAPPING,
         columns::GRANULARITY,
+        columns::UTC_OFFSET,
+        identity::REREAD,
         settings::DIALECT,
         settings::TIME_ZONE,
         settings::QUOTING,
@@ -160,6 +164,7 @@ impl Source for PostgresSource {
                 Some(-1) => Initial::Now(None),
                 Some(millis) => Initial::AfterMicros(millis.saturating_mul(1000)),
             },
+            rereads_new_tables: config.flag(identity::REREAD.name)?,
             offsets: Offsets::default(),
             states: HashMap::new(),
             round: VecDeque::new(),
@@ -235,6 +240,7 @@ impl Reader {
         let statement = client.prepare(&format!("SELECT * FROM {} s", table.relation)).await?;
         let attributes = attributes(client, &table).await?;
         let order = self.mode.order(&table, &attributes)?;
+        let identity = self.identify(client, &table, &order, batch).await?;
         let state = self.state(&table);
         if state.inspected_at.is_none_or(|at| at.elapsed() >= INSPECTION_INTERVAL) {
             state.inspected_at = Some(Instant::now());
@@ -259,7 +265,45 @@ impl Reader {
             }
             columns.push(self.mapping.column(column, !not_null.contains(column.name())));
         }
-        Cursor::declare(client, table, columns, &order, after, limits).await.map(Some)
+        Cursor::declare(client, table, identity, columns, &order, after, limits).await.map(Some)
+    }
+
+    /// Checks that the offset counts the ids of this very table. Timestamps do not start again, so they need no check.
+    async fn identify(
+        &mut self,
+        client: &Client,
+        table: &Table,
+        order: &Order,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Option<Identity>> {
+        let Some(id) = order.only_id().filter(|_| !table.is_computed) else { return Ok(None) };
+        let current = Identity::of(client, table).await?;
+        let Some(offset) = self.offsets.get(&table.partition) else { return Ok(Some(current)) };
+        let (known, mut place) = (Identity::from_offset(offset), Place::from_offset(offset)?);
+        if known == Some(current) {
+            return Ok(known);
+        }
+        if let (Some(known), Some(last_id)) = (known, place.incrementing) {
+            let (name, is_new) = (table.description(), known.oid != current.oid);
+            if is_new && self.rereads_new_tables {
+                batch
+                    .report_gap(format!("{name} was dropped and created again, so the source reads it from its start"));
+                place = Place::default();
+            } else if is_new || current.has_new_rows(client, table, id, last_id).await? {
+                batch.report_gap(format!(
+                    "{name} was replaced, truncated or rewritten, and its rows with ids up to the offset {last_id} are \
+                     not read; if its ids started again, reset the connector's offsets"
+                ));
+            }
+            if is_new {
+                // The horizon was that of the old table's writers.
+                self.states.remove(&table.relation);
+            }
+        }
+        let offset = identity::offset(place, Some(current));
+        self.offsets.insert(table.partition.clone(), offset.clone());
+        batch.offsets.insert(table.partition.clone(), offset);
+        Ok(Some(current))
     }
 
     /// The place after which rows are new.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use anyhow::{Context as _, anyhow, bail, ensure};
 
 use super::names::Case;
-use crate::{Config, ConfigError, Data, Record, Schema, Type, Value};
+use crate::{Config, ConfigError, Data, Record, Schema, Type, Value, spelling};
 
 const KAFKA_KEY_COLUMNS: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
 
@@ -105,6 +105,39 @@ impl Planner {
             let advice = if topic.contains('.') { DOTTED_TOPIC_ADVICE } else { "" };
             anyhow!("{name} is not the name of a table: {error}{advice}")
         })
+    }
+
+    /// The table in which release 0.1.1 put a topic with dots, which it kept in the name.
+    pub(super) fn undivided_table(&self, topic: &str) -> Option<String> {
+        if !topic.contains('.') || !self.table_format.contains("${topic}") || self.table_format.contains('"') {
+            return None;
+        }
+        let parts = self.table_format.split('.').map(|part| self.case.quote(&part.replace("${topic}", topic)).ok());
+        Some(parts.collect::<Option<Vec<_>>>()?.join("."))
+    }
+
+    pub(super) fn included_fields(&self) -> &[String] {
+        &self.included_fields
+    }
+
+    /// A gap if this name in `fields.whitelist` seems misspelt: the record lacks it, and loses another field. A name that
+    /// the table has a column for may just be absent from this record.
+    pub(super) fn misspelling(&self, name: &str, record: &Record, has_column: impl Fn(&str) -> bool) -> Option<String> {
+        let Value::Object(fields) = &record.value.value else { return None };
+        let is_listed = |field: &str| self.included_fields.iter().chain(&self.key_fields).any(|listed| listed == field);
+        if fields.contains_key(name) || fields.keys().all(|field| is_listed(field)) {
+            return None;
+        }
+        let is_column = self.case.quote(name).is_ok_and(|column| has_column(&column));
+        let hint = match spelling::nearest_field(name, fields, &self.included_fields) {
+            Some((distance, meant)) if distance == 0 || !is_column => format!("; did you mean {meant:?}?"),
+            None if !is_column => String::new(),
+            _ => return None,
+        };
+        let topic = &record.topic;
+        Some(format!(
+            "fields.whitelist names {name:?}, which a record of topic {topic} lacks, and leaves other fields out{hint}"
+        ))
     }
 
     pub(super) fn plan<'a>(&self, record: &'a Record, table: &'a str) -> anyhow::Result<Plan<'a>> {

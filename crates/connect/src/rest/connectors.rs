@@ -186,6 +186,7 @@ fn task_json(api: &Api, connector: &Description<'_>) -> Value {
         "gaps": task.gaps,
         "last_gap": task.last_gap.as_ref().map(event),
         "restart_at_ms": task.restart_at_ms,
+        "warnings": task.warnings,
     });
     if let Some(failure) = &task.failure {
         status["trace"] = json!(failure);

@@ -2,6 +2,7 @@
 
 mod format;
 mod parse;
+mod unit;
 
 use anyhow::Context as _;
 use jiff::civil::DateTime;
@@ -10,6 +11,7 @@ use jiff::tz::Offset;
 use crate::{Schema, Type};
 
 pub(crate) use format::DateFormat;
+pub(crate) use unit::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeType};
 
 const DAY_MS: i64 = 86_400_000;
 

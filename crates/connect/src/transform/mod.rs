@@ -6,6 +6,7 @@ mod fields;
 mod flatten;
 mod headers;
 mod insert_field;
+mod listed_fields;
 mod mask_field;
 pub(crate) mod predicate;
 mod regex_router;
@@ -17,6 +18,7 @@ use anyhow::Context as _;
 
 use crate::converter::{self, Converter};
 use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value};
+use listed_fields::ListedFields;
 use predicate::Predicate;
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms.";
@@ -47,6 +49,8 @@ struct Step {
     /// The predicate, and the result that selects a record.
     condition: Option<(Predicate, bool)>,
     transform: Box<dyn Transform>,
+    target: Target,
+    listed_fields: ListedFields,
 }
 
 trait Transform: Send + Sync {
@@ -104,6 +108,7 @@ impl Transforms {
             if step.transform.drops_records() {
                 return Ok(false);
             }
+            step.listed_fields.check(&step.alias, &step.target.of(record).value);
             step.transform.apply(record).with_context(|| format!("transforms.{}", step.alias))?;
         }
         Ok(true)
@@ -129,8 +134,9 @@ impl Step {
         };
         let replaces_null = config.get(REPLACE_NULL.name).is_some() && config.flag(REPLACE_NULL.name)?;
         let target = Target { part: class.part, replaces_null };
+        let listed_fields = ListedFields::new(&config);
         let transform = (class.build)(&Arguments { config, target, is_source, connector, worker })?;
-        Ok(Self { alias, condition, transform })
+        Ok(Self { alias, condition, transform, target, listed_fields })
     }
 }
 

@@ -10,10 +10,8 @@ use vltava_host::clock;
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use crate::data::SchemaCache;
-use crate::time::{self, DateFormat, Temporal};
+use crate::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
 use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
-
-const MILLISECOND_NS: i128 = 1_000_000;
 
 const FORMS: &[(&str, Form)] = &[
     ("string", Form::String),
@@ -23,8 +21,8 @@ const FORMS: &[(&str, Form)] = &[
     ("Timestamp", Form::Logical(Temporal::Timestamp)),
 ];
 
-const UNITS_NS: &[(&str, i128)] =
-    &[("seconds", 1_000_000_000), ("milliseconds", MILLISECOND_NS), ("microseconds", 1000), ("nanoseconds", 1)];
+const UNITS_NS: &[(&str, i64)] =
+    &[("seconds", NANOS_PER_SECOND), ("milliseconds", NANOS_PER_MILLI), ("microseconds", 1000), ("nanoseconds", 1)];
 
 pub(super) struct TimestampConverter {
     target: Target,
@@ -36,7 +34,7 @@ pub(super) struct TimestampConverter {
 struct Conversion {
     to: Form,
     format: Option<DateFormat>,
-    unix_unit_ns: i128,
+    unix_unit_ns: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +53,7 @@ impl TimestampConverter {
             "unix.precision",
             Kind::String,
             "milliseconds",
-            "The unit of integers: seconds, milliseconds, microseconds or nanoseconds.",
+            "The unit of plain integers: seconds, milliseconds, microseconds or nanoseconds.",
         ),
         REPLACE_NULL,
     ];
@@ -102,27 +100,39 @@ impl Transform for TimestampConverter {
 
 impl Conversion {
     fn schema(&self, from: &Schema) -> Arc<Schema> {
-        let schema = match self.to {
-            Form::String => Schema::new(Type::String),
-            Form::Unix => Schema::new(Type::Int64),
-            Form::Logical(temporal) => temporal.schema(),
+        let meaning = TimeType::of(Some(from)).map(|time| time.meaning).filter(|meaning| *meaning != Meaning::Date);
+        let schema = match (self.to, meaning.unwrap_or(Meaning::Instant)) {
+            (Form::String, _) => Schema::new(Type::String),
+            (Form::Unix, meaning) => meaning.counted_in(self.unix_unit_ns).mark(Schema::new(Type::Int64)),
+            (Form::Logical(Temporal::Timestamp), meaning @ (Meaning::Local | Meaning::Utc)) => {
+                meaning.counted_in(NANOS_PER_MILLI).mark(Temporal::Timestamp.schema())
+            }
+            (Form::Logical(temporal), _) => temporal.schema(),
         };
         Arc::new(schema.with_optional(from.optional))
     }
 
+    /// Drops the part of a time that the target type does not hold, which is the purpose of this transform.
     fn apply(&self, value: &mut Value, schema: Option<&Schema>) -> anyhow::Result<()> {
-        let millis = match (&*value, Temporal::of(schema)) {
+        let (milli, unix_unit) = (i128::from(NANOS_PER_MILLI), i128::from(self.unix_unit_ns));
+        let nanos = match (&*value, TimeType::of(schema)) {
             (Value::Null, _) => return Ok(()),
-            (Value::Int(number), Some(temporal)) => temporal.millis(*number),
-            (Value::Int(number), None) => scale(*number, self.unix_unit_ns, MILLISECOND_NS)?,
+            (Value::Int(number), Some(time)) => time.nanos(*number),
+            // Kafka rounds toward 1970 here.
+            (Value::Int(number), None) => i128::from(*number) * unix_unit / milli * milli,
             (Value::String(text), _) => {
-                self.parse(text).or_else(|error| time::parse_iso(text).filter(|_| schema.is_none()).ok_or(error))?
+                let millis = self
+                    .parse(text)
+                    .or_else(|error| time::parse_iso(text).filter(|_| schema.is_none()).ok_or(error))?;
+                i128::from(millis) * milli
             }
             (other, _) => bail!("expected a time, an integer or a string, not {}", other.type_name()),
         };
+        let narrow = |count: i128| i64::try_from(count).ok().context("the time is out of range; check unix.precision");
+        let millis = narrow(nanos.div_euclid(milli))?;
         *value = match self.to {
             Form::String => Value::String(self.format()?.format(millis)?),
-            Form::Unix => Value::Int(scale(millis, MILLISECOND_NS, self.unix_unit_ns)?),
+            Form::Unix => Value::Int(narrow(nanos / unix_unit)?),
             Form::Logical(temporal) if schema.is_none() => Value::String(temporal.iso_text(millis)?),
             Form::Logical(Temporal::Date) => {
                 Value::Int(i32::try_from(Temporal::Date.value(millis)).ok().context("the date is out of range")?.into())
@@ -139,8 +149,4 @@ impl Conversion {
     fn format(&self) -> anyhow::Result<&DateFormat> {
         self.format.as_ref().context("a string needs the setting format")
     }
-}
-
-fn scale(time: i64, from_ns: i128, to_ns: i128) -> anyhow::Result<i64> {
-    (i128::from(time) * from_ns / to_ns).try_into().ok().context("the time is out of range; check unix.precision")
 }

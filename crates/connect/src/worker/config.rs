@@ -20,6 +20,7 @@ const SETTINGS: &[Setting] = &[
         converter::SIMPLE_HEADER,
         "Encodes the headers that transforms add.",
     ),
+    converter::overrides::SETTING,
     Setting::with_default("topic.creation.enable", Kind::Boolean, "true", "Whether sources may create their topics."),
     Setting::required("offset.storage.file.filename", Kind::String, "The file for source offsets."),
     Setting::with_default("offset.flush.interval.ms", Kind::Long, "60000", "How often a busy task commits offsets."),
@@ -74,6 +75,7 @@ impl WorkerConfig {
         {
             tracing::warn!("{name} is not a setting of the standalone worker, and has no effect");
         }
+        values.flag(converter::overrides::SETTING.name)?;
         for setting in [converter::KEY, converter::VALUE] {
             Converter::new(setting, &Config::default(), &values)?;
         }

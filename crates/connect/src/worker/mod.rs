@@ -282,9 +282,11 @@ impl Worker {
         let Pipeline { clients, warnings, .. } = definition.build(&self.shared)?;
         let unused =
             clients.unused.iter().map(|name| format!("{name} is not a setting of this client, and has no effect"));
-        for warning in unused.chain(warnings) {
+        let warnings: Vec<_> = unused.chain(warnings).collect();
+        for warning in &warnings {
             tracing::warn!(connector = definition.name(), "{warning}");
         }
+        connector.status.update(|report| report.warnings = warnings);
         self.replace(supervisors, connector).await;
         Ok(())
     }

@@ -58,7 +58,7 @@ pub(super) struct Pipeline {
     pub(super) stages: Stages,
     pub(super) clients: Clients,
     pub(super) secrets: Arc<Secrets>,
-    /// About the settings that have no effect.
+    /// About the settings that have no effect, or another than in Kafka.
     pub(super) warnings: BTreeSet<String>,
 }
 
@@ -135,9 +135,10 @@ impl Definition {
             Factory::Source(new) => End::Source(new(&config)?, SourceOptions::new(&config, &worker.config, &clients)?),
             Factory::Sink(new) => End::Sink(new(&config)?, SinkOptions::new(&config)?),
         };
+        let new_converter = |setting| Converter::for_task(setting, &config, &worker.config.values, plugin.is_source());
         let stages = Stages {
-            key_converter: Converter::new(converter::KEY, &config, &worker.config.values)?,
-            value_converter: Converter::new(converter::VALUE, &config, &worker.config.values)?,
+            key_converter: new_converter(converter::KEY)?,
+            value_converter: new_converter(converter::VALUE)?,
             transforms: Transforms::new(&config, &worker.config.values, plugin.is_source())?,
             tolerates_errors: config.choice("errors.tolerance", &[("none", false), ("all", true)])?,
         };

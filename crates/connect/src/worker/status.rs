@@ -30,6 +30,8 @@ pub(crate) struct Report {
     /// Losses that the task could not prevent.
     pub(crate) gaps: u64,
     pub(crate) last_gap: Option<(i64, String)>,
+    /// About the connector's settings.
+    pub(crate) warnings: Vec<String>,
     pub(crate) topics: BTreeSet<Arc<str>>,
 }
 

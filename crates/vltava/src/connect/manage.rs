@@ -136,7 +136,9 @@ fn status(status: &Value) -> Outcome {
         let error = task["last_error"]["message"].as_str().or_else(|| task["trace"].as_str()?.lines().next());
         let (progress, error_age) = (age(&task["last_progress_ms"]), age(&task["last_error"]["time_ms"]));
         let counts = ["id", "state", "records", "skipped_records", "gaps"].map(|field| task[field].clone());
-        let message = error.or_else(|| task["last_gap"]["message"].as_str());
+        let warnings = items(&task["warnings"]).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(". ");
+        let warnings = Some(warnings.as_str()).filter(|warnings| !warnings.is_empty());
+        let message = error.or_else(|| task["last_gap"]["message"].as_str()).or(warnings);
         counts.into_iter().chain([progress, error_age, json!(message)]).collect()
     };
     let tasks = Some(items(&status["tasks"]))

@@ -83,6 +83,10 @@ impl JsonConverter {
         })
     }
 
+    pub(super) const fn has_envelope(&self) -> bool {
+        self.has_envelope
+    }
+
     pub(super) fn encode(&mut self, data: &Data) -> anyhow::Result<Option<Bytes>> {
         if data.schema.is_none() && matches!(data.value, Value::Null) {
             return Ok(None);

@@ -11,6 +11,7 @@ use super::Mapping;
 use super::metadata::{self, Expansion};
 use super::names::{AVRO_NAMESPACE, MAP_ENTRY, UNNAMED};
 use crate::converter::json::holds;
+use crate::time::Meaning;
 use crate::{Field, Fields, Schema, Type, Value};
 
 pub(super) fn schema(avro: &avro::Schema, mapping: &Mapping) -> anyhow::Result<Schema> {
@@ -41,6 +42,9 @@ impl Reader<'_> {
             }
             (Some(Logical::Date), _) => Schema::logical(Type::Int32, Schema::DATE),
             (Some(Logical::Time(Unit::Millis)), _) => Schema::logical(Type::Int32, Schema::TIME),
+            (Some(Logical::Time(unit)), _) => {
+                Meaning::TimeOfDay.counted_in(unit.nanos()).mark(Schema::new(Type::Int64))
+            }
             (Some(Logical::Timestamp(Unit::Millis)), _) => Schema::logical(Type::Int64, Schema::TIMESTAMP),
             (Some(Logical::Timestamp(unit)), _) => {
                 Schema::new(Type::Int64).with_parameter(Schema::TIMESTAMP_UNIT, unit.nanos())

@@ -5,6 +5,7 @@
 
 mod avro_in;
 mod avro_out;
+mod given;
 mod json_in;
 mod json_merge;
 mod json_out;
@@ -32,6 +33,7 @@ use vltava_schema_client::{Client, Error, Serializer, Version};
 
 use crate::data::SchemaCache;
 use crate::{Config, ConfigError, Data, Schema, Type, Value};
+use given::Given;
 use options::{Mapping, Selection, Strategy};
 pub(super) use options::{PREFIXES, SETTINGS};
 use subject::Subject;
@@ -45,6 +47,8 @@ const MAX_CACHED: usize = 1000;
 #[error("{0}")]
 pub(crate) struct RegistryFailure(String);
 
+type TopicAndDerivedSchema = (Arc<str>, Option<Arc<str>>);
+
 pub(super) struct RegistryConverter {
     client: Client,
     selection: Selection,
@@ -53,8 +57,7 @@ pub(super) struct RegistryConverter {
     part: Part,
     /// The text of the schema last encoded.
     described: SchemaCache<Arc<str>>,
-    /// By topic and derived schema.
-    serializers: HashMap<(Arc<str>, Option<Arc<str>>), Serializer>,
+    serializers: HashMap<TopicAndDerivedSchema, (Serializer, Given)>,
     fetched_since: Instant,
     /// By id and Protobuf message.
     derived: HashMap<(SchemaId, String), Arc<Schema>>,
@@ -96,8 +99,9 @@ impl RegistryConverter {
             let serializer = serializer.with_context(|| RegistryFailure(format!("no schema for topic {topic}")))?;
             make_room(&mut self.serializers).insert(key.clone(), serializer);
         }
-        let serializer = &self.serializers[&key];
-        let json = to_json::record(&data.value, schema.as_deref(), serializer.schema().model(), &self.mapping)?;
+        let (serializer, given) = &self.serializers[&key];
+        let target = given.root(serializer.schema().model());
+        let json = to_json::record(&data.value, schema.as_deref(), target, &self.mapping)?;
         let bytes = serializer.serialize(&json).map_err(|error| match &error {
             // All records of one schema have the same fields.
             Error::Data { cause, .. } if cause.is_structural() && schema.is_some() => {
@@ -155,7 +159,12 @@ impl RegistryConverter {
         })
     }
 
-    async fn serializer(&self, topic: &str, schema: Option<&Schema>, text: Option<&str>) -> anyhow::Result<Serializer> {
+    async fn serializer(
+        &self,
+        topic: &str,
+        schema: Option<&Schema>,
+        text: Option<&str>,
+    ) -> anyhow::Result<(Serializer, Given)> {
         let (client, format) = (&self.client, self.mapping.format);
         let derived = text.map(|text| vltava_schema::Schema::parse(format, text, &[])).transpose()?;
         let name = derived.as_ref().and_then(vltava_schema::Schema::record_name);
@@ -172,7 +181,7 @@ impl RegistryConverter {
                     let derived = subject.renumbered(derived, schema, &self.mapping).await?;
                     let id =
                         if registers { subject.register(&derived).await? } else { subject.look_up(&derived).await? };
-                    anyhow::Ok(Serializer::new(id, derived.into()))
+                    anyhow::Ok((Serializer::new(id, derived.into()), Given::None))
                 };
                 return found.await.with_context(|| format!("subject {}", subject.name));
             }
@@ -190,7 +199,8 @@ impl RegistryConverter {
                 "schema {id} (new) cannot read the records' schema (old): {problem}; to check only the values, set {setting}.compatibility.strict=false"
             );
         }
-        Ok(name.and_then(|name| chosen.clone().with_message(&name).ok()).unwrap_or(chosen))
+        let given = Given::new(registered.model(), name.as_deref(), &self.mapping);
+        Ok((name.and_then(|name| chosen.clone().with_message(&name).ok()).unwrap_or(chosen), given))
     }
 }
 

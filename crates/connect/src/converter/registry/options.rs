@@ -85,8 +85,6 @@ pub(super) enum Strategy {
 pub(super) struct Mapping {
     /// The format that is written.
     pub(super) format: Format,
-    /// Whether the schema is not derived from the records.
-    pub(super) writes_given_schema: bool,
     pub(super) keeps_metadata: bool,
     pub(super) replaces_null: bool,
     pub(super) scrubs_names: bool,
@@ -168,7 +166,6 @@ impl Mapping {
     pub(super) fn new(format: Format, config: &Config) -> Result<Self, ConfigError> {
         Ok(Self {
             format,
-            writes_given_schema: !matches!(Selection::new(config)?, Selection::Derived { .. }),
             keeps_metadata: config.flag("connect.meta.data")?,
             replaces_null: !config.flag("ignore.default.for.nullables")?,
             scrubs_names: config.flag("scrub.invalid.names")?,

@@ -17,8 +17,8 @@ use crate::{Field, Fields, Schema, Type, Value};
 
 /// Starts the name of the struct for a oneof.
 const UNION: &str = "io.confluent.connect.protobuf.Union.";
-const DATE: &str = "google.type.Date";
-const TIME: &str = "google.type.TimeOfDay";
+pub(super) const DATE: &str = "google.type.Date";
+pub(super) const TIME: &str = "google.type.TimeOfDay";
 
 pub(super) fn schema(message: &MessageDescriptor, mapping: &Mapping) -> anyhow::Result<Schema> {
     SchemaReader { mapping, expansion: Expansion::default(), enclosing: Vec::new() }

@@ -37,8 +37,16 @@ fn data(envelope: &'static str) -> Data {
 fn copy(format: Format, settings: &str, data: &Data) -> anyhow::Result<Data> {
     let (mapping, schema) = (converter(format, settings).mapping, data.schema.as_deref().unwrap());
     let text = describe(schema, &mapping)?;
-    let derived = vltava_schema::Schema::parse(format, &text, &[])?;
-    read(format, settings, &text, &to_json::record(&data.value, Some(schema), derived.model(), &mapping)?.to_string())
+    let json = to_json::record(&data.value, Some(schema), given::Target::Unknown, &mapping)?;
+    read(format, settings, &text, &json.to_string())
+}
+
+/// Writes with a given schema, and shows what a sink reads.
+fn copy_with(format: Format, settings: &str, given: &str, data: &Data) -> anyhow::Result<String> {
+    let (mapping, parsed) = (converter(format, settings).mapping, vltava_schema::Schema::parse(format, given, &[])?);
+    let targets = Given::new(parsed.model(), None, &mapping);
+    let json = to_json::record(&data.value, data.schema.as_deref(), targets.root(parsed.model()), &mapping)?;
+    Ok(read(format, settings, given, &json.to_string())?.to_string())
 }
 
 fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Result<Data> {
@@ -63,6 +71,63 @@ fn every_type_survives_every_format() {
             }
         }
     }
+}
+
+#[test]
+fn a_given_schema_keeps_a_value_or_refuses_it() {
+    let one = |schema: Schema, value| {
+        let field = crate::Field { name: "v".into(), schema: schema.with_optional(true).into() };
+        Data::new(&Schema::new(Type::Struct(vec![field])).into(), Value::object([("v".into(), value)]))
+    };
+    let day = one(Schema::logical(Type::Int32, Schema::DATE), Value::Int(2));
+    let micros = one(crate::time::Meaning::Instant.counted_in(1000).mark(Schema::new(Type::Int64)), Value::Int(3000));
+    let big = one(Schema::new(Type::Int64), Value::Int((1 << 53) + 1));
+    let word = one(Schema::new(Type::Bytes), Value::Bytes("café".into()));
+    let binary = one(Schema::new(Type::Bytes), Value::Bytes(vec![0xff].into()));
+    let text = one(Schema::new(Type::String), Value::String("café".to_owned()));
+    let null = one(Schema::new(Type::Int32), Value::Null);
+    let millis = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
+    let union = format!(r#"["null","double","string",{millis}]"#);
+    let json_millis = format!(r#"{{"type":"integer","title":"{}"}}"#, Schema::TIMESTAMP);
+    for (format, kind, data, expected) in [
+        (Format::Avro, millis, &day, Some("172800000")),
+        (Format::Avro, millis, &micros, Some("3")),
+        (Format::Avro, r#"{"type":"int","logicalType":"date"}"#, &micros, None),
+        (Format::Avro, r#"{"type":"int","logicalType":"time-millis"}"#, &day, None),
+        (Format::Avro, r#"{"type":"long","logicalType":"local-timestamp-micros"}"#, &micros, None),
+        (Format::Avro, r#""string""#, &day, Some("1970-01-03")),
+        (Format::Avro, r#""double""#, &big, None),
+        (Format::Avro, r#""string""#, &word, Some("café")),
+        (Format::Avro, r#""string""#, &binary, None),
+        (Format::Avro, r#""bytes""#, &text, Some("café")),
+        (Format::Avro, &union, &day, Some("Struct{long=172800000}")),
+        (Format::Avro, r#"["int","double","long"]"#, &big, Some("Struct{long=9007199254740993}")),
+        (Format::Avro, r#"["int","double"]"#, &big, None),
+        (Format::Avro, r#"["bytes","string"]"#, &text, Some("Struct{string=café}")),
+        (Format::Protobuf, "google.protobuf.Timestamp", &day, Some("172800000")),
+        (Format::Protobuf, "google.protobuf.Duration", &micros, None),
+        (Format::Protobuf, "double", &big, None),
+        (Format::Protobuf, "string", &word, Some("café")),
+        (Format::Protobuf, "bytes", &text, Some("café")),
+        (Format::Protobuf, "int32", &null, None),
+        (Format::Json, &json_millis, &day, Some("172800000")),
+        (Format::Json, r#"{"type":"string","connect.type":"bytes"}"#, &text, Some("café")),
+    ] {
+        let given = match format {
+            Format::Avro => format!(r#"{{"type":"record","name":"R","fields":[{{"name":"v","type":{kind}}}]}}"#),
+            Format::Protobuf => format!(
+                "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; import 'google/protobuf/duration.proto';
+                 message R {{ {kind} v = 1; }}"
+            ),
+            Format::Json => format!(r#"{{"properties":{{"v":{kind}}}}}"#),
+        };
+        let copied = copy_with(format, "", &given, data);
+        assert_eq!(copied.as_ref().ok(), expected.map(|v| format!("Struct{{v={v}}}")).as_ref(), "{kind}: {copied:?}");
+    }
+    assert_eq!(
+        copy_with(Format::Protobuf, LOSSY, "message R { optional float v = 1; }", &big).unwrap(),
+        "Struct{v=9.007199E15}"
+    );
 }
 
 #[test]

@@ -1,102 +1,122 @@
-//! Connect's values as the JSON that a registered schema encodes.
+//! Connect's values as the JSON that a registered schema encodes. A value that its type would change is refused.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use jiff::Timestamp;
-use jiff::tz::Offset;
-use vltava_schema::avro::{self, Kind, TypeId};
-use vltava_schema::time::format_instant;
-use vltava_schema::{Decimal, Format, Json, Members, Model};
+use vltava_schema::{Decimal, Format, Json, Members};
 
+use super::given::{Slot, Target};
 use super::{Mapping, RegistryFailure, metadata, names};
+use crate::number::Number;
+use crate::time::{Meaning, NANOS_PER_DAY, NANOS_PER_SECOND, Temporal, TimeType};
 use crate::{Fields, Schema, Type, Value};
 
-const MILLIS_PER_DAY: i64 = 86_400_000;
-
-pub(super) fn record(value: &Value, schema: Option<&Schema>, model: &Model, mapping: &Mapping) -> anyhow::Result<Json> {
-    let target = match model {
-        Model::Avro(avro) if mapping.writes_given_schema => Some((avro, avro.root())),
-        _ => None,
-    };
-    let json = Writer { mapping, is_default: false, target }.value(value, schema)?;
-    let is_wrapped = mapping.format == Format::Protobuf && schema.is_some_and(|schema| !schema.is_struct());
-    Ok(if is_wrapped { Json::object([("value", json)]) } else { json })
+pub(super) fn record(
+    value: &Value,
+    schema: Option<&Schema>,
+    target: Target<'_>,
+    mapping: &Mapping,
+) -> anyhow::Result<Json> {
+    let writer = Writer { mapping, is_default: false, target, field: "value" };
+    if mapping.format == Format::Protobuf && schema.is_some_and(|schema| !schema.is_struct()) {
+        return Ok(Json::object([("value", writer.member("value").value(value, schema)?)]));
+    }
+    writer.value(value, schema)
 }
 
 /// A schema's default as its format declares it.
 pub(super) fn default(schema: &Schema, mapping: &Mapping) -> anyhow::Result<Option<Json>> {
+    let writer = Writer { mapping, is_default: true, target: Target::Unknown, field: "default" };
     let default = schema.default.as_ref().filter(|default| !matches!(default, Value::Null));
-    default.map(|default| Writer { mapping, is_default: true, target: None }.value(default, Some(schema))).transpose()
+    default.map(|default| writer.value(default, Some(schema))).transpose()
 }
 
 struct Writer<'a> {
     mapping: &'a Mapping,
     /// Avro's defaults have no logical types.
     is_default: bool,
-    /// The type that a given Avro schema has for the value.
-    target: Option<(&'a avro::Schema, TypeId)>,
+    target: Target<'a>,
+    /// The innermost one, for messages.
+    field: &'a str,
 }
 
 impl Writer<'_> {
     fn value(&self, value: &Value, schema: Option<&Schema>) -> anyhow::Result<Json> {
         let value = value.or_default_of(schema.filter(|schema| self.mapping.replaces_null || !schema.optional));
-        Ok(match (value, schema.map(|schema| &schema.kind)) {
-            (Value::Null, _) if schema.is_some_and(|schema| !schema.optional) => {
-                bail!("null, but the schema is not optional")
-            }
-            (Value::Null, _) => Json::Null,
-            (Value::Boolean(value), _) => Json::Bool(*value),
-            (Value::Int(number), _) => self.integer(*number, schema.and_then(|schema| schema.name.as_deref()))?,
-            (Value::Float(number), _) if !number.is_finite() && self.mapping.format == Format::Json => {
-                bail!("JSON has no NaN and no infinity")
-            }
-            (Value::Float(number), Some(Type::Float32)) => Json::float(*number as f32),
-            (Value::Float(number), _) => Json::float(*number),
-            (Value::Decimal(text), _) => self.decimal(&text.parse()?, schema)?,
-            (Value::String(text), _) => Json::String(text.clone()),
-            (Value::Bytes(bytes), _) => self.bytes(bytes),
+        if matches!(value, Value::Null) {
+            ensure!(schema.is_none_or(|schema| schema.optional), "null, but the schema is not optional");
+            return Ok(Json::Null);
+        }
+        if let Some(branches) = self.target.branches(value, schema) {
+            return self.union(value, schema, branches);
+        }
+        match (value, schema.map(|schema| &schema.kind)) {
             (Value::Array(items), kind) => {
                 let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
-                let writer = self.within("");
-                Json::Array(items.iter().map(|item| writer.value(item, schema)).collect::<Result<_, _>>()?)
+                let writer = self.at(self.target.item());
+                Ok(Json::Array(items.iter().map(|item| writer.value(item, schema)).collect::<Result<_, _>>()?))
             }
             (Value::Object(entries), Some(Type::Map { keys, values })) => {
-                self.map(entries.iter().map(|(key, value)| (Value::String(key.to_string()), value)), keys, values)?
+                self.map(entries.iter().map(|(key, value)| (Value::String(key.to_string()), value)), keys, values)
             }
             (Value::Map(entries), Some(Type::Map { keys, values })) => {
-                self.map(entries.iter().map(|(key, value)| (key.clone(), value)), keys, values)?
+                self.map(entries.iter().map(|(key, value)| (key.clone(), value)), keys, values)
             }
-            (Value::Object(fields), _) => self.object(fields, schema)?,
+            (Value::Object(fields), _) => self.object(fields, schema),
             (Value::Map(_), _) => bail!("a map whose keys are not strings needs a schema"),
-        })
+            _ => self.scalar(value, schema),
+        }
+    }
+
+    /// Names the branch, or the encoder would take the first one that reads the JSON.
+    fn union(&self, value: &Value, schema: Option<&Schema>, branches: Vec<(&str, Target<'_>)>) -> anyhow::Result<Json> {
+        if branches.is_empty() && matches!(value, Value::Object(_)) {
+            // It may name its branch itself. If not, the encoder says which field does not fit.
+            return self.at(Target::Unknown).value(value, schema);
+        }
+        let mut failure = None;
+        for (label, branch) in branches {
+            match self.at(branch.clone()).value(value, schema) {
+                Ok(json) if branch.holds(&json) => return Ok(Json::object([(label, json)])),
+                Ok(_) => {}
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| anyhow!("{} fits no branch of the union", value.type_name())))
     }
 
     fn object(&self, values: &Fields, schema: Option<&Schema>) -> anyhow::Result<Json> {
         let mut members = Members::with_capacity(values.len());
         let Some(schema) = schema else {
             for (name, value) in values {
-                members.insert(name.to_string(), self.value(value, None)?);
+                members.insert(name.to_string(), self.member(name).value(value, None)?);
             }
             return Ok(Json::Object(members));
         };
         for crate::Field { name, schema } in schema.fields() {
             let encoded_name = names::simple(name, self.mapping)?;
             let json = self
-                .within(&encoded_name)
+                .member(&encoded_name)
                 .value(values.get(name).unwrap_or(&Value::Null), Some(schema))
                 .with_context(|| format!("field {name:?}"))?;
-            if self.mapping.format == Format::Protobuf
-                && matches!((&json, &schema.kind), (Json::Null, Type::Array(_) | Type::Map { .. }))
-            {
-                // A source has no dead-letter topic, so skipping the record would lose all of it.
-                self.mapping
-                    .check_loss(name, "is null, and Protobuf writes a null array or map as an empty one")
-                    .map_err(|error| RegistryFailure(error.to_string()))?;
+            if self.mapping.format == Format::Protobuf && json == Json::Null {
+                self.check_protobuf_null(&encoded_name, schema)?;
             }
             members.insert(encoded_name.into_owned(), json);
         }
         Ok(Json::Object(members))
+    }
+
+    fn check_protobuf_null(&self, name: &str, schema: &Schema) -> anyhow::Result<()> {
+        let loss = match schema.kind {
+            Type::Array(_) | Type::Map { .. } => "is null, and Protobuf writes a null array or map as an empty one",
+            _ if self.mapping.optional_nullables && self.target.drops_null(name) => {
+                "is null, and the given schema reads it as zero or empty unless it is optional"
+            }
+            _ => return Ok(()),
+        };
+        // A source has no dead-letter topic, so skipping the record would lose all of it.
+        Ok(self.mapping.check_loss(name, loss).map_err(|error| RegistryFailure(error.to_string()))?)
     }
 
     fn map<'v>(
@@ -105,88 +125,103 @@ impl Writer<'_> {
         keys: &Schema,
         values: &Schema,
     ) -> anyhow::Result<Json> {
-        let entries = entries
-            .map(|(key, value)| Ok((self.value(&key, Some(keys))?, self.within("").value(value, Some(values))?)));
-        let entries = entries.collect::<anyhow::Result<Vec<_>>>()?.into_iter();
         if !metadata::are_names(keys) && self.mapping.format != Format::Protobuf {
-            return Ok(Json::Array(
-                entries.map(|(key, value)| Json::object([("key", key), ("value", value)])).collect(),
-            ));
+            let [of_keys, of_values] = self.target.entry().map(|target| self.at(target));
+            let entries = entries.map(|(key, value)| {
+                Ok(Json::object([
+                    ("key", of_keys.value(&key, Some(keys))?),
+                    ("value", of_values.value(value, Some(values))?),
+                ]))
+            });
+            return Ok(Json::Array(entries.collect::<anyhow::Result<_>>()?));
         }
-        let members = entries.map(|(key, value)| match key {
-            Json::String(text) => Ok((text, value)),
-            Json::Null => bail!("a key of the map is null"),
-            other => Ok((other.to_string(), value)),
+        let members = entries.map(|(key, value)| {
+            let name = match self.at(Target::Unknown).value(&key, Some(keys))? {
+                Json::String(text) => text,
+                Json::Null => bail!("a key of the map is null"),
+                other => other.to_string(),
+            };
+            let json = self.at(self.target.member(&name)).value(value, Some(values))?;
+            Ok((name, json))
         });
-        Ok(Json::Object(members.collect::<Result<_, _>>()?))
+        Ok(Json::Object(members.collect::<anyhow::Result<_>>()?))
     }
 
-    /// The writer of a field, or of the items of an array or a map.
-    fn within(&self, field: &str) -> Self {
-        let inner = self.target_type().and_then(|target| match &target.kind {
-            Kind::Record(fields) => fields.get(field).map(|field| field.type_id),
-            Kind::Array(id) | Kind::Map(id) => Some(*id),
-            _ => None,
-        });
-        Self { target: self.target.map(|(avro, _)| avro).zip(inner), ..*self }
+    fn member<'b>(&'b self, field: &'b str) -> Writer<'b> {
+        Writer { field, ..self.at(self.target.member(field)) }
     }
 
-    fn target_type(&self) -> Option<&avro::Type> {
-        let (avro, id) = self.target?;
-        match &avro[id].kind {
-            Kind::Union(branches) if avro.is_simple_union(branches) => {
-                branches.iter().map(|id| &avro[*id]).find(|branch| !matches!(branch.kind, Kind::Null))
+    fn at<'b>(&'b self, target: Target<'b>) -> Writer<'b> {
+        Writer { mapping: self.mapping, is_default: self.is_default, target, field: self.field }
+    }
+
+    fn scalar(&self, value: &Value, schema: Option<&Schema>) -> anyhow::Result<Json> {
+        let slot = self.target.slot();
+        let json = match (value, slot) {
+            (Value::Boolean(value), _) => Json::Bool(*value),
+            (Value::Int(number), _) => self.integer(*number, schema, slot)?,
+            (Value::Float(number), _) if !number.is_finite() && self.mapping.format == Format::Json => {
+                bail!("JSON has no NaN and no infinity")
             }
-            _ => Some(&avro[id]),
+            (Value::Float(_), Slot::Text | Slot::Bytes) => bail!("a number does not fit the given schema's type"),
+            (Value::Float(number), _) if schema.is_some_and(|schema| schema.kind == Type::Float32) => {
+                Json::float(*number as f32)
+            }
+            (Value::Float(number), _) => Json::float(*number),
+            (Value::Decimal(text) | Value::String(text), Slot::Decimal(Some(scale))) => {
+                self.decimal(&text.parse()?, Some(scale))?
+            }
+            (Value::Decimal(text), _) => self.decimal(&text.parse()?, schema.map(metadata::scale).transpose()?)?,
+            (Value::String(text), Slot::Bytes) => self.bytes(text.as_bytes()),
+            (Value::String(text), _) => Json::String(text.clone()),
+            (Value::Bytes(bytes), Slot::Text) => {
+                str::from_utf8(bytes).ok().context("the bytes are not UTF-8, and the given schema has a string")?.into()
+            }
+            (Value::Bytes(bytes), Slot::Bytes | Slot::Unknown | Slot::Dynamic) => self.bytes(bytes),
+            _ => bail!("{} does not fit the given schema's type", value.type_name()),
+        };
+        if is_rounded(value, &json, slot) {
+            self.mapping
+                .check_loss(self.field, "has more digits than its floating-point type holds, and is rounded")?;
         }
+        Ok(json)
     }
 
-    fn integer(&self, number: i64, logical: Option<&str>) -> anyhow::Result<Json> {
-        let civil = |millis| Timestamp::from_millisecond(millis).ok().map(|time| Offset::UTC.to_datetime(time));
-        let fields =
-            |fields: &[(&str, i64)]| Json::object(fields.iter().map(|(name, part)| (*name, Json::integer(*part))));
-        Ok(match (self.mapping.format, logical) {
-            _ if self
-                .target_type()
-                .is_some_and(|target| matches!((&target.kind, target.logical), (Kind::Int | Kind::Long, None))) =>
+    fn integer(&self, number: i64, schema: Option<&Schema>, slot: Slot) -> anyhow::Result<Json> {
+        let Some(from) = TimeType::of(schema) else { return Ok(Json::integer(number)) };
+        let format = self.mapping.format;
+        let to = match slot {
+            Slot::Time(to) => to,
+            Slot::Text => return Ok(Json::String(from.text(number)?)),
+            Slot::Unknown | Slot::Dynamic | Slot::Container
+                if format == Format::Protobuf && Temporal::of(schema).is_some() =>
             {
-                Json::integer(number)
+                if from == TimeType::DATE {
+                    from
+                } else {
+                    from.meaning.counted_in(1)
+                }
             }
-            // As text, a time also fits a registered schema with another unit.
-            (Format::Avro, Some(Schema::TIMESTAMP)) if !self.is_default && self.mapping.writes_given_schema => {
-                Json::String(
-                    format_instant(i128::from(number) * 1_000_000).context("the timestamp is after the year 9999")?,
-                )
-            }
-            (Format::Avro, Some(Schema::TIME)) if !self.is_default && self.mapping.writes_given_schema => {
-                let time = civil(number).filter(|_| (0..MILLIS_PER_DAY).contains(&number));
-                Json::String(time.context("the time is not within a day")?.time().to_string())
-            }
-            (Format::Protobuf, Some(Schema::TIMESTAMP)) => {
-                fields(&[("seconds", number.div_euclid(1000)), ("nanos", number.rem_euclid(1000) * 1_000_000)])
-            }
-            (Format::Protobuf, Some(Schema::TIME)) => fields(&[
-                ("hours", number / 3_600_000),
-                ("minutes", number / 60_000 % 60),
-                ("seconds", number / 1000 % 60),
-                ("nanos", number % 1000 * 1_000_000),
-            ]),
-            (Format::Protobuf, Some(Schema::DATE)) => {
-                let date = jiff::civil::date(1970, 1, 1)
-                    .checked_add(jiff::SignedDuration::from_secs(number.saturating_mul(86_400)));
-                let date =
-                    date.ok().filter(|date| date.year() > 0).context("google.type.Date holds the years 1 to 9999")?;
-                fields(&[("year", date.year().into()), ("month", date.month().into()), ("day", date.day().into())])
-            }
-            _ => Json::integer(number),
-        })
+            _ => return Ok(Json::integer(number)),
+        };
+        let count = from.convert(number, to)?;
+        if format == Format::Protobuf {
+            return protobuf_time(count, to.meaning);
+        }
+        let is_within_a_day = (0..i128::from(NANOS_PER_DAY)).contains(&to.nanos(count));
+        ensure!(
+            format != Format::Avro || to.meaning != Meaning::TimeOfDay || is_within_a_day,
+            "the time is not within a day"
+        );
+        Ok(Json::integer(count))
     }
 
-    fn decimal(&self, number: &Decimal, schema: Option<&Schema>) -> anyhow::Result<Json> {
-        let scale = schema.map_or(Ok(number.scale()), metadata::scale)?;
+    /// Without a scale, the number has no schema.
+    fn decimal(&self, number: &Decimal, scale: Option<i32>) -> anyhow::Result<Json> {
+        let (has_schema, scale) = (scale.is_some(), scale.unwrap_or(number.scale()));
         Ok(match self.mapping.format {
             Format::Avro if self.is_default => self.bytes(&number.with_scale(scale.max(0))?.to_bytes()),
-            Format::Json if schema.is_some() && !self.mapping.numeric_decimals => {
+            Format::Json if has_schema && !self.mapping.numeric_decimals => {
                 self.bytes(&number.with_scale(scale)?.to_bytes())
             }
             _ => Json::Number(number.with_scale(scale)?.to_string()),
@@ -199,4 +234,45 @@ impl Writer<'_> {
             Format::Protobuf | Format::Json => BASE64_STANDARD.encode(bytes),
         })
     }
+}
+
+/// Whether the encoder would take the nearest floating-point number for the JSON of a value. A sink reads that
+/// number's shortest digits, so the value must equal those.
+fn is_rounded(value: &Value, json: &Json, slot: Slot) -> bool {
+    let is_narrow = match (slot, json) {
+        (Slot::Float32, _) => true,
+        (Slot::Float64, _) | (Slot::Dynamic, Json::Number(_)) => false,
+        _ => return false,
+    };
+    match (value, json) {
+        (Value::Int(number), _) if is_narrow && *number as f32 as i128 != i128::from(*number) => true,
+        (Value::Int(number), _) if *number as f64 as i128 != i128::from(*number) => true,
+        (Value::Float(_), _) if !is_narrow => false,
+        (_, Json::Number(text) | Json::String(text)) => {
+            Number::parse(text).is_some_and(|number| !if is_narrow { number.fits_real() } else { number.fits_double() })
+        }
+        _ => false,
+    }
+}
+
+/// The fields of Google's message for a count of days or of nanoseconds.
+fn protobuf_time(count: i128, meaning: Meaning) -> anyhow::Result<Json> {
+    let fields =
+        |fields: &[(&str, i128)]| Json::object(fields.iter().map(|(name, part)| (*name, Json::integer(*part))));
+    let (seconds, nanos) = (count.div_euclid(NANOS_PER_SECOND.into()), count.rem_euclid(NANOS_PER_SECOND.into()));
+    Ok(match meaning {
+        Meaning::Date => {
+            let since_epoch = i64::try_from(count * 86_400).ok().map(jiff::SignedDuration::from_secs);
+            let date = since_epoch.and_then(|since_epoch| jiff::civil::date(1970, 1, 1).checked_add(since_epoch).ok());
+            let date = date.filter(|date| date.year() > 0).context("google.type.Date holds the years 1 to 9999")?;
+            fields(&[("year", date.year().into()), ("month", date.month().into()), ("day", date.day().into())])
+        }
+        Meaning::TimeOfDay => fields(&[
+            ("hours", seconds / 3600),
+            ("minutes", seconds / 60 % 60),
+            ("seconds", seconds % 60),
+            ("nanos", nanos),
+        ]),
+        Meaning::Instant | Meaning::Local | Meaning::Utc => fields(&[("seconds", seconds), ("nanos", nanos)]),
+    })
 }

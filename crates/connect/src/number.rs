@@ -5,7 +5,7 @@ const MAX_INTEGER_DIGITS: i64 = 19;
 
 /// A finite number in decimal notation.
 #[derive(Clone, Copy)]
-pub(super) struct Number<'a> {
+pub(crate) struct Number<'a> {
     text: &'a str,
     /// The significant digits before and after the point. Both are empty for zero.
     digits: [&'a str; 2],
@@ -14,7 +14,7 @@ pub(super) struct Number<'a> {
 }
 
 impl<'a> Number<'a> {
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -37,27 +37,27 @@ impl<'a> Number<'a> {
     }
 
     /// Whether it has at most `scale` decimal places. A negative scale asks for zeros before the point.
-    pub(super) fn fits_scale(self, scale: i16) -> bool {
+    pub(crate) fn fits_scale(self, scale: i16) -> bool {
         self.count() == 0 || -self.exponent <= i64::from(scale)
     }
 
     /// Whether the nearest `real` prints as this number.
-    pub(super) fn fits_real(self) -> bool {
+    pub(crate) fn fits_real(self) -> bool {
         self.is_short(f32::DIGITS) || self.text.parse::<f32>().is_ok_and(|near| self.equals(&format!("{near:e}")))
     }
 
     /// Whether the nearest `double precision` prints as this number.
-    pub(super) fn fits_double(self) -> bool {
+    pub(crate) fn fits_double(self) -> bool {
         self.is_short(f64::DIGITS) || self.text.parse::<f64>().is_ok_and(|near| self.equals(&format!("{near:e}")))
     }
 
     /// Whether it is a double printed with 17 digits, as some programs write JSON.
-    pub(super) fn is_printed_double(self) -> bool {
+    pub(crate) fn is_printed_double(self) -> bool {
         self.text.parse::<f64>().is_ok_and(|near| self.equals(&format!("{near:.16e}")))
     }
 
     /// Without a point or an exponent, if it is a whole number that an integer column might hold.
-    pub(super) fn integer_text(self) -> Option<String> {
+    pub(crate) fn integer_text(self) -> Option<String> {
         let zeros =
             usize::try_from(self.exponent).ok().filter(|_| self.count() + self.exponent <= MAX_INTEGER_DIGITS)?;
         let sign = if self.text.starts_with('-') { "-0" } else { "0" };
@@ -80,13 +80,6 @@ impl<'a> Number<'a> {
                 && self.digits.into_iter().flat_map(str::bytes).eq(other.digits.into_iter().flat_map(str::bytes))
         })
     }
-}
-
-/// The precision and the scale in the type modifier of a `numeric` column, if it has them. After a header of 4, the
-/// precision is in the upper half, and the scale is a signed number of 11 bits.
-pub(super) fn precision_and_scale(type_modifier: i32) -> Option<(i32, i16)> {
-    let packed = type_modifier - 4;
-    (packed >= 0).then_some((packed >> 16, ((packed as i16) << 5) >> 5))
 }
 
 #[cfg(test)]
