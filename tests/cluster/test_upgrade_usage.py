@@ -1,0 +1,135 @@
+"""The configs, commands and requests of each release still give its results. See `upgrade/usage/README.md`."""
+
+import json
+import os
+import shlex
+import subprocess
+import tomllib
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+
+from harness.connect import Worker
+from harness.history import EAGER
+from harness.processes import Cluster, binary, wait_for
+from harness.startup import command, rows
+from schemas.rest import SETTINGS
+
+FILES = sorted((Path(__file__).parents[1] / "upgrade/usage").glob("*.toml"))
+RELEASES = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
+
+
+def releases_with(part):
+    return pytest.mark.parametrize("release", [name for name, stored in RELEASES.items() if part in stored])
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("usage"), 1, **SETTINGS)
+    try:
+        yield cluster.start().brokers[0]
+    finally:
+        cluster.destroy()
+
+
+def includes(actual, expected):
+    """Equality, except that an object may have gained members."""
+    if isinstance(expected, dict):
+        return isinstance(actual, dict) and all(k in actual and includes(actual[k], v) for k, v in expected.items())
+    if isinstance(expected, list):
+        return isinstance(actual, list) and len(actual) == len(expected) and all(map(includes, actual, expected))
+    return actual == expected
+
+
+def run(step, urls, directory, broker):
+    """The exit code and output of a command, or the status and body of a request."""
+    if "command" in step:
+        words = shlex.split(step["command"].replace("$BROKER", broker.address))
+        addresses = {"VLTAVA_BOOTSTRAP_SERVER": broker.address, "VLTAVA_CONNECT_URL": urls.get("connect", "")}
+        done = subprocess.run([binary(), *words], input=step.get("input", ""), env=os.environ | addresses,
+                              cwd=directory, capture_output=True, text=True, timeout=90, check=False)
+        return done.returncode, done.stdout if done.returncode == 0 else done.stdout + done.stderr
+    server, method, path = step["request"].split()
+    body = json.dumps(step["body"]).encode() if "body" in step else None
+    request = urllib.request.Request(urls[server] + path, body, {"Content-Type": "application/json"}, method=method)
+    try:
+        response = urllib.request.urlopen(request, timeout=90)
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.read().decode()
+
+
+@releases_with("config")
+def test_a_config_is_accepted(release, tmp_path):
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
+    for config in RELEASES[release]["config"]:
+        (tmp_path / "server.properties").write_text(config["text"])
+        done = subprocess.run([binary(), "serve", "server.properties", "--check", "--override", "log.dirs=data"],
+                              cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=90, check=False)
+        assert done.returncode == 0 and "no effect" not in done.stdout + done.stderr, (config["from"], done)
+
+
+@releases_with("topic_defaults")
+def test_topic_configs_keep_their_defaults(release, broker):
+    command(broker, "topics", "create", f"defaults-{release}")
+    described = rows(broker, "configs", "describe", "topic", f"defaults-{release}", "--all")
+    actual, expected = {row["config"]: row["value"] for row in described}, RELEASES[release]["topic_defaults"]
+    assert {name: actual.get(name) for name in expected} == expected
+
+
+@releases_with("step")
+def test_commands_and_requests_give_the_same_results(release, broker, tmp_path):
+    steps, worker = RELEASES[release]["step"], Worker(tmp_path, broker.address, {"vltava.rest.file.directory": "."})
+    urls = {"node": f"http://{broker.home.host}:{broker.http_port}", "registry": broker.registry_url}
+    try:
+        if any(step.get("request", "").startswith("connect") for step in steps):
+            urls["connect"] = worker.start().url
+        for step in steps:
+            code, output = run(step, urls, tmp_path, broker)
+            assert code == step.get("code", 0 if "command" in step else 200), (step, output)
+            assert output == step.get("output", output), step
+            assert [text for text in step.get("contains", []) if text not in output] == [], (step, output)
+            assert "json" not in step or includes(json.loads(output), step["json"]), (step, output)
+    finally:
+        worker.kill()
+
+
+def write(broker, topic, values):
+    producer = Producer({"bootstrap.servers": broker.address, **EAGER})
+    for value in values:
+        producer.produce(topic, value)
+    assert producer.flush(30) == 0
+
+
+@releases_with("worker")
+def test_connectors_copy_the_same_records(release, broker, tmp_path):
+    for number, stored in enumerate(RELEASES[release]["worker"]):
+        worker = Worker(tmp_path / str(number), broker.address, stored["settings"])
+        cases = {f"{release}-{number}-{index}": case for index, case in enumerate(stored["connector"])}
+        command(broker, "topics", "create", *cases)
+        connectors = []
+        for name, case in cases.items():
+            if "sink" in case:
+                write(broker, name, case["input"])
+                connectors.append({"connector.class": "FileStreamSink", "topics": name, **case["sink"]})
+            else:
+                (worker.directory / name).write_text("".join(f"{line}\n" for line in case["input"]))
+                connectors.append({"connector.class": "FileStreamSource", "topic": name, **case["source"]})
+            connectors[-1] |= {"name": name, "file": name}
+        try:
+            worker.start(*connectors)
+            for name, case in cases.items():
+                def is_done(worker=worker, name=name, case=case):
+                    task = worker.task(name)
+                    return task["state"] == "FAILED" or task["records"] + task["skipped_records"] >= len(case["input"])
+
+                wait_for(name, is_done, 60)
+                file = worker.directory / name
+                copied = file.read_text() if "sink" in case else command(broker, "consume", name, "--values")
+                assert copied.splitlines() == case["output"], (case, worker.task(name))
+        finally:
+            worker.kill()
