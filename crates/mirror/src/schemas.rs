@@ -101,7 +101,11 @@ pub async fn judge(
                 Some(_) => node.registry.texts(&ids).await.map_err(Failure::new)?,
                 None => vec![vec![]; ids.len()],
             };
-            let different = versions.iter().map(|(_, version)| *version).zip(ours).filter(|(version, ours)| !subjects.is_same(version, ours));
+            let different = versions
+                .iter()
+                .map(|(_, version)| *version)
+                .zip(ours)
+                .filter(|(version, ours)| !subjects.is_same(version, ours));
             others.extend(different.map(|(version, ours)| (version.id, !ours.is_empty())));
         }
         let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &others)?)));

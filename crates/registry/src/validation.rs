@@ -59,7 +59,8 @@ impl Registry {
     pub async fn texts(&self, ids: &[(&str, i32)]) -> Result<Vec<Vec<(String, String)>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
         let texts = |(subject, id): &(&str, i32)| {
-            let stored = current.state.schema(contexts::of(subject), *id).filter(|it| !current.state.is_ambiguous(it))?;
+            let stored =
+                current.state.schema(contexts::of(subject), *id).filter(|it| !current.state.is_ambiguous(it))?;
             let mut texts = vec![(stored.definition.schema_type.to_string(), stored.definition.schema.clone())];
             let (mut open, mut seen) = (Vec::from_iter(&stored.definition.references), BTreeSet::new());
             while let Some(reference) = open.pop() {
