@@ -215,14 +215,15 @@ impl ValueReader<'_> {
         Ok(value)
     }
 
-    /// A writer may print a float with its shortest digits, or correctly rounded to any number of them.
+    /// A writer may print a float with its shortest digits, or correctly rounded to any number of them. A sink writes
+    /// the shortest digits, so those of an integer must be the same.
     fn float(&self, number: impl Into<f64> + fmt::LowerExp + Copy, json: &Json, field: &str) -> anyhow::Result<Value> {
         let wide: f64 = number.into();
         if let Json::Number(text) = json {
             let written = significant_digits(text);
             let precision = written.len().clamp(1, MAX_FLOAT_DIGITS) - 1;
             if significant_digits(&format!("{number:e}")) != written
-                && significant_digits(&format!("{wide:.precision$e}")) != written
+                && (!text.contains(['.', 'e', 'E']) || significant_digits(&format!("{wide:.precision$e}")) != written)
             {
                 self.mapping.check_loss(field, "has more digits than its floating-point type holds, and is rounded")?;
             }

@@ -199,6 +199,7 @@ fn a_loss_is_an_error_unless_it_is_allowed() {
     let time = "import 'google/protobuf/timestamp.proto'; message M { optional google.protobuf.Timestamp t = 1; }";
     for (format, schema, json) in [
         (Format::Json, double, "9007199254740993"),
+        (Format::Json, double, "1152921504606846976"),
         (Format::Json, float, "16777217"),
         (Format::Json, r#"{"properties":{"a":{"type":"string"}}}"#, r#"{"b":1}"#),
         (Format::Protobuf, time, r#"{"t":"1970-01-01T00:00:00.000001Z"}"#),
