@@ -131,13 +131,15 @@ def test_a_compacted_topic_gets_old_values_only_on_request(address):
     assert redrive(queue, "--allow-compacted") == {"sent": 1}
 
 
-def test_a_user_who_may_not_describe_the_destinations_configs_is_warned(tmp_path):
+def test_a_user_who_may_not_describe_the_queue_or_its_destination_is_warned(tmp_path):
     settings = {"authorizer_class_name": AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
     with running(Cluster(tmp_path, 1, **SMALL, **settings)) as cluster:
         queue = Queue(cluster.bootstrap, "jobs").create()
         queue.tools.run("kafka-acls --add --allow-principal User:ANONYMOUS --operation Write --topic jobs")
         queue.produce([letter(queue, 0, "a")], "dlq.jobs")
-        assert "if jobs is compacted" in queue.shell.run("queues redrive jobs").stderr
+        queue.tools.run("kafka-acls --add --allow-principal User:ANONYMOUS --operation DescribeConfigs --group jobs")
+        said = queue.shell.run("queues redrive jobs").stderr
+        assert "if jobs is compacted" in said and "lacks Describe on jobs" in said
         assert redrive(queue) == {}
 
 
@@ -145,9 +147,13 @@ def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):
     queue, start = Queue(address, "ranges").create(), int(time.time()) - 100
     queue.produce([letter(queue, it, str(it)) | {"timestamp": (start + it) * 1000} for it in range(12)], "dlq.ranges")
     assert "before --from" in queue.shell.run("queues redrive ranges --from 5 --until 2", 1).stderr
+    assert f"is written @{start}" in queue.shell.run(f"queues redrive ranges --until {start}", 1).stderr
     assert redrive(queue, "--from now") == {}
     assert redrive(queue, f"--from @{start + 8} --until @{start + 10}") == {"sent": 2}
     assert redrive(queue, "--from 2 --until 4") == redrive(queue, "--from 3 --until 6") == {"sent": 2}
+    # The command of release 0.1.2 writes its position without any header.
+    position = [it for it in Queue(address, "dlq.ranges.redrive").records() if it["key"].endswith(":0")][-1]
+    queue.produce([{"key": position["key"], "value": position["value"]}], "dlq.ranges.redrive")
     began = time.monotonic()
     assert redrive(queue, "--rate 4") == {"sent": 6}
     assert time.monotonic() - began >= 5 / 4

@@ -29,7 +29,7 @@ use crate::place::Place;
 pub use clients::Clients;
 use destinations::Destinations;
 use letter::{DUPLICATE_WINDOW, Duplicates, Letter};
-use positions::{Positions, with_gaps};
+use positions::Positions;
 use reader::{Reader, log_ranges, offsets_at};
 use sender::Sender;
 use sources::Sources;
@@ -164,6 +164,12 @@ impl Redrive<'_> {
         let Request { queue, dry_run, from, until, .. } = self.request;
         // A record that fails again during this run gets a dead letter beyond these ends.
         let (topic_id, ranges) = log_ranges(&mut self.admin, topic).await?;
+        for place in [from, until].into_iter().flatten() {
+            if let Some(warning) = place.warning(ranges.values().map(|log| log.end)) {
+                ensure!(!place.resembles_unix_time(), "nothing was sent: {}", warning.trim_start_matches("warning: "));
+                notices.notice(warning)?;
+            }
+        }
         let starts = offsets_at(&mut self.admin, topic, &ranges, from.unwrap_or(Place::Offset(0))).await?;
         let ends = offsets_at(&mut self.admin, topic, &ranges, until.unwrap_or(Place::LATEST)).await?;
         ensure!(starts.iter().all(|(index, start)| *start <= ends[index]), "--until is before --from");
@@ -206,8 +212,11 @@ impl Redrive<'_> {
                     start = start.max(end);
                     if unsent != before {
                         let last = if end < position { before_position.as_ref() } else { records.last() };
-                        let position = positions.record(index, unsent.position, last);
-                        self.commit(&verdicts, with_gaps(position, unsent.encode_gaps()?)).await?;
+                        let mut position = vec![positions.record(index, unsent.position, last)];
+                        if before.has_gaps() || unsent.has_gaps() {
+                            position.push(positions.gaps_record(index, unsent.encode_gaps()?));
+                        }
+                        self.commit(&verdicts, position).await?;
                     }
                     self.count(verdicts);
                 }
@@ -274,7 +283,7 @@ impl Redrive<'_> {
         if other_topic.is_none() || !letter.is_copy {
             let mut refusal = sources.refuse_missing(admin, partition).await?;
             if refusal.is_none() {
-                refusal = destinations.refuse_source(admin, topic).await?;
+                refusal = destinations.refuse_source(admin, topic, notices).await?;
             }
             if refusal.is_none() && other_topic.is_none() {
                 refusal = destinations.refuse_write(admin, topic, notices).await?;
@@ -301,7 +310,11 @@ impl Redrive<'_> {
     }
 
     /// Waits for the rate before the transaction, which would hold back the readers of its partitions.
-    async fn commit(&mut self, verdicts: &[(Letter<'_>, Verdict)], position: ProducerRecord) -> anyhow::Result<()> {
+    async fn commit(
+        &mut self,
+        verdicts: &[(Letter<'_>, Verdict)],
+        position: Vec<ProducerRecord>,
+    ) -> anyhow::Result<()> {
         let Some(sender) = &mut self.sender else { return Ok(()) };
         let mut records = Vec::new();
         for (letter, verdict) in verdicts {

@@ -20,12 +20,14 @@ pub struct Destinations<'a> {
     request: &'a Request,
     /// Looked up for the first dead letter that needs them.
     queue_topics: Option<BTreeSet<String>>,
+    /// The user may not describe the queue, which earlier releases did not need.
+    is_queue_hidden: bool,
     is_compacted: BTreeMap<String, bool>,
 }
 
 impl<'a> Destinations<'a> {
     pub const fn new(request: &'a Request) -> Self {
-        Self { request, queue_topics: None, is_compacted: BTreeMap::new() }
+        Self { request, queue_topics: None, is_queue_hidden: false, is_compacted: BTreeMap::new() }
     }
 
     /// Fails unless the topic of `--to` can take the records.
@@ -46,13 +48,25 @@ impl<'a> Destinations<'a> {
     }
 
     /// Why the topic that a dead letter names may be neither read nor written.
-    pub async fn refuse_source(&mut self, admin: &mut Admin, topic: &str) -> anyhow::Result<Option<String>> {
+    pub async fn refuse_source(
+        &mut self,
+        admin: &mut Admin,
+        topic: &str,
+        notices: &mut dyn Notices,
+    ) -> anyhow::Result<Option<String>> {
         let Request { queue, allowed_topics, .. } = self.request;
-        if allowed_topics.iter().any(|allowed| allowed == topic) {
+        if self.is_queue_hidden || allowed_topics.iter().any(|allowed| allowed == topic) {
             return Ok(None);
         }
         if self.queue_topics.is_none() {
-            let offsets = admin.share_offsets(queue).await.map_err(cannot(format!("list the topics of {queue}")));
+            let offsets = admin.share_offsets(queue).await;
+            if let Err(AdminError::Api(ApiError { code: ErrorCode::GroupAuthorizationFailed, .. })) = offsets {
+                self.is_queue_hidden = true;
+                let danger = "so records go to any topic that a dead letter names";
+                notices.notice(format!("warning: the user lacks Describe on {queue}, {danger}"))?;
+                return Ok(None);
+            }
+            let offsets = offsets.map_err(cannot(format!("list the topics of {queue}")));
             let offsets = offsets.with_context(|| format!("if the queue reads {topic}, add --allow-topic {topic}"))?;
             self.queue_topics = Some(offsets.topics().into_iter().collect());
         }

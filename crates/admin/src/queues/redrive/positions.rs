@@ -23,8 +23,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The header of a position with `OFFSET:TIMESTAMP` of the last dead letter before it.
 const LAST_LETTER: &str = "last-letter";
 
-/// The header of a position with the earlier offsets that are still unsent. See [`super::unsent`].
-const UNSENT: &str = "unsent";
+/// Ends the key of the offsets before a position that are still unsent. See [`super::unsent`]. Earlier releases ignore such
+/// a key, and overwrite the position.
+const UNSENT: &str = ":unsent";
 
 pub struct Positions {
     topic: String,
@@ -34,8 +35,10 @@ pub struct Positions {
     offsets: BTreeMap<i32, i64>,
     /// The last positions under other topic ids.
     others: BTreeMap<i32, (i64, LastLetter)>,
-    /// By partition, and by whether the position is under this topic id.
-    gaps: BTreeMap<(i32, bool), String>,
+    /// The topic ids of those positions.
+    other_ids: BTreeMap<i32, String>,
+    /// By topic id and partition.
+    gaps: BTreeMap<(String, i32), String>,
 }
 
 /// Tells a copy of the dead-letter topic from a recreated one.
@@ -46,8 +49,9 @@ struct LastLetter {
 
 impl Positions {
     pub fn new(queue: &str, dead_letter_topic: &str, topic_id: TopicId) -> Self {
-        let (topic, (offsets, others, gaps)) = (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
-        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others, gaps }
+        let (topic, (offsets, others, other_ids, gaps)) =
+            (format!("{dead_letter_topic}{REDRIVE_SUFFIX}"), Default::default());
+        Self { topic, topic_id: topic_id.to_string(), queue: queue.to_owned(), offsets, others, other_ids, gaps }
     }
 
     /// Reads up to the high watermark, and so waits for the outcome of open transactions.
@@ -68,18 +72,21 @@ impl Positions {
             Reader::new(clients, &self.topic, 0, ranges.remove(&0).context("a topic has no partition 0")?)?;
         while let Some((records, _)) = reader.next().await? {
             for record in records {
+                let gaps_key = record.key.as_deref().and_then(|key| key.strip_suffix(UNSENT.as_bytes()));
+                if let Some((topic_id, partition)) = gaps_key.and_then(|key| self.parse(key)) {
+                    let gaps = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+                    self.gaps.insert((topic_id.to_owned(), partition), gaps.into_owned());
+                }
                 let Some((topic_id, partition)) = record.key.as_deref().and_then(|key| self.parse(key)) else {
                     continue;
                 };
                 let offset = record.value.as_deref().map_or(Some(0), number).filter(|offset| *offset >= 0);
                 let malformed = || format!("offset {} of {} is not a position", record.offset, self.topic);
-                let gaps = record.headers.iter().find(|header| header.key == UNSENT).and_then(|it| it.value.as_deref());
-                let gaps = String::from_utf8_lossy(gaps.unwrap_or_default()).into_owned();
-                self.gaps.insert((partition, topic_id == self.topic_id), gaps);
                 if topic_id == self.topic_id {
                     self.offsets.insert(partition, offset.with_context(malformed)?);
                 } else {
                     let offset = offset.unwrap_or(0);
+                    self.other_ids.insert(partition, topic_id.to_owned());
                     self.others.insert(partition, (offset, LastLetter::of(&record, offset)));
                 }
             }
@@ -138,7 +145,13 @@ impl Positions {
 
     /// The unsent offsets of the stored position that [`Self::get`] goes by.
     pub fn gaps(&self, partition: i32) -> &str {
-        self.gaps.get(&(partition, self.offsets.contains_key(&partition))).map_or("", String::as_str)
+        let other = self.other_ids.get(&partition).filter(|_| !self.offsets.contains_key(&partition));
+        self.gaps.get(&(other.unwrap_or(&self.topic_id).clone(), partition)).map_or("", String::as_str)
+    }
+
+    pub fn gaps_record(&self, partition: i32, gaps: String) -> ProducerRecord {
+        let key = format!("{}:{}:{partition}{UNSENT}", self.topic_id, self.queue);
+        ProducerRecord { key: Some(key.into()), value: Some(gaps.into()), ..self.record(partition, 0, None) }
     }
 
     /// The topic id and the partition in a key of this queue.
@@ -159,11 +172,6 @@ impl LastLetter {
         };
         named().unwrap_or(Self { offset: offset - 1, timestamps: TimestampMs(0)..=position.timestamp })
     }
-}
-
-pub fn with_gaps(mut position: ProducerRecord, gaps: String) -> ProducerRecord {
-    position.headers.extend((!gaps.is_empty()).then(|| RecordHeader { key: UNSENT.into(), value: Some(gaps.into()) }));
-    position
 }
 
 fn number<N: std::str::FromStr>(bytes: &[u8]) -> Option<N> {

@@ -46,7 +46,7 @@ impl Sender {
     pub async fn commit(
         &mut self,
         records: &[(String, ProducerRecord)],
-        position: ProducerRecord,
+        position: Vec<ProducerRecord>,
     ) -> anyhow::Result<()> {
         let all = records.iter().map(|(_, record)| record.clone()).collect();
         match self.write(all).await? {
@@ -54,7 +54,7 @@ impl Sender {
             Err(error) if invalid_record(&error).is_some() => self.write_singly(records).await?,
             outcome => outcome.context(RERUN)?,
         }
-        self.write(vec![position]).await?.context(RERUN)?;
+        self.write(position).await?.context(RERUN)?;
         timeout(self.limit, self.producer.commit()).await.context(RERUN)?.context(RERUN)
     }
 

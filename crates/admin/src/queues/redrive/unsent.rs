@@ -47,6 +47,10 @@ impl Unsent {
         gap.map_or(self.position, |gap| gap.start).max(offset)
     }
 
+    pub const fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     pub fn contains(&self, offset: i64) -> bool {
         self.next(offset) == offset
     }
