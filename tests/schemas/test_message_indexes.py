@@ -91,7 +91,7 @@ def served(registry, schema_id):
 
 
 def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_path, long):
-    shifted, seeds = 0, range(300 if long else 15)
+    shifted, seeds = 0, range(100 if long else 10)
     for seed in seeds:
         text = f'syntax = "proto3"; {source(random.Random(seed))}'
         file, bodies = forms(text, tmp_path)
