@@ -113,6 +113,17 @@ def test_an_update_changes_only_the_metadata_or_the_rules(registry):
         latest = registry.get("/subjects/update/versions/latest")
         assert latest == first | contract | {"version": version, "id": latest["id"], "guid": latest["guid"]}
     assert latest["id"] == registry.get("/subjects/update/versions/3")["id"] != first["id"]
+    for given in ({"schemaType": "JSON"}, {"schemaType": "AVRO"}, referring(Other=("update-part", 1))):
+        assert "no schemaType" in registry.refusal("POST", "/subjects/update/versions", b | given).message
+
+
+def test_an_exact_match_precedes_an_equivalent_form(registry):
+    part = record("ExactPart", n="int")
+    inlined = record("Exact", part=json.loads(part["schema"]))
+    first = registry.register("exact", inlined)
+    registry.register("exact-part", part)
+    assert registry.register("exact", record("Exact", part="ExactPart") | referring(P=("exact-part", 1))) != first
+    assert registry.call("POST", "/subjects/exact", inlined)["id"] == registry.register("exact", inlined) == first
 
 
 def test_only_versions_of_one_compatibility_group_are_compared(registry):
@@ -140,6 +151,7 @@ def test_an_alias_leads_to_another_subject(registry):
     assert registry.get("/subjects/alias/versions") == registry.get("/subjects/aliased/versions") == [1, 2]
     assert registry.get("/subjects/alias/versions/1")["id"] == first
     assert not registry.call("POST", "/compatibility/subjects/alias/versions", record("A", c="int"))["is_compatible"]
+    assert "'aliased'" in registry.refusal("PUT", "/mode/alias", {"mode": "READONLY"}).message
     assert registry.call("DELETE", "/subjects/alias/versions/2") == 2
     registry.register("alias-user", record("B", a="A") | referring(A=("aliased", 1)))
     assert registry.refusal("PUT", "/config/aliased", {"alias": "other"}).code == 42206

@@ -71,8 +71,12 @@ def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
 
     create_topic(cluster, "v", configs=VALUES)
     assert not accepts(cluster, "v", {"value": framed(2)})
-    registry.call("PUT", "/config/v-value", {"alias": ":.a:whole"})
-    assert accepts(cluster, "v", {"value": framed(2)}) and not accepts(cluster, "v", {"value": framed(1)})
+    assert "another context" in registry.refusal("PUT", "/config/v-value", {"alias": ":.a:whole"}).message
+    assert not accepts(cluster, "v", {"value": framed(1)})
+    registry.call("PUT", "/config/v-value", {"alias": "t-value"})
+    assert accepts(cluster, "v", {"value": framed(1)}) and not accepts(cluster, "v", {"value": framed(2)})
+    registry.call("PUT", "/config/t-value", {"alias": "part"})
+    assert registry.get("/schemas/ids/1/schema?subject=t-value")["name"] == "Default"
 
     vltava(cluster, "features", "downgrade", "schema.version=1")
     for request in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:

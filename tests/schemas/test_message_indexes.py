@@ -4,14 +4,16 @@ import base64
 import random
 import re
 
+import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from schemas.rest import framed
+from schemas.rest import framed, referring
 from schemas.test_protobuf_oracle import compiled
 from schemas.tools import vltava, write
 
 EVENT = """syntax = "proto3"; message Outer { map<string, string> labels = 1;
            message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; } }"""
+WITH_FIELDS = EVENT.replace("= 1;", "= 1; Paid p = 2; Refunded r = 3;", 1)
 
 
 def source(rng, name="Outer", depth=0):
@@ -109,21 +111,58 @@ def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_
             assert java_indexes(printed) == (java_indexes(text) if writer == "source" else written), (subject, text)
             assert writer != "source" or "map_entry" not in printed
             equivalent = [{"schemaType": "PROTOBUF", "schema": printed}, *([] if omits_entries else bodies.values())]
-            for body, end in [(bodies[writer], query), *((body, "") for body in equivalent)]:
+            for body, end in [(bodies[writer], query), (equivalent[0], "?normalize=true"),
+                              *((body, "") for body in equivalent)]:
                 assert registry.call("POST", f"/subjects/{subject}{end}", body)["id"] == answer["id"], (subject, text)
     assert shifted > len(seeds) / 3
 
 
-def test_a_lookup_gives_no_id_under_which_its_records_would_be_misread(registry, tmp_path):
-    bodies = forms(EVENT, tmp_path)[1]
-    counting = registry.register("misread", bodies["python"])
-    assert registry.refusal("POST", "/subjects/misread?normalize=true", bodies["java"]).code == 40403
-    assert registry.call("POST", "/subjects/misread/versions?normalize=true", bodies["java"])["id"] != counting
-    assert registry.call("POST", "/subjects/misread", bodies["java"])["id"] == counting
+@pytest.mark.parametrize("text", [EVENT, WITH_FIELDS], ids=["unused", "used"])
+def test_a_lookup_gives_no_id_under_which_its_records_would_be_misread(registry, tmp_path, text):
+    bodies, subject = forms(text, tmp_path)[1], f"misread-{len(text)}"
+    counting, path = registry.register(subject, bodies["python"]), f"/subjects/{subject}"
+    assert registry.refusal("POST", f"{path}?normalize=true", bodies["java"]).code == 40403
+    assert registry.call("POST", f"{path}/versions?normalize=true", bodies["java"])["id"] != counting
+    assert registry.call("POST", path, bodies["java"])["id"] == counting
 
-    bodies = forms(EVENT.replace("= 1;", "= 1; Paid p = 2; Refunded r = 3;", 1), tmp_path)[1]
-    only_fields = registry.register("only-fields", bodies["python"])
-    assert registry.call("POST", "/subjects/only-fields?normalize=true", bodies["java"])["id"] == only_fields
+
+def test_the_name_of_a_field_shifts_no_index(registry, tmp_path):
+    file, bodies = forms(EVENT.replace("labels", "sitemap_entry"), tmp_path)
+    answer = registry.call("POST", "/subjects/sitemap/versions?normalize=true", bodies["source"])
+    assert protoc_indexes(served(registry, answer["id"])[1]) == protoc_indexes(file)
+
+
+def test_only_a_version_without_referrers_is_superseded(registry, tmp_path):
+    bodies = forms(WITH_FIELDS.replace("labels", "imported"), tmp_path)[1]
+    old = registry.register("imported", bodies["source"])
+    user = {"schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; import "dep"; message M { Outer.Paid p = 1; }'}
+    registry.register("importer", user | referring(dep=("imported", 1)))
+    assert registry.register("imported", bodies["python"]) == old
+    assert registry.call("POST", "/subjects/imported", bodies["python"])["version"] == 1
+    registry.erase("importer")
+    assert registry.register("imported", bodies["python"]) != old
+
+
+def test_a_subjects_setting_changes_only_its_own_ids_and_outlasts_soft_deletion(registry, tmp_path):
+    body, declared = forms(EVENT.replace("labels", "shared"), tmp_path)[1]["source"], {"messageIndexes": "DECLARED"}
+    first = registry.register("declared", body)
+    plain = served(registry, first)[0]
+    registry.call("PUT", "/config/declared", declared | {"compatibility": "NONE"})
+    moved = served(registry, first)[0]
+    second = registry.call("POST", "/subjects/unset/versions", body)
+    assert second["id"] != first and registry.get(f"/schemas/guids/{second['guid']}")["schema"] == plain != moved
+    assert registry.register("unset-too", body) == second["id"]
+    assert "share that id" in registry.refusal("PUT", "/config/unset", declared).message
+    registry.call("PUT", "/config/declared-too", declared)
+    assert registry.register("declared-too", body) == first
+    assert "share that id" in registry.refusal("DELETE", "/config/declared-too").message
+    registry.erase("declared-too")
+
+    registry.call("DELETE", "/subjects/declared")
+    assert served(registry, first)[0] == moved
+    assert registry.get("/config/declared") == declared | {"compatibilityLevel": "BACKWARD"}
+    registry.call("DELETE", "/subjects/declared/versions/1?permanent=true")
+    assert registry.refusal("GET", "/config/declared").code == 40408
 
 
 def test_a_stored_text_that_hides_entries_is_superseded_or_settled(cluster, registry, tmp_path):

@@ -150,9 +150,13 @@ def test_an_indirect_reference_must_be_readable_too(secured):
     )]:
         refused = bob.refusal("POST", path, body)
         assert refused.code == 40301 and "'private'" in refused.message, path
+    middle = bob.get("/subjects/open-middle/versions/1")["id"]
+    for path in (f"/schemas/ids/{middle}", "/subjects/open-middle/versions/1/schema"):
+        assert bob.refusal("GET", f"{path}?format=resolved").code == 40301
     add_acls(secured, "bob", "ALLOW DESCRIBE LITERAL private")
     wait_for("the ACL", lambda: "private" in bob.get("/subjects"))
     assert "salary" in bob.refusal("POST", "/subjects/open-middle/versions", emptied).message
+    assert "salary" in bob.get(f"/schemas/ids/{middle}?format=resolved")["schema"]
     assert bob.register("open-outer", outer)
 
 

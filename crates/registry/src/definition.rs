@@ -37,7 +37,7 @@ pub struct Summary {
     pub canonical: Digest,
     /// With Protobuf's map entries spelled out, so that a file and its descriptor are equal.
     pub normalized: Digest,
-    /// See [`Schema::essence`].
+    /// Of an Avro schema. See [`Schema::essence`].
     pub essence: Option<Digest>,
     /// If the text hides map entries, the normalized form with the message indexes that Java reads in it.
     pub as_declared: Option<Digest>,
@@ -97,6 +97,11 @@ impl Definition {
         }
     }
 
+    /// Whether it is a request that changes only the metadata or the rules.
+    pub fn lacks_only_text(&self) -> bool {
+        self.schema.trim().is_empty() && (self.metadata.is_some() || self.rule_set.is_some())
+    }
+
     /// A property of the metadata.
     pub fn property(&self, name: &str) -> Option<&Value> {
         self.metadata.as_ref()?.get("properties")?.get(name)
@@ -119,11 +124,12 @@ impl Definition {
 impl Summary {
     pub fn of(schema: &Schema) -> Self {
         let as_declared = schema.hides_map_entries().then(|| schema.with_map_entries_last(true)).flatten();
+        let essence = (schema.format() == Format::Avro).then(|| schema.essence()).flatten();
         Self {
             canonical: Md5::digest(schema.canonical()).into(),
             normalized: Md5::digest(schema.with_map_entries_spelled(true).unwrap_or_else(|| schema.normalized()))
                 .into(),
-            essence: schema.essence().map(|text| Md5::digest(text).into()),
+            essence: essence.map(|text| Md5::digest(text).into()),
             as_declared: as_declared.map(|text| Md5::digest(text).into()),
             names: schema.record_name().into_iter().chain(schema.message_names()).collect(),
         }

@@ -137,7 +137,8 @@ impl State {
             SchemaId::Id(id) => self.schema(context, id).into_iter().collect(),
             SchemaId::Guid(guid) => self.with_digest(guid.0).collect(),
         };
-        found.sort_by_key(|stored| *stored.context != *context);
+        let has_other_guid = |stored: &Stored| matches!(id, SchemaId::Guid(guid) if guid.0 != stored.guid.0);
+        found.sort_by_key(|stored| (has_other_guid(stored), *stored.context != *context));
         found
     }
 
@@ -211,13 +212,15 @@ impl State {
         }
     }
 
-    /// The subject that requests for this one go to. An alias of that subject is not followed.
+    /// The subject that requests for this one go to. An alias of that subject is not followed, and neither is
+    /// a copied one into another context.
     pub fn alias(&self, subject: &str) -> Option<String> {
         let alias = self.own_config(Some(subject))?.alias.as_deref().filter(|alias| !alias.is_empty())?;
-        Some(contexts::qualify(contexts::of(subject), alias))
+        let context = contexts::of(subject);
+        Some(contexts::qualify(context, alias)).filter(|target| contexts::of(target) == context)
     }
 
-    /// Readers ask for an id without a subject, so the first of its subjects with a setting decides for all.
+    /// Readers ask for an id without a subject, so changes keep the settings of its subjects equal where they matter.
     pub fn message_indexes(&self, context: &str, id: i32) -> Option<MessageIndexes> {
         let own = self.uses(context, id).find_map(|version| self.own_config(Some(&version.subject))?.message_indexes);
         own.or_else(|| self.config(Some(context)).message_indexes)

@@ -88,11 +88,7 @@ impl Registry {
     }
 
     async fn is_registered(&self, snapshot: &Arc<Snapshot>, id: SchemaId, name: &SubjectName) -> bool {
-        let alias = match name {
-            SubjectName::Exact(subject) => snapshot.state.alias(subject),
-            SubjectName::OfRecord { .. } => None,
-        };
-        for stored in snapshot.state.schemas(alias.as_deref().map_or(contexts::DEFAULT, contexts::of), id) {
+        for stored in snapshot.state.schemas(contexts::DEFAULT, id) {
             if self.is_live_under(snapshot, stored, name).await {
                 return true;
             }

@@ -128,12 +128,21 @@ pub fn json<T: DeserializeOwned>(body: &[u8], invalid: Code) -> Result<T> {
     })
 }
 
-pub fn submission(subject: String, body: &[u8], normalize: bool) -> Result<Submission> {
-    let body: SchemaBody = json(body, Code::InvalidSchema)?;
+pub fn submission(subject: String, text: &[u8], normalize: bool) -> Result<Submission> {
+    let body: SchemaBody = json(text, Code::InvalidSchema)?;
     if [body.schema_tags_to_add, body.schema_tags_to_remove].iter().flatten().any(|tags| !tags.is_empty()) {
         return Err(Code::Unprocessable.error("Editing tags is not supported. Write them into the schema."));
     }
     let mut definition = body.definition;
+    if definition.lacks_only_text() {
+        // A definition does not tell an absent type from Avro.
+        let fields: serde_json::Value = json(text, Code::InvalidSchema)?;
+        if !definition.references.is_empty() || fields["schemaType"].as_str().is_some_and(|name| !name.is_empty()) {
+            return Err(Error::invalid_schema(
+                "an update of only metadata or rules has no schemaType and no references",
+            ));
+        }
+    }
     for (size, limit, what) in [
         (definition.schema.len(), MAX_SCHEMA_BYTES, "bytes"),
         (definition.references.len(), MAX_REFERENCES, "references"),

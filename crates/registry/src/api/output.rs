@@ -88,7 +88,10 @@ pub async fn formatted(
 ) -> Result<Definition> {
     let convert: Option<fn(&Schema) -> Option<String>> = match (call.query.get("format"), definition.schema_type) {
         (Some("serialized"), Format::Protobuf) => Some(Schema::serialized),
-        (Some("resolved"), Format::Avro) if !definition.references.is_empty() => Some(Schema::inlined),
+        (Some("resolved"), Format::Avro) if !definition.references.is_empty() => {
+            call.authorize_references(&snapshot.state, [&definition])?;
+            Some(Schema::inlined)
+        }
         (None | Some("default" | "serialized" | "resolved"), _) => None,
         (Some(other), _) => return Err(Code::Unprocessable.error(format!("The format '{other}' is not supported."))),
     };

@@ -128,9 +128,11 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
     // The subject only selects a context.
     let subject = input::scope(&call.context, call.query.get("subject").unwrap_or_default())?;
     let readable = |state: &State| {
-        let subject = state.alias(&subject).unwrap_or_else(|| subject.clone());
         let context = match id {
-            SchemaId::Id(id) => state.context_of_id(id, &subject),
+            SchemaId::Id(id) => {
+                let alias = state.alias(&subject).filter(|_| state.uses_in(id, &subject).next().is_none());
+                state.context_of_id(id, alias.as_deref().unwrap_or(&subject))
+            }
             SchemaId::Guid(_) => contexts::of(&subject).into(),
         };
         let all = state.schemas(&context, id);

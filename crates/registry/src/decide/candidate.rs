@@ -50,11 +50,11 @@ pub fn look_up(state: &State, submission: &Submission, visible: Visible) -> Resu
     let candidate = Candidate::new(state, submission)?;
     let versions = || state.versions(&submission.subject, visible);
     if let Some(version) = versions().rfind(|version| candidate.is(&version.schema)) {
-        return Ok(Found { version: version.clone(), is_exact: !candidate.settles(&version.schema) });
+        return Ok(Found { version: version.clone(), is_exact: !candidate.settles(version) });
     }
     let similar = versions().rfind(|version| candidate.resembles(&version.schema)).cloned();
     similar
-        .map(|version| Found { version, is_exact: false })
+        .map(|version| Found { version, is_exact: candidate.definition.references.is_empty() })
         .ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
 }
 
@@ -65,15 +65,15 @@ pub fn look_up_verbatim<'a>(state: &'a State, submission: &Submission) -> Option
         stored.schema == wanted.schema
             && stored.has_contract_of(wanted)
             && stored.has_references_of(wanted)
-            && !submission.omits_map_entries()
+            && !submission.may_omit_map_entries()
     })
 }
 
 impl Submission {
     /// What it means under `subject`, which is its own or that one's alias. `None` if that is what it says.
     pub fn completed(&self, state: &State, subject: String) -> Option<Self> {
-        let Definition { schema, metadata, rule_set, .. } = &self.definition;
-        let lacks_only_text = schema.trim().is_empty() && (metadata.is_some() || rule_set.is_some());
+        let Definition { metadata, rule_set, .. } = &self.definition;
+        let lacks_only_text = self.definition.lacks_only_text();
         if subject == self.subject && contexts::of(&subject) == contexts::DEFAULT && !lacks_only_text {
             return None;
         }
@@ -90,13 +90,23 @@ impl Submission {
         Some(complete)
     }
 
-    /// Java's serializer spells out map entries, but if it asks for normalization, it does not count them in its records.
-    fn omits_map_entries(&self) -> bool {
+    /// Whether [`Submission::omits_map_entries`] can hold. Needs no parser. A descriptor in Base64 has no brace.
+    fn may_omit_map_entries(&self) -> bool {
         self.normalize
             && self.id.is_none()
             && !self.is_update
-            && self.definition.schema_type == Format::Protobuf
-            && self.definition.schema.contains("map_entry")
+            && self.definition.may_have_map()
+            && self.definition.schema.contains('{')
+    }
+
+    /// Java's serializer spells out map entries, but if it asks for normalization, it does not count them in its records.
+    /// A text exactly as this registry prints it was served, and keeps its indexes.
+    fn omits_map_entries(&self, parsed: &Schema) -> bool {
+        let text = self.definition.schema.as_str();
+        self.may_omit_map_entries()
+            && !parsed.hides_map_entries()
+            && text != parsed.canonical()
+            && text != parsed.normalized()
     }
 }
 
@@ -113,7 +123,7 @@ impl<'a> Candidate<'a> {
         }
         // The first reference with a name wins, so they must be in the order that is stored.
         let mut schema = state.parse(&definition)?;
-        if submission.omits_map_entries()
+        if submission.omits_map_entries(&schema)
             && let Some(text) = schema.with_map_entries_last(false)
         {
             definition.schema = text;
@@ -130,12 +140,8 @@ impl<'a> Candidate<'a> {
     /// The stored text may be in another registry's canonical form.
     pub fn is(&self, stored: &Stored) -> bool {
         let (theirs, ours) = (&stored.definition, &self.definition);
-        if !theirs.has_contract_of(ours) {
+        if !theirs.has_contract_of(ours) || !theirs.has_references_of(ours) {
             return false;
-        }
-        if !theirs.has_references_of(ours) {
-            // A generated Java class has the definitions of its references in its own text.
-            return ours.references.is_empty() && self.resembles(stored);
         }
         let is_imported_again = self.submission.id.is_some() && theirs.schema == self.submission.definition.schema;
         if theirs.schema == ours.schema || is_imported_again {
@@ -155,19 +161,18 @@ impl<'a> Candidate<'a> {
     }
 
     /// Whether clients disagree about the message indexes of this equal schema, and would not about the candidate's.
-    pub fn settles(&self, stored: &Stored) -> bool {
-        !self.schema.hides_map_entries() && self.state.has_disputed_indexes(stored)
+    /// A referenced version stays, because serializers find its referrers by its number.
+    pub fn settles(&self, version: &Version) -> bool {
+        let stored = &version.schema;
+        !self.schema.hides_map_entries()
+            && self.state.hides_map_entries(stored)
+            && self.state.message_indexes(&stored.context, stored.id).is_none()
+            && self.state.referrers(&version.subject, Some(version.number), Visible::All).next().is_none()
     }
 
-    /// Whether they differ only in which Avro types are references, or in where Protobuf's map entries are.
-    fn resembles(&self, stored: &Stored) -> bool {
-        let has_same_references = stored.definition.has_references_of(&self.definition);
-        let is_comparable = match self.definition.schema_type {
-            Format::Avro => !has_same_references,
-            Format::Protobuf => has_same_references,
-            Format::Json => false,
-        };
-        is_comparable
+    /// Whether they differ only in which Avro types are references. A generated Java class has none.
+    pub fn resembles(&self, stored: &Stored) -> bool {
+        !stored.definition.has_references_of(&self.definition)
             && stored.definition.has_contract_of(&self.definition)
             && self.summary.essence.is_some()
             && self.state.summary(stored).is_some_and(|other| other.essence == self.summary.essence)

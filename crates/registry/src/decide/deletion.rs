@@ -2,7 +2,7 @@
 
 use super::{Decision, check_writable};
 use crate::error::{Code, Result};
-use crate::records::{Record, VersionValue};
+use crate::records::{Config, Record, VersionValue};
 use crate::state::{State, Version, Visible, Which};
 
 /// Responds with the version's number.
@@ -27,7 +27,8 @@ pub fn delete_version(state: &State, subject: &str, which: Which, is_permanent: 
         vec![Record::Version { subject: subject.to_owned(), version: number, value: Some(value) }]
     };
     if state.versions(subject, Visible::Live).all(|other| other.number == number) {
-        records.extend(settings_tombstones(state, subject));
+        let is_last = state.versions(subject, Visible::All).all(|other| other.number == number);
+        records.extend(end_settings(state, subject, is_permanent && is_last));
     }
     Ok(Decision { records, response: number })
 }
@@ -51,7 +52,7 @@ pub fn delete_subject(state: &State, subject: &str, is_permanent: bool) -> Resul
         subject: subject.to_owned(),
         last_version: (!is_permanent).then_some(last.number),
     });
-    records.extend(settings_tombstones(state, subject));
+    records.extend(end_settings(state, subject, is_permanent));
     Ok(Decision { records, response: affected().map(|version| version.number).collect() })
 }
 
@@ -77,8 +78,11 @@ fn tombstone(version: &Version) -> Record {
     Record::Version { subject: version.subject.to_string(), version: version.number, value: None }
 }
 
-/// A subject's config and mode end with its last version.
-fn settings_tombstones(state: &State, subject: &str) -> impl Iterator<Item = Record> {
-    let config = state.own_config(Some(subject)).map(|_| Record::Config(Some(subject.to_owned()), None));
+/// A subject's config and mode end with its last live version. Its message indexes last for as long as its ids decode records.
+fn end_settings(state: &State, subject: &str, is_erased: bool) -> impl Iterator<Item = Record> {
+    let old = state.own_config(Some(subject));
+    let indexes = old.and_then(|config| config.message_indexes).filter(|_| !is_erased);
+    let kept = indexes.map(|indexes| Config { message_indexes: Some(indexes), ..Config::default() });
+    let config = (old != kept.as_ref()).then(|| Record::Config(Some(subject.to_owned()), kept));
     config.into_iter().chain(state.own_mode(Some(subject)).map(|_| Record::Mode(Some(subject.to_owned()), None)))
 }

@@ -1,5 +1,6 @@
 //! Gives a schema its id and its version.
 
+use md5::{Digest as _, Md5};
 use vltava_schema::Format;
 use vltava_schema::limits::MAX_SCHEMA_BYTES;
 use vltava_schema::wire::Guid;
@@ -30,12 +31,16 @@ pub fn register(state: &State, submission: &Submission) -> Result<Decision<Regis
     // An update that returns to earlier metadata or rules must still become the latest version.
     let count = if submission.is_update { 1 } else { usize::MAX };
     let is_numbered = submission.id.is_some() || submission.version.is_some();
-    let existing = state.versions(subject, Visible::Live).rev().take(count).find(|version| {
-        submission.id.is_none_or(|id| id == version.schema.id)
-            && submission.version.is_none_or(|number| number == version.number)
-            && candidate.is(&version.schema)
-            && (is_numbered || !candidate.settles(&version.schema))
-    });
+    let versions = || {
+        state.versions(subject, Visible::Live).rev().take(count).filter(|version| {
+            submission.id.is_none_or(|id| id == version.schema.id)
+                && submission.version.is_none_or(|number| number == version.number)
+        })
+    };
+    let is_inlined = candidate.definition.references.is_empty();
+    let existing = versions()
+        .find(|version| candidate.is(&version.schema) && (is_numbered || !candidate.settles(version)))
+        .or_else(|| versions().find(|version| is_inlined && candidate.resembles(&version.schema)));
     if let Some(existing) = existing {
         return Ok(Decision { records: vec![], response: existing.into() });
     }
@@ -88,11 +93,15 @@ fn evolve(state: &State, submission: &Submission, candidate: Candidate<'_>) -> R
     }
     let digest = definition.digest();
     let mut in_context = state.with_digest(digest).filter(|stored| *stored.context == *contexts::of(subject));
-    if let Some(same) = in_context.find(|stored| stored.definition == definition) {
+    if let Some(same) = in_context.find(|stored| stored.definition == definition && state.suits(stored, subject)) {
         return Ok(Registered::new(same, version));
     }
     let id = state.highest_id().checked_add(1).ok_or_else(|| Code::NotPermitted.error("All schema ids are used."))?;
-    Ok(Registered { id, guid: Guid(digest), version, definition })
+    // A record may name its schema by the GUID, so other message indexes need another one.
+    let is_taken = state.with_digest(digest).any(|other| !state.suits(other, subject));
+    let guid =
+        if is_taken { Md5::digest([digest.as_slice(), id.to_be_bytes().as_slice()].concat()).into() } else { digest };
+    Ok(Registered { id, guid: Guid(guid), version, definition })
 }
 
 fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: i32) -> Result<Registered> {
@@ -104,6 +113,11 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
     }
     let context = contexts::of(subject);
     if let Some(stored) = state.schema(context, id) {
+        if !state.suits(stored, subject) {
+            return Err(
+                Code::NotPermitted.error(format!("The id {id} has other messageIndexes than subject '{subject}'."))
+            );
+        }
         return if candidate.is(stored) { Ok(Registered::new(stored, version)) } else { taken(format!("The id {id}")) };
     }
     let is_rival = |other: &Stored| *other.context == *context && !candidate.is(other);

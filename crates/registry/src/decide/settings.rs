@@ -12,8 +12,14 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
     check_writable(state, scope)?;
     let old = state.own_config(scope);
     check_capacity(state.usage().configs + usize::from(old.is_none()), MAX_ENTRIES, "configs")?;
-    if change.alias.as_ref().is_some_and(|alias| !alias.is_empty()) {
+    if let Some(alias) = change.alias.as_deref().filter(|alias| !alias.is_empty()) {
         check_may_be_alias(state, scope)?;
+        let context = contexts::of(scope.unwrap_or_default());
+        if contexts::of(&contexts::qualify(context, alias)) != context {
+            return Err(Code::Unprocessable.error(
+                "An alias cannot lead into another context, because readers would look for its ids in this one.",
+            ));
+        }
     }
     let text = |of: fn(&Config) -> Option<String>| of(change).or_else(|| of(old?)).filter(|text| !text.is_empty());
     let config = Config {
@@ -23,6 +29,7 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
         compatibility_group: text(|config| config.compatibility_group.clone()),
         message_indexes: change.message_indexes.or_else(|| old?.message_indexes),
     };
+    check_shared_ids(state, scope, &config)?;
     let record = (old != Some(&config)).then(|| Record::Config(scope.map(str::to_owned), Some(config)));
     Ok(Decision { records: record.into_iter().collect(), response: () })
 }
@@ -30,11 +37,15 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
 /// Responds with the config that applied before.
 pub fn delete_config(state: &State, scope: Option<&str>) -> Result<Decision<Config>> {
     check_writable(state, scope)?;
+    check_shared_ids(state, scope, &Config::default())?;
     let tombstone = state.own_config(scope).map(|_| Record::Config(scope.map(str::to_owned), None));
     unset(scope, tombstone, state.config(scope))
 }
 
 pub fn set_mode(state: &State, scope: Option<&str>, mode: Mode, is_forced: bool) -> Result<Decision<()>> {
+    if let Some(target) = scope.and_then(|subject| state.alias(subject)) {
+        return Err(Code::NotPermitted.error(format!("{} is an alias. Set the mode of '{target}'.", describe(scope))));
+    }
     let live = match scope {
         Some(scope) => state.versions_in(scope, Visible::Live).pop(),
         None => state.all_versions("", Visible::Live).next(),
@@ -71,4 +82,28 @@ fn unset<T>(scope: Option<&str>, tombstone: Option<Record>, response: T) -> Resu
         (Some(subject), None) => Err(Error::no_subject(subject)),
         (_, tombstone) => Ok(Decision { records: tombstone.into_iter().collect(), response }),
     }
+}
+
+/// An id is served in one way, so the subjects that share it must keep equal message indexes with this config.
+fn check_shared_ids(state: &State, scope: Option<&str>, config: &Config) -> Result<()> {
+    if state.own_config(scope).and_then(|old| old.message_indexes) == config.message_indexes {
+        return Ok(());
+    }
+    let mut after = state.clone();
+    let record = Record::Config(scope.map(str::to_owned), Some(config.clone()));
+    after.replay(&record.encode()).expect("a config can be decoded");
+    for version in state.all_versions("", Visible::All).filter(|version| version.schema.definition.may_have_map()) {
+        let (stored, id) = (&version.schema, version.schema.id);
+        let first = state.uses(&stored.context, id).next().unwrap_or(version);
+        let agree = |state: &State| {
+            state.config(Some(&first.subject)).message_indexes == state.config(Some(&version.subject)).message_indexes
+        };
+        if agree(state) && !agree(&after) && state.hides_map_entries(stored) {
+            return Err(Code::NotPermitted.error(format!(
+                "The subjects of /schemas/ids/{id}/subjects share that id, and would differ in messageIndexes. \
+                 Set it for their context instead."
+            )));
+        }
+    }
+    Ok(())
 }

@@ -23,11 +23,15 @@ impl State {
         })
     }
 
-    /// Whether records are likely to name a message of this schema whose index serializers disagree about. Parses it.
-    pub fn has_disputed_indexes(&self, stored: &Stored) -> bool {
-        stored.definition.may_have_map()
-            && self.summary(stored).is_some_and(|summary| summary.as_declared.is_some() && summary.essence.is_none())
-            && self.message_indexes(&stored.context, stored.id).is_none()
+    /// Whether `messageIndexes` changes how this schema is served. Parses it.
+    pub fn hides_map_entries(&self, stored: &Stored) -> bool {
+        stored.definition.may_have_map() && self.summary(stored).is_some_and(|summary| summary.as_declared.is_some())
+    }
+
+    /// Whether the id is served with the message indexes that this subject is set to.
+    pub fn suits(&self, stored: &Stored, subject: &str) -> bool {
+        self.message_indexes(&stored.context, stored.id) == self.config(Some(subject)).message_indexes
+            || !self.hides_map_entries(stored)
     }
 
     /// If the stored text hides map entries, replaces it with one in which all clients find the configured indexes.
