@@ -175,8 +175,7 @@ SOURCES: list[tuple[str, Settings, list[str]]] = [
     (f"{WHEN}Timestamp {ISO}", {}, TIMES),
     (f"{WHEN}Date {ISO} | {HOIST} | HeaderFrom$Value fields=a headers=x operation=copy", {}, TIMES),
     (f"{WHEN}Time {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES),
-    # At midnight, Kafka's cast drops the time and the zone.
-    (f"{WHEN}Timestamp {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES[:2]),
+    (f"{WHEN}Timestamp {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES),
     (f"{WHEN}unix format=dd/MMM/yyyy:HH:mm:ss~Z", {}, ["!1/Foo/2026:0:0:0 +0000", "10/oct/2025:13:55:36 -0700"]),
     (
         f"{WHEN}unix format=EEE,~d~MMMM~yy~h:mm~a~z",

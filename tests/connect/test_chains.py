@@ -133,7 +133,10 @@ def draw_values(rng, chain):
     is_coarse = chain.granularity == LOGICAL or "timestamp" in (chain.source_transform, chain.sink_transform)
     drawn = [datetime(1960, 1, 1) + timedelta(milliseconds=rng.randrange(2 * 10**12)) for _ in range(3)]
     fine = [] if is_coarse else ["2026-07-01 12:00:00.123456", "1969-12-31 23:59:59.999999"]
-    return [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
+    values = [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
+    # As in Kafka, a cast writes midnight in UTC as a date, which has no zone.
+    is_cast = chain.column != "date" and "cast" in (chain.source_transform, chain.sink_transform)
+    return [value for value in values if not (is_cast and value.endswith(" 00:00"))]
 
 
 def is_equal(chain, original, copy, has_gap):
@@ -154,11 +157,17 @@ def is_equal(chain, original, copy, has_gap):
         is_read_back = copy.replace(tzinfo=sink_zone, fold=1).astimezone(UTC) == instant
         return instant.astimezone(sink_zone).replace(tzinfo=None) == copy and (is_read_back or has_gap)
 
+    is_given_local = any(word in str(chain.given).lower() for word in ("local-timestamp", "date"))
+    if chain.column == "timestamptz" and is_given_local:
+        # The source's zone is the one whose local time the schema asks for.
+        local = original.astimezone(ZoneInfo(chain.source_zone)).replace(tzinfo=None)
+        is_utc, original = local == original.replace(tzinfo=None), local
+        return is_utc and has_local_time()
     if chain.column == "timestamptz":
         return has_instant(original)
     if chain.column == "date":
         return has_local_time() or has_instant(original.replace(tzinfo=UTC))
-    if chain.granularity == ISO or any(word in str(chain.given).lower() for word in ("local-timestamp", "date")):
+    if chain.granularity == ISO or is_given_local:
         return has_local_time()
     source_zone = ZoneInfo(chain.source_zone)
     instant = original.replace(tzinfo=source_zone, fold=1).astimezone(UTC)

@@ -69,7 +69,7 @@ def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, 
 
 def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
     out = tmp_path / "out"
-    make_worker().start(file_sink(name, out) | TEXT)
+    worker = make_worker().start(file_sink(name, out) | TEXT)
 
     def rename_and_create():
         out.rename(tmp_path / "out.1")
@@ -80,6 +80,7 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
         produce(cluster, name, [(None, b"%d" % number)])
         expect_text(out, f"{number}\n")
     assert (tmp_path / "out.1").read_text() == "0\n"
+    assert "was truncated" in wait_for_task(worker, f"{name}-sink", gaps=1)["last_gap"]["message"]
 
 
 def test_a_source_notices_another_table_of_the_same_name(make_worker, cluster, database, name):
@@ -104,8 +105,21 @@ def test_a_source_notices_another_table_of_the_same_name(make_worker, cluster, d
     assert run_after(f"VACUUM FULL {name};" + fill(1, "b"), 3) == ("aab", None)
     notes, gap = run_after(f"DROP TABLE {name};" + create + fill(5, "c"), 8)
     assert notes == "aabccccc" and "created again" in gap
-    notes, gap = run_after(f"TRUNCATE {name} RESTART IDENTITY;" + fill(6, "d"), 9)
+    notes, gap = run_after(f"TRUNCATE {name} RESTART IDENTITY;" + fill(6, "d") + f"GRANT SELECT ON {name} TO public", 9)
     assert notes == "aabcccccd" and "ids up to the offset 5 are not read" in gap
+
+
+def test_a_source_reads_a_truncated_table_from_its_start(make_worker, cluster, database, name):
+    fill = f"INSERT INTO {name} SELECT FROM generate_series(1, {{}})".format
+    database.sql(f"CREATE TABLE {name} (id serial); {fill(5)}")
+    worker = make_worker(PLAIN_JSON).start(source(database, name, mode="incrementing"))
+    consume(cluster, name, 5)
+    database.sql(f"TRUNCATE {name} RESTART IDENTITY")
+    filenode = database.sql(f"SELECT pg_relation_filenode('{name}')")
+    offsets = worker.directory / "offsets"
+    wait_for("a poll", lambda: offsets.exists() and f'"table_filenode": {filenode}' in offsets.read_text(), TIMEOUT)
+    database.sql(fill(8))
+    assert [json.loads(record.value())["id"] for record in consume(cluster, name, 13)] == [*range(1, 6), *range(1, 9)]
 
 
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):

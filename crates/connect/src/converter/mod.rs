@@ -73,7 +73,7 @@ pub(crate) struct Converter {
     setting: &'static str,
     format: Format,
     /// Reads what `format` cannot. See [`overrides`].
-    fallback: Option<Format>,
+    fallback: Option<Box<JsonConverter>>,
 }
 
 enum Format {
@@ -154,7 +154,12 @@ impl Converter {
 
     pub(crate) fn decode(&mut self, bytes: Option<&Bytes>) -> anyhow::Result<Data> {
         let decoded = self.format.decode(bytes, self.setting).or_else(|error| {
-            self.fallback.as_mut().and_then(|fallback| fallback.decode(bytes, self.setting).ok()).ok_or(error)
+            let (Some(fallback), Some(bytes)) = (&mut self.fallback, bytes) else { return Err(error) };
+            // An invalid envelope is not plain data.
+            if !fallback.has_envelope() && json::is_envelope(bytes) {
+                return Err(error);
+            }
+            fallback.decode(bytes, self.setting).ok().ok_or(error)
         });
         decoded.context(self.setting)
     }

@@ -1,7 +1,7 @@
 //! The options of a connector that does not name their converter, such as `value.converter.schemas.enable` alone.
 //!
 //! Release 0.1.1 laid them over the worker's options. Release 0.1.2 ignored them, as Kafka does. Configs depend on
-//! either, so a sink reads both forms. A source can write only one, which the worker's [`SETTING`] chooses.
+//! either, so the worker's [`SETTING`] chooses. A sink that expects envelopes also reads the other form.
 
 use super::json::{self, JsonConverter};
 use super::{Converter, Format};
@@ -53,19 +53,17 @@ impl Converter {
                 **first = overridden;
                 format!("overrides the worker's option, because of {enable}; unlike Kafka, which needs {setting} too")
             }
-            Ok(_) if is_source => {
-                format!("has no effect: the worker's converter applies; {advice}, or {enable}=true in the worker")
-            }
-            Ok(mut second) => {
-                // Without an envelope, a converter reads any JSON, so it must come last.
-                if is_enabled || (second.has_envelope() && !first.has_envelope()) {
+            Ok(mut second) if !is_source && (is_enabled || first.has_envelope()) => {
+                if is_enabled {
                     std::mem::swap(&mut **first, &mut second);
                 }
-                converter.fallback = Some(Format::Json(second.into()));
+                converter.fallback = Some(second.into());
                 format!(
                     "differs from the worker's option, so the sink reads records of either form; to choose, {advice}"
                 )
             }
+            // Without an envelope, the worker's converter reads any JSON, and leaves nothing for a second one.
+            Ok(_) => format!("has no effect: the worker's converter applies; {advice}, or {enable}=true in the worker"),
         };
         names.iter().for_each(|name| own.note(name, &effect));
         Ok(converter)
@@ -103,14 +101,19 @@ mod tests {
 
     #[test]
     fn a_sink_reads_what_either_release_read() {
-        for (worker, connector) in [("", PLAIN), (PLAIN, ENVELOPED)] {
+        for (worker, connector) in [("", PLAIN), (&*format!("{PLAIN} {}=true", SETTING.name), ENVELOPED)] {
             let (mut sink, warning) = converter(worker, connector, false);
             assert!(warning.contains("either form"), "{warning}");
             for text in ["1", ENVELOPE, "1"] {
                 assert_eq!(sink.decode(Some(&Bytes::from(text))).unwrap().value, Value::Int(1), "{text}");
             }
-            assert!(sink.decode(Some(&Bytes::from("text"))).is_err());
+            for text in ["text", r#"{"schema":{"type":"int32"},"payload":"x"}"#] {
+                assert!(sink.decode(Some(&Bytes::from(text))).is_err(), "{text}");
+            }
         }
+        let (mut sink, warning) = converter(PLAIN, ENVELOPED, false);
+        assert!(warning.contains(SETTING.name), "{warning}");
+        assert!(matches!(sink.decode(Some(&Bytes::from(ENVELOPE))).unwrap().value, Value::Object(_)));
         let (mut sink, _) = converter("", "value.converter.schemas.enable=maybe", false);
         assert!(sink.decode(Some(&Bytes::from("1"))).is_err());
         assert_eq!(converter(PLAIN, PLAIN, false).1, "");

@@ -22,6 +22,9 @@ struct Output {
     path: PathBuf,
     access: FileAccess,
     file: Option<fs::File>,
+    /// The least length that the file has, unless it is truncated.
+    length: u64,
+    was_truncated: bool,
 }
 
 impl Sink for FileSink {
@@ -29,7 +32,8 @@ impl Sink for FileSink {
         &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to.")];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        Ok(Self { output: Some(Output { path: config.path("file")?, access: config.files().clone(), file: None }) })
+        let (path, access) = (config.path("file")?, config.files().clone());
+        Ok(Self { output: Some(Output { path, access, file: None, length: 0, was_truncated: false }) })
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
@@ -55,7 +59,16 @@ impl Sink for FileSink {
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.run("write", |output| output.sync()).await
+        self.run("write", |output| output.measure().and_then(|()| output.sync())).await
+    }
+
+    fn take_gaps(&mut self) -> Vec<String> {
+        let Some(output) = self.output.as_mut().filter(|output| output.was_truncated) else { return Vec::new() };
+        output.was_truncated = false;
+        vec![format!(
+            "{} was truncated, and a copy from before may lack its last lines; rotate it by renaming, not by copytruncate",
+            output.path.display()
+        )]
     }
 }
 
@@ -78,6 +91,8 @@ impl Output {
     fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         for _ in 0..MAX_ATTEMPTS {
             self.current()?.write_all(lines)?;
+            self.length += lines.len() as u64;
+            self.measure()?;
             if self.is_current()? {
                 return Ok(());
             }
@@ -90,9 +105,18 @@ impl Output {
         if !self.is_current()? {
             self.sync()?;
             self.access.check(&self.path)?;
-            self.file = Some(open(&self.path)?);
+            (self.file, self.length) = (Some(open(&self.path)?), 0);
         }
+        self.measure()?;
         Ok(self.file.as_mut().expect("it was opened"))
+    }
+
+    /// Notices that the file has become shorter.
+    fn measure(&mut self) -> io::Result<()> {
+        let Some(metadata) = self.file.as_ref().map(fs::File::metadata).transpose()? else { return Ok(()) };
+        self.was_truncated |= metadata.is_file() && metadata.len() < self.length;
+        self.length = metadata.len();
+        Ok(())
     }
 
     /// A pipe or a terminal is never rotated.

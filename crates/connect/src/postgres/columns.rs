@@ -31,11 +31,10 @@ pub(super) const GRANULARITY: Setting = Setting::with_default(
     "connect_logical",
     "connect_logical keeps milliseconds. micros_ or nanos_ with long, string or iso_datetime_string keep all digits.",
 );
-pub(super) const UTC_OFFSET: Setting = Setting::with_default(
+pub(super) const UTC_OFFSET: Setting = Setting::optional(
     "vltava.utc.offset.enable",
     Kind::Boolean,
-    "true",
-    "Whether the ISO string of a timestamptz ends with +00:00 if db.timezone is UTC.",
+    "Whether the ISO string of a timestamptz ends with +00:00 if db.timezone is UTC. By default it does, with a warning.",
 );
 
 const MAX_BEST_FIT_PRECISION: i32 = 18;
@@ -108,15 +107,24 @@ impl Mapping {
             ("nanos_iso_datetime_string", Granularity::Iso { digits: 9 }),
         ];
         let is_utc = TimeZone::new(config)?.is_utc();
+        let granularity = config.choice(GRANULARITY.name, &granularities)?;
+        let offsets = config.get(UTC_OFFSET.name).map(|_| config.flag(UTC_OFFSET.name)).transpose()?;
+        if is_utc && offsets.is_none() && matches!(granularity, Granularity::Iso { .. }) {
+            config.note(
+                UTC_OFFSET.name,
+                "is not set, so the string of a timestamptz ends with +00:00; set it to true to confirm that, or to \
+                 false for the text of release 0.1.2, which has no zone",
+            );
+        }
         Ok(Self {
             numerics: match config.get(NUMERIC_MAPPING.name) {
                 Some(_) => config.choice(NUMERIC_MAPPING.name, &numerics)?,
                 None if config.flag(PRECISION_MAPPING.name)? => Numerics::Integer,
                 None => Numerics::Decimal,
             },
-            granularity: config.choice(GRANULARITY.name, &granularities)?,
+            granularity,
             is_utc,
-            writes_offsets: config.flag(UTC_OFFSET.name)? || !is_utc,
+            writes_offsets: offsets.unwrap_or(true) || !is_utc,
         })
     }
 
@@ -137,7 +145,7 @@ impl Mapping {
                 (Decoder::Time, Schema::logical(Type::Int32, Schema::TIME))
             }
             Sql::TIMESTAMP | Sql::TIMESTAMPTZ => {
-                let meaning = if is_utc && *column.type_() == Sql::TIMESTAMP { Meaning::Utc } else { Meaning::Instant };
+                let meaning = if is_utc { Meaning::Utc } else { Meaning::Instant };
                 let schema = match granularity {
                     Granularity::Logical => {
                         meaning.counted_in(NANOS_PER_MILLI).mark(Schema::logical(Type::Int64, Schema::TIMESTAMP))

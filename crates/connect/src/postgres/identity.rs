@@ -19,52 +19,77 @@ pub(super) const REREAD: Setting = Setting::with_default(
 );
 
 /// Every refresh gives a materialized view a new file.
-const SELECT: &str = "SELECT oid::int8, CASE relkind WHEN 'r' THEN relfilenode::int8 ELSE 0 END \
-    FROM pg_class WHERE oid = $1::regclass";
+const SELECT: &str = "SELECT oid::int8, CASE relkind WHEN 'r' THEN relfilenode::int8 ELSE 0 END, \
+    txid_snapshot_xmin(txid_current_snapshot()) FROM pg_class WHERE oid = $1::regclass";
 
 const OID: &str = "table_oid";
 const FILENODE: &str = "table_filenode";
+const XMIN: &str = "table_xmin";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// A row's transaction id has 32 bits, so it can only be compared with one that is less than 2^31 away.
+const MAX_TRANSACTION_AGE: i64 = 2_000_000_000;
+
+#[derive(Clone, Copy)]
 pub(super) struct Identity {
     pub(super) oid: i64,
     /// Changes with `TRUNCATE`, but also with `VACUUM FULL` and some kinds of `ALTER TABLE`.
     filenode: i64,
+    /// All earlier transactions had ended while the table had this file, so none of them can have filled a later one.
+    xmin: i64,
+}
+
+/// What a table with a new file has up to the offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EarlierRows {
+    None,
+    /// At least one is from the old file, so the table was not truncated.
+    Survived,
+    /// They are new, or `ALTER TABLE` rewrote them.
+    Unknown,
 }
 
 impl Identity {
     /// It stays true while the transaction holds its lock on the table.
     pub(super) async fn of(client: &Client, table: &Table) -> anyhow::Result<Self> {
         let row = client.query_typed_one(SELECT, &[(&table.relation, Sql::TEXT)]).await?;
-        Ok(Self { oid: row.try_get(0)?, filenode: row.try_get(1)? })
+        Ok(Self { oid: row.try_get(0)?, filenode: row.try_get(1)?, xmin: row.try_get(2)? })
     }
 
     pub(super) fn from_offset(offset: &Value) -> Option<Self> {
-        Some(Self { oid: offset.get(OID)?.as_i64()?, filenode: offset.get(FILENODE)?.as_i64()? })
+        let number = |name: &str| offset.get(name)?.as_i64();
+        Some(Self { oid: number(OID)?, filenode: number(FILENODE)?, xmin: number(XMIN)? })
     }
 
-    /// Whether a row with an id up to `last_id` was written when the table got its file, or later. `VACUUM FULL` keeps
-    /// the transaction ids of the rows.
-    pub(super) async fn has_new_rows(
+    pub(super) const fn has_file_of(self, other: Self) -> bool {
+        self.oid == other.oid && self.filenode == other.filenode
+    }
+
+    /// Judges the rows with ids up to `last_id`. `VACUUM FULL` and `CLUSTER` keep their transaction ids.
+    pub(super) async fn earlier_rows(
         self,
+        known: Self,
         client: &Client,
         table: &Table,
         id: &str,
         last_id: i64,
-    ) -> anyhow::Result<bool> {
-        let select = format!(
-            "SELECT 1 FROM {} s WHERE {id} <= {last_id} \
-             AND age(s.xmin) <= (SELECT age(xmin) FROM pg_class WHERE oid = {}::int8::oid) LIMIT 1",
-            table.relation, self.oid
-        );
-        Ok(client.query_typed_opt(&select, &[]).await?.is_some())
+    ) -> anyhow::Result<EarlierRows> {
+        let rows = format!("SELECT 1 FROM {} s WHERE {id} <= {last_id}", table.relation);
+        let xid = known.xmin.rem_euclid(1 << 32);
+        let select = format!("SELECT EXISTS ({rows}), EXISTS ({rows} AND age(s.xmin) > age('{xid}'::xid))");
+        let row = client.query_typed_one(&select, &[]).await?;
+        let is_comparable = (0..MAX_TRANSACTION_AGE).contains(&self.xmin.saturating_sub(known.xmin));
+        Ok(match (row.try_get::<_, bool>(0)?, row.try_get::<_, bool>(1)?) {
+            (false, _) => EarlierRows::None,
+            (true, true) if is_comparable => EarlierRows::Survived,
+            (true, _) => EarlierRows::Unknown,
+        })
     }
 }
 
 pub(super) fn offset(place: Place, identity: Option<Identity>) -> Value {
     let mut offset = place.to_offset();
-    if let Some(Identity { oid, filenode }) = identity {
-        (offset[OID], offset[FILENODE]) = (oid.into(), filenode.into());
+    if let Some(Identity { oid, filenode, xmin }) = identity {
+        (offset[OID], offset[FILENODE], offset[XMIN]) = (oid.into(), filenode.into(), xmin.into());
     }
     offset
 }

@@ -14,7 +14,7 @@ use super::connection::Database;
 use super::cursor::{Cursor, Limits};
 use super::driver;
 use super::horizon::{self, Horizon, Stall, Waits};
-use super::identity::{self, Identity};
+use super::identity::{self, EarlierRows, Identity};
 use super::select::{Attribute, Mode, Order, Place};
 use super::tables::{Selection, Table};
 use super::{blind_spots, settings};
@@ -280,25 +280,35 @@ impl Reader {
         let current = Identity::of(client, table).await?;
         let Some(offset) = self.offsets.get(&table.partition) else { return Ok(Some(current)) };
         let (known, mut place) = (Identity::from_offset(offset), Place::from_offset(offset)?);
-        if known == Some(current) {
-            return Ok(known);
+        if known.is_some_and(|known| known.has_file_of(current)) {
+            return Ok(Some(current));
         }
         if let (Some(known), Some(last_id)) = (known, place.incrementing) {
             let (name, is_new) = (table.description(), known.oid != current.oid);
-            if is_new && self.rereads_new_tables {
-                batch
-                    .report_gap(format!("{name} was dropped and created again, so the source reads it from its start"));
-                place = Place::default();
-            } else if is_new || current.has_new_rows(client, table, id, last_id).await? {
-                batch.report_gap(format!(
+            let rows = if is_new {
+                EarlierRows::Unknown
+            } else {
+                current.earlier_rows(known, client, table, id, last_id).await?
+            };
+            match rows {
+                EarlierRows::Survived => {}
+                // The ids may start again, and no row can be repeated.
+                EarlierRows::None => place = Place::default(),
+                EarlierRows::Unknown if is_new && self.rereads_new_tables => {
+                    batch.report_gap(format!(
+                        "{name} was dropped and created again, so the source reads it from its start"
+                    ));
+                    place = Place::default();
+                }
+                EarlierRows::Unknown => batch.report_gap(format!(
                     "{name} was replaced, truncated or rewritten, and its rows with ids up to the offset {last_id} are \
                      not read; if its ids started again, reset the connector's offsets"
-                ));
+                )),
             }
-            if is_new {
-                // The horizon was that of the old table's writers.
-                self.states.remove(&table.relation);
-            }
+        }
+        if known.is_some() {
+            // The horizon was that of the old file's writers.
+            self.states.remove(&table.relation);
         }
         let offset = identity::offset(place, Some(current));
         self.offsets.insert(table.partition.clone(), offset.clone());

@@ -55,9 +55,36 @@ impl DateFormat {
         Ok(Self { tokens })
     }
 
+    pub(crate) fn has_zone(&self) -> bool {
+        self.tokens.iter().any(|token| matches!(token, Token::Field('z' | 'Z' | 'X', _)))
+    }
+
+    /// Whether it writes more of a second than milliseconds.
+    pub(crate) fn is_fine(&self) -> bool {
+        (0..self.tokens.len()).any(|index| self.fraction_digits(index).is_some_and(|digits| digits > 3))
+    }
+
+    /// The width of the token, if it is the `S` of `ss.S`. Java pads milliseconds on the left even there.
+    pub(super) fn fraction_digits(&self, index: usize) -> Option<usize> {
+        match self.tokens[..=index] {
+            [.., Token::Field('s', _), Token::Literal('.' | ','), Token::Field('S', count)] => Some(count.max(3)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn format(&self, millis: i64) -> anyhow::Result<String> {
+        self.format_with_nanos(millis, 0)
+    }
+
+    /// `nanos` are those within the millisecond.
+    pub(crate) fn format_with_nanos(&self, millis: i64, nanos: i64) -> anyhow::Result<String> {
         let (time, mut out) = (super::civil(millis)?, String::new());
-        for token in &self.tokens {
+        for (index, token) in self.tokens.iter().enumerate() {
+            if let Some(digits) = self.fraction_digits(index) {
+                let fraction = format!("{:03}{nanos:06}", time.millisecond());
+                write!(out, "{fraction:0<digits$.digits$}")?;
+                continue;
+            }
             match *token {
                 Token::Literal(character) => out.push(character),
                 Token::Field(letter, count) => match word(time, letter, count) {

@@ -52,7 +52,12 @@ impl DateFormat {
                 Token::Literal(character) => reader.rest = reader.rest.strip_prefix(character).context(MISMATCH)?,
                 Token::Field(letter, count) => {
                     let is_adjacent = self.tokens.get(index + 1).is_some_and(|next| next.is_number());
-                    reader.field(letter, count, if is_adjacent { count } else { usize::MAX }, now_ms)?;
+                    let width = if is_adjacent { count } else { usize::MAX };
+                    if self.fraction_digits(index).is_some_and(|digits| digits > 3) {
+                        reader.fraction(width)?;
+                    } else {
+                        reader.field(letter, count, width, now_ms)?;
+                    }
                 }
             }
         }
@@ -92,6 +97,16 @@ impl Reader<'_> {
             ('z' | 'Z' | 'X', _) => self.zone_minutes = Some(self.zone()?),
             _ => bail!("pattern letter {letter} counts weeks, and cannot be read; the year is y and the day is d"),
         }
+        Ok(())
+    }
+
+    /// The digits of a second after its decimal point.
+    fn fraction(&mut self, width: usize) -> anyhow::Result<()> {
+        let (digits, rest) = self.rest.split_at(self.rest.bytes().take(width).take_while(u8::is_ascii_digit).count());
+        ensure!(!digits.is_empty(), MISMATCH);
+        ensure!(digits.trim_end_matches('0').len() <= 3, "the time is more precise than milliseconds");
+        self.millis_of_hour += format!("{digits:0<3.3}").parse::<i64>()?;
+        self.rest = rest;
         Ok(())
     }
 
@@ -161,7 +176,9 @@ mod tests {
             ("yyMMdd", "470102", "1947-01-02T00:00:00.000Z"),
             ("yyyy-MM-dd", "2026-01-02T23:00+02:00", "2026-01-02T00:00:00.000Z"),
             ("yyyy-MM-dd", "2026-02-30", "the date does not exist"),
-            ("ss.SSSSSS", "01.123456", "pattern letter S: expected a number from 0 to 999"),
+            ("ss.SSSSSS", "01.000123", "the time is more precise than milliseconds"),
+            ("ss.SSSSSS", "01.120000", "1970-01-01T00:00:01.120Z"),
+            ("ss.SSS", "01.123456", "pattern letter S: expected a number from 0 to 999"),
             ("HH:mm", "10:00:01.5+02:00", "the text has a time zone, but the format has none; add XXX"),
             ("MMM", "Jé", MISMATCH),
         ] {
@@ -174,7 +191,7 @@ mod tests {
 
         #[test]
         fn formatted_times_are_read_back(millis in -100_000_000_000_000_i64..250_000_000_000_000) {
-            for pattern in ["GyyyyMMddHHmmssSSSX", "EEEE, d MMM yyyy G h:m:s.S a z", "G yyyy D k 'o''clock' m s S Z"] {
+            for pattern in ["GyyyyMMddHHmmssSSSX", "GyyyyMMddHHmmss.SSSSSS", "EEEE, d MMM yyyy G h:m:s.S a z", "G yyyy D k 'o''clock' m s S Z"] {
                 let format = DateFormat::new(pattern).unwrap();
                 prop_assert_eq!(format.parse(&format.format(millis).unwrap(), 0).unwrap(), millis);
             }

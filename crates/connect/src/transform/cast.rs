@@ -9,7 +9,7 @@ use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use crate::converter::{header, json};
 use crate::data::SchemaCache;
-use crate::time::{Meaning, Temporal, TimeType};
+use crate::time::{Meaning, TimeType};
 use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 const TYPES: [(&str, Type); 8] = [
@@ -113,11 +113,8 @@ pub(super) fn cast(value: &Value, schema: Option<&Schema>, kind: &Type) -> anyho
     let cast = match (value, kind) {
         (Value::Null, _) => Some(Value::Null),
         (Value::Array(_) | Value::Object(_) | Value::Map(_), _) => bail!("cannot cast {}", value.type_name()),
-        // Kafka writes midnight as a date, which drops the zone.
-        (Value::Int(millis), Type::String) if Temporal::of(schema) == Some(Temporal::Timestamp) => {
-            let text = Temporal::Timestamp.iso_text(*millis)?;
-            let is_local = TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local);
-            Some(Value::String(if is_local { text.replace('Z', "") } else { text }))
+        (Value::Int(_), Type::String) if TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local) => {
+            Some(Value::String(header::text(value, schema)?.replace('Z', "")))
         }
         (_, Type::String) => Some(Value::String(header::text(value, schema)?)),
         (Value::String(text), Type::Boolean) => text.to_ascii_lowercase().parse().ok().map(Value::Boolean),

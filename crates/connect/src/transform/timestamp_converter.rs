@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use vltava_host::clock;
 
 use super::fields::{fields, with_fields};
@@ -103,7 +103,9 @@ impl Conversion {
         let meaning = TimeType::of(Some(from)).map(|time| time.meaning).filter(|meaning| *meaning != Meaning::Date);
         let schema = match (self.to, meaning.unwrap_or(Meaning::Instant)) {
             (Form::String, _) => Schema::new(Type::String),
-            (Form::Unix, meaning) => meaning.counted_in(self.unix_unit_ns).mark(Schema::new(Type::Int64)),
+            (Form::Unix, meaning) => {
+                meaning.counted_in(self.written_unit_ns(Some(from))).mark(Schema::new(Type::Int64))
+            }
             (Form::Logical(Temporal::Timestamp), meaning @ (Meaning::Local | Meaning::Utc)) => {
                 meaning.counted_in(NANOS_PER_MILLI).mark(Temporal::Timestamp.schema())
             }
@@ -112,12 +114,23 @@ impl Conversion {
         Arc::new(schema.with_optional(from.optional))
     }
 
+    /// The unit of `target.type=unix`. As in Kafka, the default precision leaves a plain integer as it is.
+    fn written_unit_ns(&self, from: Option<&Schema>) -> i64 {
+        match TimeType::of(from) {
+            Some(time) if self.unix_unit_ns == NANOS_PER_MILLI && Temporal::of(from).is_none() => time.unit_nanos,
+            _ => self.unix_unit_ns,
+        }
+    }
+
     /// Drops the part of a time that the target type does not hold, which is the purpose of this transform.
     fn apply(&self, value: &mut Value, schema: Option<&Schema>) -> anyhow::Result<()> {
         let (milli, unix_unit) = (i128::from(NANOS_PER_MILLI), i128::from(self.unix_unit_ns));
         let nanos = match (&*value, TimeType::of(schema)) {
             (Value::Null, _) => return Ok(()),
             (Value::Int(number), Some(time)) => time.nanos(*number),
+            (Value::Int(number), None) if self.to == Form::String && self.format()?.is_fine() => {
+                i128::from(*number) * unix_unit
+            }
             // Kafka rounds toward 1970 here.
             (Value::Int(number), None) => i128::from(*number) * unix_unit / milli * milli,
             (Value::String(text), _) => {
@@ -131,8 +144,16 @@ impl Conversion {
         let narrow = |count: i128| i64::try_from(count).ok().context("the time is out of range; check unix.precision");
         let millis = narrow(nanos.div_euclid(milli))?;
         *value = match self.to {
-            Form::String => Value::String(self.format()?.format(millis)?),
-            Form::Unix => Value::Int(narrow(nanos / unix_unit)?),
+            Form::String => {
+                let (format, is_local) =
+                    (self.format()?, TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local));
+                ensure!(
+                    !is_local || !format.has_zone(),
+                    "a local timestamp has no time zone; remove the zone from format"
+                );
+                Value::String(format.format_with_nanos(millis, narrow(nanos.rem_euclid(milli))?)?)
+            }
+            Form::Unix => Value::Int(narrow(nanos / i128::from(self.written_unit_ns(schema)))?),
             Form::Logical(temporal) if schema.is_none() => Value::String(temporal.iso_text(millis)?),
             Form::Logical(Temporal::Date) => {
                 Value::Int(i32::try_from(Temporal::Date.value(millis)).ok().context("the date is out of range")?.into())

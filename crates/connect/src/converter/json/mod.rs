@@ -145,6 +145,12 @@ impl JsonConverter {
     }
 }
 
+/// Whether the JSON is an object of `schema` and `payload`, whatever the payload holds.
+pub(super) fn is_envelope(bytes: &[u8]) -> bool {
+    let has_schema = |envelope: Envelope<'_>| envelope.schema.get().starts_with(['{', 'n']);
+    bytes.trim_ascii_start().starts_with(b"{") && serde_json::from_slice::<Envelope<'_>>(bytes).is_ok_and(has_schema)
+}
+
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();

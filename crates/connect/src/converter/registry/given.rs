@@ -9,7 +9,7 @@ use vltava_schema::protobuf::well_known::WellKnown;
 use vltava_schema::{Json, Model};
 
 use super::{Mapping, json_in, metadata, protobuf_in};
-use crate::time::{Meaning, TimeType};
+use crate::time::{Meaning, NANOS_PER_MILLI, TimeType};
 use crate::{Schema, Type, Value};
 
 /// What [`Target`]s need besides the schema's model.
@@ -135,11 +135,12 @@ impl<'a> Target<'a> {
             Self::Unknown => Slot::Unknown,
             Self::Avro(avro, id) => avro_slot(&avro[id]),
             Self::Protobuf(ref kind) => protobuf_slot(kind),
-            // JSON keeps every digit, and its strings also stand for bytes, in base64.
-            Self::Json(schema) => match TimeType::of(Some(schema)) {
+            // JSON keeps every digit.
+            Self::Json(schema) => match TimeType::of(Some(schema)).or_else(|| named_time(schema.name.as_deref()?)) {
                 Some(time) => Slot::Time(time),
                 None if schema.is_named(Schema::DECIMAL) => Slot::Decimal(metadata::scale(schema).ok()),
                 None if schema.kind == Type::Bytes => Slot::Bytes,
+                None if schema.kind == Type::String && !schema.is_named(metadata::JSON_TEXT) => Slot::Text,
                 None => Slot::Unknown,
             },
         }
@@ -180,6 +181,21 @@ impl<'a> Target<'a> {
     }
 }
 
+/// The type of one of Connect's logical names, or of Debezium's.
+fn named_time(name: &str) -> Option<TimeType> {
+    let Some(name) = name.strip_prefix("io.debezium.time.") else { return TimeType::named(name) };
+    Some(match name {
+        "Date" => TimeType::DATE,
+        "Time" => Meaning::TimeOfDay.counted_in(NANOS_PER_MILLI),
+        "MicroTime" => Meaning::TimeOfDay.counted_in(1000),
+        "NanoTime" => Meaning::TimeOfDay.counted_in(1),
+        "Timestamp" => Meaning::Instant.counted_in(NANOS_PER_MILLI),
+        "MicroTimestamp" => Meaning::Instant.counted_in(1000),
+        "NanoTimestamp" => Meaning::Instant.counted_in(1),
+        _ => return None,
+    })
+}
+
 fn avro_slot(declared: &avro::Type) -> Slot {
     match (declared.logical, &declared.kind) {
         (Some(Logical::Decimal { .. }), _) => Slot::Decimal(None),
@@ -190,7 +206,7 @@ fn avro_slot(declared: &avro::Type) -> Slot {
         (Some(Logical::LocalTimestamp(unit)), _) => Slot::Time(Meaning::Local.counted_in(unit.nanos())),
         (_, Kind::Int | Kind::Long) => {
             let name = declared.properties.get("connect.name").and_then(Json::as_str);
-            name.and_then(TimeType::named).map_or(Slot::Integer, Slot::Time)
+            name.and_then(named_time).map_or(Slot::Integer, Slot::Time)
         }
         (_, Kind::Boolean) => Slot::Boolean,
         (_, Kind::Float) => Slot::Float32,

@@ -17,6 +17,7 @@ const fn flag(name: &'static str, default: &'static str, documentation: &'static
 
 const MAX_REPORTED_FIELDS: usize = 100;
 const STRATEGIES: &str = "TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy.";
+const BYTES_ENCODING: &str = "vltava.bytes.encoding";
 const FIXED_CACHE: &str = "the cache has a fixed size";
 
 /// Further settings of the registry's client.
@@ -39,6 +40,7 @@ pub(in crate::converter) const SETTINGS: &[Setting] = &[
     flag("connect.meta.data", "true", "Whether schemas keep Connect's names, versions and parameters."),
     flag("ignore.default.for.nullables", "false", "Whether null stays null in a field that has a default."),
     flag("vltava.allow.lossy.conversion", "false", "Whether a value that cannot be converted intact is only logged."),
+    Setting::optional(BYTES_ENCODING, Kind::String, "How a string fills the bytes of a given schema: utf8 or base64."),
     flag("scrub.invalid.names", "false", "Avro and Protobuf: whether invalid characters in names are replaced."),
     flag("enhanced.avro.schema.support", "false", "Avro: whether the branches of a union have their full names."),
     flag("enhanced.protobuf.schema.support", "false", "Protobuf: whether structs have their messages' full names."),
@@ -98,6 +100,8 @@ pub(super) struct Mapping {
     pub(super) optional_unless_required: bool,
     pub(super) validates: bool,
     pub(super) numeric_decimals: bool,
+    /// Whether a string for a field of bytes is base64, if the config says.
+    pub(super) base64_strings: Option<bool>,
     allows_loss: bool,
     reported_losses: Mutex<BTreeMap<&'static str, BTreeSet<String>>>,
 }
@@ -180,6 +184,10 @@ impl Mapping {
             optional_unless_required: config.flag("use.optional.for.nonrequired")?,
             validates: config.flag("json.fail.invalid.schema")?,
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
+            base64_strings: config
+                .get(BYTES_ENCODING)
+                .map(|_| config.choice(BYTES_ENCODING, &[("base64", true), ("utf8", false)]))
+                .transpose()?,
             allows_loss: config.flag("vltava.allow.lossy.conversion")?,
             reported_losses: Mutex::default(),
         })
@@ -187,13 +195,21 @@ impl Mapping {
 
     /// Connect's type or the format holds less than the value. If that is allowed, it is logged once for each field and kind.
     pub(super) fn check_loss(&self, field: &str, loss: &'static str) -> anyhow::Result<()> {
+        ensure!(
+            self.allows_loss,
+            "field {:?} {loss}; to accept that, set vltava.allow.lossy.conversion=true",
+            format!("{field:.100}")
+        );
+        self.warn_once(field, loss);
+        Ok(())
+    }
+
+    pub(super) fn warn_once(&self, field: &str, loss: &'static str) {
         let (mut reported, field) = (self.reported_losses.lock(), format!("{field:.100}"));
-        ensure!(self.allows_loss, "field {field:?} {loss}; to accept that, set vltava.allow.lossy.conversion=true");
         let fields = reported.entry(loss).or_default();
         if fields.len() < MAX_REPORTED_FIELDS && !fields.contains(&field) {
             tracing::warn!("field {field:?} {loss}");
             fields.insert(field);
         }
-        Ok(())
     }
 }

@@ -156,11 +156,11 @@ impl Writer<'_> {
     }
 
     fn scalar(&self, value: &Value, schema: Option<&Schema>) -> anyhow::Result<Json> {
-        let slot = self.target.slot();
+        let (slot, is_json) = (self.target.slot(), self.mapping.format == Format::Json);
         let json = match (value, slot) {
             (Value::Boolean(value), _) => Json::Bool(*value),
             (Value::Int(number), _) => self.integer(*number, schema, slot)?,
-            (Value::Float(number), _) if !number.is_finite() && self.mapping.format == Format::Json => {
+            (Value::Float(number), _) if !number.is_finite() && is_json => {
                 bail!("JSON has no NaN and no infinity")
             }
             (Value::Float(_), Slot::Text | Slot::Bytes) => bail!("a number does not fit the given schema's type"),
@@ -171,9 +171,15 @@ impl Writer<'_> {
             (Value::Decimal(text) | Value::String(text), Slot::Decimal(Some(scale))) => {
                 self.decimal(&text.parse()?, Some(scale))?
             }
+            (Value::Decimal(text), Slot::Text) if is_json => Json::String(text.clone()),
             (Value::Decimal(text), _) => self.decimal(&text.parse()?, schema.map(metadata::scale).transpose()?)?,
-            (Value::String(text), Slot::Bytes) => self.bytes(text.as_bytes()),
+            (Value::String(text), Slot::Bytes) => self.text_as_bytes(text)?,
+            (Value::String(text), Slot::Time(TimeType { meaning: Meaning::Local, .. })) => {
+                text.strip_suffix("+00:00").unwrap_or(text).into()
+            }
             (Value::String(text), _) => Json::String(text.clone()),
+            // The strings of JSON also stand for bytes, in base64.
+            (Value::Bytes(bytes), Slot::Text) if is_json => self.bytes(bytes),
             (Value::Bytes(bytes), Slot::Text) => {
                 str::from_utf8(bytes).ok().context("the bytes are not UTF-8, and the given schema has a string")?.into()
             }
@@ -193,6 +199,9 @@ impl Writer<'_> {
         let to = match slot {
             Slot::Time(to) => to,
             Slot::Text => return Ok(Json::String(from.text(number)?)),
+            Slot::Float32 | Slot::Float64 | Slot::Decimal(_) if Temporal::of(schema).is_some() => {
+                bail!("a date or time does not fit the given schema's type, which has no unit")
+            }
             Slot::Unknown | Slot::Dynamic | Slot::Container
                 if format == Format::Protobuf && Temporal::of(schema).is_some() =>
             {
@@ -226,6 +235,22 @@ impl Writer<'_> {
             }
             _ => Json::Number(number.with_scale(scale)?.to_string()),
         })
+    }
+
+    fn text_as_bytes(&self, text: &str) -> anyhow::Result<Json> {
+        match self.mapping.base64_strings {
+            Some(true) => {
+                return Ok(self.bytes(&BASE64_STANDARD.decode(text).ok().context("the string is not base64")?));
+            }
+            None if self.mapping.format != Format::Avro && !text.is_empty() && BASE64_STANDARD.decode(text).is_ok() => {
+                self.mapping.warn_once(
+                    self.field,
+                    "may be base64, and is written as text; set the converter's vltava.bytes.encoding to base64 or utf8",
+                );
+            }
+            _ => {}
+        }
+        Ok(self.bytes(text.as_bytes()))
     }
 
     fn bytes(&self, bytes: &[u8]) -> Json {

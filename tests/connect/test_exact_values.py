@@ -1,0 +1,96 @@
+"""What a source writes for one value, where a stage could change its unit, zone or digits."""
+
+import pytest
+from records import consume, expect_text, file_sink, produce
+from test_chains import ISO, LOGICAL, LONG, Chain, avro, cluster, given_schema, run, stages
+from test_postgres import source
+
+from schemas.rest import Registry
+
+__all__ = ["cluster"]
+
+FINE, MICROS = "2026-07-01 12:00:00.123456", 1782907200123456
+LOCAL, DEBEZIUM = avro("local-timestamp-micros"), {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
+
+
+def transforms(*steps):
+    settings = {"transforms": ",".join(f"t{number}" for number in range(len(steps)))}
+    for number, step in enumerate(steps):
+        settings |= {f"transforms.t{number}.{key}": value for key, value in step.items()}
+    return settings
+
+
+def convert(target, **more):
+    return {"type": "TimestampConverter$Value", "field": "v", "target.type": target, **more}
+
+
+def avro_long(number):
+    number, encoded = number << 1, b""
+    while number > 127:
+        number, encoded = number >> 7, encoded + bytes([number & 127 | 128])
+    return encoded + bytes([number])
+
+
+def case(column, value, ending, converter="Plain", given=None, granularity=LOGICAL, settings=None):
+    """`ending` is the end of the record, or the text of its error."""
+    return Chain(column, column, "UTC", "UTC", granularity, converter, given), value, ending, settings or {}
+
+
+CASES = [
+    case("timestamptz", FINE, avro_long(MICROS), "Avro", LOCAL, LONG),
+    case("timestamptz", FINE, avro_long(MICROS), "Avro", LOCAL, ISO),
+    case("timestamptz", FINE, b'.123456+00:00"}', granularity=ISO),
+    case("timestamptz", FINE, b'.123456"}', granularity=ISO, settings={"vltava.utc.offset.enable": "false"}),
+    case("timestamp", "2026-07-01", b':"2026-07-01"}', settings=transforms({"type": "Cast$Value", "spec": "v:string"})),
+    case("timestamptz", FINE, b":%d}" % MICROS, granularity=LONG, settings=transforms(convert("unix"))),
+    case("timestamptz", FINE, b'"00.123456"}', granularity=LONG,
+         settings=transforms(convert("string", format="ss.SSSSSS"))),
+    case("text", "01.000123", "more precise", settings=transforms(convert("unix", format="ss.SSSSSS"))),
+    case("text", "01.120000", b":1120}", settings=transforms(convert("unix", format="ss.SSSSSS"))),
+    case("timestamp", "2026-07-01 12:00", avro_long(1782907200000000), "Avro", DEBEZIUM),
+    case("date", "2026-07-01", "has no unit", "Avro", "double"),
+    case("date", "2026-07-01", b':"2026-07-01"}', "JsonSchema", {"type": "string", "format": "date"}),
+    case("numeric(12,2)", "12.50", b':"12.50"}', "JsonSchema", {"type": "string"},
+         settings={"value.converter.decimal.format": "BASE64"}),
+    case("bytea", "hi", b':"aGk="}', "JsonSchema", {"type": "string"}),
+    case("text", "aGk=", b"\x04aGk=", "Protobuf", "bytes"),
+    case("text", "aGk=", b"\x02hi", "Protobuf", "bytes", settings={"value.converter.vltava.bytes.encoding": "base64"}),
+]
+
+
+@pytest.mark.long
+def test_a_source_writes_a_value_exactly_or_refuses_it(make_worker, cluster, database):
+    registry, connectors = Registry(cluster.brokers[0]), []
+    for number, (chain, value, _, settings) in enumerate(CASES):
+        name = f"exact_{number}"
+        database.sql(f"CREATE TABLE {name} AS SELECT 1 id, '{value}'::{chain.column} v")
+        if chain.given:
+            registry.register(f"{name}-value", given_schema(chain))
+        reading = source(database, name, mode="bulk", poll_interval_ms=10**7, timestamp_granularity=chain.granularity)
+        connectors.append(reading | stages(chain, cluster.brokers[0].registry_url, "UTC", None) | settings)
+    worker = make_worker().start()
+    tasks = run(worker, connectors, [1] * len(CASES))
+    for number, ((chain, _, ending, settings), task) in enumerate(zip(CASES, tasks, strict=True)):
+        if isinstance(ending, str):
+            assert ending in task["last_error"]["message"], chain
+        else:
+            assert task["records"] == 1, (chain, task)
+            assert consume(cluster, f"exact_{number}", 1)[0].value().endswith(ending), chain
+        is_undecided = chain.granularity == ISO and not settings
+        assert ("vltava.utc.offset.enable" in str(task["warnings"])) == is_undecided, chain
+    assert worker.log_text().count("may be base64") == 1
+
+
+@pytest.mark.long
+def test_a_local_timestamp_gets_no_zone(make_worker, cluster, tmp_path):
+    chain, registry = Chain("timestamp", "text", given=LOCAL), Registry(cluster.brokers[0])
+    schema_id = registry.register("local-value", given_schema(chain))
+    produce(cluster, "local", [(None, b"\0" + schema_id.to_bytes(4) + avro_long(1) + avro_long(MICROS))])
+    connectors = [
+        file_sink("local", tmp_path / name) | {"name": name} | transforms(convert("string", format=pattern))
+        | stages(chain, cluster.brokers[0].registry_url, "UTC", None)
+        for name, pattern in {"zoned": "HH:mmXXX", "plain": "HH:mm:ss.SSSSSS"}.items()
+    ]
+    zoned, _ = run(make_worker().start(), connectors, [1, 1])
+    assert "has no time zone" in zoned["last_error"]["message"]
+    expect_text(tmp_path / "plain", "Struct{id=1,v=12:00:00.123456}\n")
