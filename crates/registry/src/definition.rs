@@ -124,12 +124,11 @@ impl Definition {
 impl Summary {
     pub fn of(schema: &Schema) -> Self {
         let as_declared = schema.hides_map_entries().then(|| schema.with_map_entries_last(true)).flatten();
-        let essence = (schema.format() == Format::Avro).then(|| schema.essence()).flatten();
         Self {
             canonical: Md5::digest(schema.canonical()).into(),
             normalized: Md5::digest(schema.with_map_entries_spelled(true).unwrap_or_else(|| schema.normalized()))
                 .into(),
-            essence: essence.map(|text| Md5::digest(text).into()),
+            essence: schema.essence().map(|text| Md5::digest(text).into()),
             as_declared: as_declared.map(|text| Md5::digest(text).into()),
             names: schema.record_name().into_iter().chain(schema.message_names()).collect(),
         }

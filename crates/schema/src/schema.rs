@@ -124,17 +124,11 @@ impl Schema {
         if let Model::Avro(schema) = &self.model { schema.print_inlined(Form::Canonical) } else { None }
     }
 
-    /// A text that is equal for schemas that can stand in for each other. It is normalized, and ignores which Avro types are
-    /// references and where Protobuf's map entries are. `None` if such an entry shifts a message that no field uses, which
-    /// records are then likely to name by its position.
+    /// The normalized text of an Avro schema with its references inlined. It is equal for those that can stand in for each other.
     #[must_use]
     pub fn essence(&self) -> Option<String> {
-        match &self.model {
-            Model::Avro(schema) => schema.print_inlined(Form::Normalized),
-            Model::Protobuf(schema) if schema.shifts_a_record_type() => None,
-            Model::Protobuf(schema) => Some(schema.print(Form::Normalized, Entries::Last)),
-            Model::Json(_) => Some(self.normalized()),
-        }
+        let Model::Avro(schema) = &self.model else { return None };
+        schema.print_inlined(Form::Normalized)
     }
 
     /// Whether the parsed Protobuf text has a `map` field before a nested message. Confluent's Java client then gives that

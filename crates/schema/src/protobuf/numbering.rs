@@ -6,10 +6,10 @@
 
 use std::collections::HashSet;
 
+use prost_reflect::MessageDescriptor;
 use prost_reflect::prost_types::DescriptorProto;
-use prost_reflect::{Kind, MessageDescriptor};
 
-use super::{Schema, qualified, type_name, with_nested};
+use super::{Schema, qualified, with_nested};
 
 /// How a printed text declares the map entries that precede a nested message.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,22 +37,6 @@ impl Schema {
             children.filter(|child| !child.is_map_entry()).collect::<Vec<_>>()
         };
         with_nested(self.messages().iter().flat_map(after_entry).collect())
-    }
-
-    /// Whether a shifted message is the type of no field, so that it is likely the type of records.
-    pub(crate) fn shifts_a_record_type(&self) -> bool {
-        let shifted = self.shifted();
-        if shifted.is_empty() {
-            return false;
-        }
-        let mut used = HashSet::new();
-        for message in self.messages() {
-            used.extend(message.fields().map(|field| match field.kind() {
-                Kind::Message(entry) if field.is_map() => type_name(&entry.map_entry_value_field().kind()).to_owned(),
-                kind => type_name(&kind).to_owned(),
-            }));
-        }
-        shifted.iter().any(|message| !used.contains(message.full_name()))
     }
 
     /// The message at these indexes. Without `counts_entries`, and at the index of an entry, only declarations count.
