@@ -71,7 +71,8 @@ def test_an_abandoned_writer_and_restarted_ids_are_gaps(make_worker, cluster, da
         database.sql(f"INSERT INTO {name} DEFAULT VALUES")
         assert ids(cluster, name, 1) == [2]
         assert "may be missed" in wait_for_task(worker, f"{name}-source", "gaps")["last_gap"]["message"]
-    database.sql(f"TRUNCATE {name} RESTART IDENTITY")
+    # Unlike TRUNCATE, this keeps the table's file.
+    database.sql(f"DELETE FROM {name}; SELECT setval(pg_get_serial_sequence('{name}', 'id'), 1, false)")
     wait_for_polls(database)
     database.sql(f"INSERT INTO {name} DEFAULT VALUES")
     wait_for("the gap", lambda: "ids started again" in worker.task(f"{name}-source")["last_gap"]["message"], TIMEOUT)
