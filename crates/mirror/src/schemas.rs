@@ -28,10 +28,11 @@ use crate::source::partitions::{FetchLimits, routes};
 pub const ADVICE: &str = "mirror _schemas into an empty registry, import the schemas with their ids, or create or update \
                           the mirror with --leave-behind schemas";
 
+const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 const IDS_PER_LOOKUP: usize = 100;
 const MAX_VERSIONS: usize = 1_000_000;
 
-/// A schema's type and text, and then the name and the text of everything that it references. Empty for an unknown id.
+/// A schema's type, with any `messageIndexes`, and its text, and then the name and the text of everything that it references. Empty for an unknown id.
 pub type Texts = Vec<(String, String)>;
 
 /// This broker's schema registry.
@@ -56,6 +57,8 @@ pub struct Subjects {
     versions: BTreeMap<Option<String>, Versions>,
     /// The subject that each alias stands for.
     aliases: BTreeMap<String, String>,
+    /// `messageIndexes` of subjects and contexts, and under the empty name the registry's.
+    message_indexes: BTreeMap<String, String>,
     /// The topics that [`conflicts`] has found safe with these versions.
     safe_topics: BTreeSet<String>,
 }
@@ -67,6 +70,8 @@ struct Version {
     id: i32,
     schema_type: String,
     checksum: u64,
+    /// Only then does `messageIndexes` matter.
+    may_have_map: bool,
     /// Each with its name.
     references: Vec<(String, (String, i64))>,
 }
@@ -101,12 +106,11 @@ pub async fn judge(
                 Some(_) => node.registry.texts(&ids).await.map_err(Failure::new)?,
                 None => vec![vec![]; ids.len()],
             };
-            let different = versions
-                .iter()
-                .map(|(_, version)| *version)
-                .zip(ours)
-                .filter(|(version, ours)| !subjects.is_same(version, ours));
-            others.extend(different.map(|(version, ours)| (version.id, !ours.is_empty())));
+            for (((subject, _), version), ours) in versions.iter().zip(ours) {
+                if !subjects.is_same(subject, version, &ours) {
+                    others.insert(version.id, !ours.is_empty());
+                }
+            }
         }
         let found = topics.iter().filter_map(|topic| Some(((*topic).to_owned(), subjects.conflict(topic, &others)?)));
         Ok(Verdict::Unsafe(found.collect()))
@@ -199,13 +203,16 @@ impl Subjects {
     fn apply(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
         let parse = |json: Option<&[u8]>| json.and_then(|json| vltava_json::from_slice::<Value>(json).ok());
         let Some(key) = parse(key) else { return };
-        let Some(subject) = key["subject"].as_str() else { return };
+        let subject = key["subject"].as_str().unwrap_or_default();
         if key["keytype"] == "CONFIG" {
             self.safe_topics.clear();
-            match parse(value).as_ref().and_then(|config| config["alias"].as_str()) {
-                Some(target) => self.aliases.insert(subject.to_owned(), target.to_owned()),
-                None => self.aliases.remove(subject),
-            };
+            let config = parse(value).unwrap_or_default();
+            for (name, values) in [("alias", &mut self.aliases), ("messageIndexes", &mut self.message_indexes)] {
+                match config[name].as_str() {
+                    Some(text) => values.insert(subject.to_owned(), text.to_owned()),
+                    None => values.remove(subject),
+                };
+            }
         }
         let Some(version) = key["version"].as_i64().filter(|_| key["keytype"] == "SCHEMA") else { return };
         self.safe_topics.clear();
@@ -217,8 +224,11 @@ impl Subjects {
     }
 
     /// Whether a version has these texts, also in what it references.
-    fn is_same(&self, version: &Version, ours: &Texts) -> bool {
-        let mut theirs = BTreeSet::from([(version.schema_type.as_str(), version.checksum)]);
+    fn is_same(&self, subject: &str, version: &Version, ours: &Texts) -> bool {
+        let scopes = [subject, split(subject).0, "", GLOBAL_CONTEXT];
+        let indexes = scopes.iter().find_map(|scope| self.message_indexes.get(*scope)).filter(|_| version.may_have_map);
+        let kind = indexes.map_or_else(|| version.schema_type.clone(), |it| format!("{} {it}", version.schema_type));
+        let mut theirs = BTreeSet::from([(kind.as_str(), version.checksum)]);
         let (mut open, mut seen) = (Vec::from_iter(&version.references), BTreeSet::new());
         while let Some(reference @ (name, key)) = open.pop() {
             let Some(found) = self.versions.get(&owner(&key.0)).and_then(|it| it.get(key)) else { return false };
@@ -266,6 +276,7 @@ impl Version {
             id: value["id"].as_i64()?.try_into().ok()?,
             schema_type: value["schemaType"].as_str().unwrap_or("AVRO").to_owned(),
             checksum: checksum(value["schema"].as_str()?),
+            may_have_map: value["schemaType"] == "PROTOBUF" && value["schema"].as_str()?.contains("map"),
             references: value["references"].as_array().into_iter().flatten().filter_map(reference).collect(),
         })
     }
@@ -330,7 +341,7 @@ mod tests {
         apply(&mut subjects, "b-value", Some(json!({ "id": 2, "schema": "B", "references": uses("a") })));
         let version = subjects.versions.values().flat_map(BTreeMap::values).next().unwrap();
         let is_same = |ours: &[(&str, &str)]| {
-            subjects.is_same(version, &ours.iter().map(|&(name, text)| (name.into(), text.into())).collect())
+            subjects.is_same("a-value", version, &ours.iter().map(|&(name, text)| (name.into(), text.into())).collect())
         };
         assert!(is_same(&[("AVRO", "A"), ("b", "B"), ("a", "A")]));
         assert!(!is_same(&[("JSON", "A"), ("b", "B"), ("a", "A")]));

@@ -11,6 +11,7 @@ use crate::Registry;
 use crate::contexts;
 use crate::error::{Code, Result};
 use crate::reader::Snapshot;
+use crate::records::MessageIndexes;
 use crate::state::Stored;
 
 /// A producer's connection starts no other request meanwhile, so this is short. The producer retries.
@@ -54,14 +55,27 @@ impl Registry {
         }
     }
 
-    /// What each id stands for in the context of its subject, deleted or not: its type with its text, and then the name and
-    /// the text of everything that it references. Empty for an unknown or ambiguous id.
+    /// What each id stands for in the context of its subject, deleted or not: its type and any `messageIndexes` with its text,
+    /// and then the name and the text of everything that it references. Empty for an unknown or ambiguous id.
     pub async fn texts(&self, ids: &[(&str, i32)]) -> Result<Vec<Vec<(String, String)>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
         let texts = |(subject, id): &(&str, i32)| {
             let stored =
                 current.state.schema(contexts::of(subject), *id).filter(|it| !current.state.is_ambiguous(it))?;
-            let mut texts = vec![(stored.definition.schema_type.to_string(), stored.definition.schema.clone())];
+            // Readers find an id of another context by the name of its subject.
+            (*stored.context == *contexts::DEFAULT || current.state.uses_in(*id, subject).next().is_some())
+                .then_some(())?;
+            let indexes = match current
+                .state
+                .message_indexes(&stored.context, *id)
+                .filter(|_| stored.definition.may_have_map())
+            {
+                Some(MessageIndexes::Compiled) => " COMPILED",
+                Some(MessageIndexes::Declared) => " DECLARED",
+                None => "",
+            };
+            let mut texts =
+                vec![(format!("{}{indexes}", stored.definition.schema_type), stored.definition.schema.clone())];
             let (mut open, mut seen) = (Vec::from_iter(&stored.definition.references), BTreeSet::new());
             while let Some(reference) = open.pop() {
                 if seen.insert(reference) {
