@@ -75,6 +75,7 @@ def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
     assert not accepts(cluster, "v", {"value": framed(1)})
     registry.call("PUT", "/config/v-value", {"alias": "t-value"})
     assert accepts(cluster, "v", {"value": framed(1)}) and not accepts(cluster, "v", {"value": framed(2)})
+    assert "on 't-value'" in registry.refusal("PUT", "/config/v-value", {"messageIndexes": "DECLARED"}).message
     registry.call("PUT", "/config/t-value", {"alias": "part"})
     assert registry.get("/schemas/ids/1/schema?subject=t-value")["name"] == "Default"
 

@@ -215,9 +215,13 @@ impl State {
     /// The subject that requests for this one go to. An alias of that subject is not followed, and neither is
     /// a copied one into another context.
     pub fn alias(&self, subject: &str) -> Option<String> {
+        self.alias_in_any_context(subject).filter(|target| contexts::of(target) == contexts::of(subject))
+    }
+
+    /// The records of a copied alias have the ids of its target's context.
+    pub fn alias_in_any_context(&self, subject: &str) -> Option<String> {
         let alias = self.own_config(Some(subject))?.alias.as_deref().filter(|alias| !alias.is_empty())?;
-        let context = contexts::of(subject);
-        Some(contexts::qualify(context, alias)).filter(|target| contexts::of(target) == context)
+        Some(contexts::qualify(contexts::of(subject), alias))
     }
 
     /// Readers ask for an id without a subject, so changes keep the settings of its subjects equal where they matter.

@@ -130,7 +130,8 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
     let readable = |state: &State| {
         let context = match id {
             SchemaId::Id(id) => {
-                let alias = state.alias(&subject).filter(|_| state.uses_in(id, &subject).next().is_none());
+                let alias =
+                    state.alias_in_any_context(&subject).filter(|_| state.uses_in(id, &subject).next().is_none());
                 state.context_of_id(id, alias.as_deref().unwrap_or(&subject))
             }
             SchemaId::Guid(_) => contexts::of(&subject).into(),

@@ -29,6 +29,11 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
         compatibility_group: text(|config| config.compatibility_group.clone()),
         message_indexes: change.message_indexes.or_else(|| old?.message_indexes),
     };
+    if let Some(target) = config.alias.as_ref().filter(|_| change.message_indexes.is_some()) {
+        return Err(
+            Code::NotPermitted.error(format!("{} is an alias. Set messageIndexes on '{target}'.", describe(scope)))
+        );
+    }
     check_shared_ids(state, scope, &config)?;
     let record = (old != Some(&config)).then(|| Record::Config(scope.map(str::to_owned), Some(config)));
     Ok(Decision { records: record.into_iter().collect(), response: () })
