@@ -213,7 +213,7 @@ impl Redrive<'_> {
                     if unsent != before {
                         let last = if end < position { before_position.as_ref() } else { records.last() };
                         let mut position = vec![positions.record(index, unsent.position, last)];
-                        if before.has_gaps() || unsent.has_gaps() {
+                        if before.has_gaps() || unsent.has_gaps() || !positions.gaps(index).is_empty() {
                             position.push(positions.gaps_record(index, unsent.encode_gaps()?));
                         }
                         self.commit(&verdicts, position).await?;
