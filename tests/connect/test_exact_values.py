@@ -11,6 +11,7 @@ __all__ = ["cluster"]
 
 FINE, MICROS = "2026-07-01 12:00:00.123456", 1782907200123456
 LOCAL, DEBEZIUM = avro("local-timestamp-micros"), {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
+FRACTIONS = {"vltava.fraction.enable": "true"}
 
 
 def transforms(*steps):
@@ -44,9 +45,10 @@ CASES = [
     case("timestamp", "2026-07-01", b':"2026-07-01"}', settings=transforms({"type": "Cast$Value", "spec": "v:string"})),
     case("timestamptz", FINE, b":%d}" % MICROS, granularity=LONG, settings=transforms(convert("unix"))),
     case("timestamptz", FINE, b'"00.123456"}', granularity=LONG,
-         settings=transforms(convert("string", format="ss.SSSSSS"))),
-    case("text", "01.000123", "more precise", settings=transforms(convert("unix", format="ss.SSSSSS"))),
-    case("text", "01.120000", b":1120}", settings=transforms(convert("unix", format="ss.SSSSSS"))),
+         settings=transforms(convert("string", format="ss.SSSSSS", **FRACTIONS))),
+    case("text", "01.000123", "more precise", settings=transforms(convert("unix", format="ss.SSSSSS", **FRACTIONS))),
+    case("text", "01.000123", b":1123}", settings=transforms(convert("unix", format="ss.SSSSSS"))),
+    case("text", "01.120000", b":1120}", settings=transforms(convert("unix", format="ss.SSSSSS", **FRACTIONS))),
     case("timestamp", "2026-07-01 12:00", avro_long(1782907200000000), "Avro", DEBEZIUM),
     case("date", "2026-07-01", "has no unit", "Avro", "double"),
     case("date", "2026-07-01", b':"2026-07-01"}', "JsonSchema", {"type": "string", "format": "date"}),
@@ -87,7 +89,8 @@ def test_a_local_timestamp_gets_no_zone(make_worker, cluster, tmp_path):
     schema_id = registry.register("local-value", given_schema(chain))
     produce(cluster, "local", [(None, b"\0" + schema_id.to_bytes(4) + avro_long(1) + avro_long(MICROS))])
     connectors = [
-        file_sink("local", tmp_path / name) | {"name": name} | transforms(convert("string", format=pattern))
+        file_sink("local", tmp_path / name) | {"name": name}
+        | transforms(convert("string", format=pattern, **FRACTIONS))
         | stages(chain, cluster.brokers[0].registry_url, "UTC", None)
         for name, pattern in {"zoned": "HH:mmXXX", "plain": "HH:mm:ss.SSSSSS"}.items()
     ]

@@ -120,6 +120,7 @@ def test_a_source_reads_a_truncated_table_from_its_start(make_worker, cluster, d
     wait_for("a poll", lambda: offsets.exists() and f'"table_filenode": {filenode}' in offsets.read_text(), TIMEOUT)
     database.sql(fill(8))
     assert [json.loads(record.value())["id"] for record in consume(cluster, name, 13)] == [*range(1, 6), *range(1, 9)]
+    assert "from its start" in wait_for_task(worker, f"{name}-source", gaps=1)["last_gap"]["message"]
 
 
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):

@@ -15,12 +15,14 @@ pub(super) const REREAD: Setting = Setting::with_default(
     "vltava.recreated.table.reread",
     Kind::Boolean,
     "true",
-    "With mode=incrementing: whether a table that was created again is read from its first row.",
+    "With mode=incrementing: whether a table that was truncated or created again is read from its first row.",
 );
 
 /// Every refresh gives a materialized view a new file.
 const SELECT: &str = "SELECT oid::int8, CASE relkind WHEN 'r' THEN relfilenode::int8 ELSE 0 END, \
     txid_snapshot_xmin(txid_current_snapshot()) FROM pg_class WHERE oid = $1::regclass";
+
+const MAY_READ_XMIN: &str = "SELECT has_column_privilege($1::regclass, 'xmin', 'SELECT')";
 
 const OID: &str = "table_oid";
 const FILENODE: &str = "table_filenode";
@@ -75,7 +77,10 @@ impl Identity {
     ) -> anyhow::Result<EarlierRows> {
         let rows = format!("SELECT 1 FROM {} s WHERE {id} <= {last_id}", table.relation);
         let xid = known.xmin.rem_euclid(1 << 32);
-        let select = format!("SELECT EXISTS ({rows}), EXISTS ({rows} AND age(s.xmin) > age('{xid}'::xid))");
+        // Grants on single columns do not cover `xmin`.
+        let may_read = client.query_typed_one(MAY_READ_XMIN, &[(&table.relation, Sql::TEXT)]).await?.try_get(0)?;
+        let is_older = if may_read { format!("age(s.xmin) > age('{xid}'::xid)") } else { "false".to_owned() };
+        let select = format!("SELECT EXISTS ({rows}), EXISTS ({rows} AND {is_older})");
         let row = client.query_typed_one(&select, &[]).await?;
         let is_comparable = (0..MAX_TRANSACTION_AGE).contains(&self.xmin.saturating_sub(known.xmin));
         Ok(match (row.try_get::<_, bool>(0)?, row.try_get::<_, bool>(1)?) {

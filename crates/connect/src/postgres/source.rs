@@ -292,15 +292,19 @@ impl Reader {
             };
             match rows {
                 EarlierRows::Survived => {}
-                // The ids may start again, and no row can be repeated.
-                EarlierRows::None => place = Place::default(),
+                EarlierRows::None if self.rereads_new_tables => {
+                    batch.report_gap(format!(
+                        "{name} has lost all rows that were read, so the source reads it from its start"
+                    ));
+                    place = Place::default();
+                }
                 EarlierRows::Unknown if is_new && self.rereads_new_tables => {
                     batch.report_gap(format!(
                         "{name} was dropped and created again, so the source reads it from its start"
                     ));
                     place = Place::default();
                 }
-                EarlierRows::Unknown => batch.report_gap(format!(
+                EarlierRows::None | EarlierRows::Unknown => batch.report_gap(format!(
                     "{name} was replaced, truncated or rewritten, and its rows with ids up to the offset {last_id} are \
                      not read; if its ids started again, reset the connector's offsets"
                 )),

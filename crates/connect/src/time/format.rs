@@ -26,6 +26,8 @@ pub(super) const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesda
 
 pub(crate) struct DateFormat {
     pub(super) tokens: Vec<Token>,
+    /// Whether `ss.S` is a fraction of the second. Java counts milliseconds there.
+    has_fractions: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -52,7 +54,17 @@ impl DateFormat {
             }
         }
         ensure!(!is_quoted, "a quote is not closed");
-        Ok(Self { tokens })
+        Ok(Self { tokens, has_fractions: false })
+    }
+
+    pub(crate) fn with_fractions(self, has_fractions: bool) -> Self {
+        Self { has_fractions, ..self }
+    }
+
+    /// Whether milliseconds after a decimal point have another width than three, so that they look like another fraction.
+    pub(crate) fn pads_milliseconds(&self) -> bool {
+        let is_padded = |tokens: &[Token]| matches!(tokens, [Token::Field('s', _), Token::Literal('.' | ','), Token::Field('S', count)] if *count != 3);
+        self.tokens.windows(3).any(is_padded)
     }
 
     pub(crate) fn has_zone(&self) -> bool {
@@ -64,10 +76,12 @@ impl DateFormat {
         (0..self.tokens.len()).any(|index| self.fraction_digits(index).is_some_and(|digits| digits > 3))
     }
 
-    /// The width of the token, if it is the `S` of `ss.S`. Java pads milliseconds on the left even there.
+    /// The width of the token, if it is a fraction of the second.
     pub(super) fn fraction_digits(&self, index: usize) -> Option<usize> {
         match self.tokens[..=index] {
-            [.., Token::Field('s', _), Token::Literal('.' | ','), Token::Field('S', count)] => Some(count.max(3)),
+            [.., Token::Field('s', _), Token::Literal('.' | ','), Token::Field('S', count)] if self.has_fractions => {
+                Some(count.max(3))
+            }
             _ => None,
         }
     }

@@ -165,7 +165,8 @@ mod tests {
     use crate::time::Temporal;
 
     fn check(pattern: &str, text: &str) -> String {
-        let millis = DateFormat::new(pattern).and_then(|format| format.parse(text, 1_767_225_600_000));
+        let millis =
+            DateFormat::new(pattern).and_then(|format| format.with_fractions(true).parse(text, 1_767_225_600_000));
         millis.and_then(|millis| Temporal::Timestamp.iso_text(millis)).unwrap_or_else(|error| format!("{error:#}"))
     }
 
@@ -192,7 +193,7 @@ mod tests {
         #[test]
         fn formatted_times_are_read_back(millis in -100_000_000_000_000_i64..250_000_000_000_000) {
             for pattern in ["GyyyyMMddHHmmssSSSX", "GyyyyMMddHHmmss.SSSSSS", "EEEE, d MMM yyyy G h:m:s.S a z", "G yyyy D k 'o''clock' m s S Z"] {
-                let format = DateFormat::new(pattern).unwrap();
+                let format = DateFormat::new(pattern).unwrap().with_fractions(true);
                 prop_assert_eq!(format.parse(&format.format(millis).unwrap(), 0).unwrap(), millis);
             }
             prop_assert_eq!(crate::time::parse_iso(&Temporal::Timestamp.iso_text(millis).unwrap()), Some(millis));

@@ -24,6 +24,12 @@ const FORMS: &[(&str, Form)] = &[
 const UNITS_NS: &[(&str, i64)] =
     &[("seconds", NANOS_PER_SECOND), ("milliseconds", NANOS_PER_MILLI), ("microseconds", 1000), ("nanoseconds", 1)];
 
+const FRACTIONS: Setting = Setting::optional(
+    "vltava.fraction.enable",
+    Kind::Boolean,
+    "Whether ss.SSSSSS is a fraction of the second. By default it counts milliseconds, as in Kafka.",
+);
+
 pub(super) struct TimestampConverter {
     target: Target,
     field: Option<Arc<str>>,
@@ -55,6 +61,7 @@ impl TimestampConverter {
             "milliseconds",
             "The unit of plain integers: seconds, milliseconds, microseconds or nanoseconds.",
         ),
+        FRACTIONS,
         REPLACE_NULL,
     ];
 
@@ -62,6 +69,12 @@ impl TimestampConverter {
         let to = config.choice("target.type", FORMS)?;
         let pattern = if to == Form::String { Some(config.text("format")?) } else { config.get("format") };
         let format = pattern.map(DateFormat::new).transpose().map_err(|error| config.invalid("format", error))?;
+        let has_fractions = config.get(FRACTIONS.name).map(|_| config.flag(FRACTIONS.name)).transpose()?;
+        if has_fractions.is_none() && format.as_ref().is_some_and(DateFormat::pads_milliseconds) {
+            let advice = format!("set {} to true for a fraction of the second, or to false", FRACTIONS.name);
+            config.note("format", format!("counts milliseconds after the decimal point, as in Kafka; {advice}"));
+        }
+        let format = format.map(|format| format.with_fractions(has_fractions == Some(true)));
         Ok(Box::new(Self {
             target: *target,
             field: config.get("field").map(Into::into),
