@@ -42,6 +42,7 @@ ARGUMENTS = {
     "set-aside adopt": ["ITEM --topic t"],
     "mirror create": ["m --source no-port"], "mirror update": ["m --throttle 1"],
     **{f"mirror {action}": ["m"] for action in ("status", "verify", "promote", "pause", "resume", "delete")},
+    "mirror replace-rights": ["m"],
 }
 
 #: The commands that one broker answers from its own metadata.
