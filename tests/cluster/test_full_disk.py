@@ -163,9 +163,19 @@ def test_retention_goes_on_while_disks_are_full_and_makes_the_room_that_records_
 
     def first_offset(topic: str) -> int:
         at = TopicPartition(topic, 0)
-        # A client of its own, because older ones would ask with the leader epoch from before the restart.
-        asking = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
-        return asking.list_offsets({at: OffsetSpec.earliest()})[at].result(30).offset
+        moved = (KafkaError.FENCED_LEADER_EPOCH, KafkaError.UNKNOWN_LEADER_EPOCH, KafkaError.NOT_LEADER_FOR_PARTITION)
+
+        def ask():
+            # A client of its own, because older ones would ask with the leader epoch from before the restart.
+            asking = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+            try:
+                return asking.list_offsets({at: OffsetSpec.earliest()})[at].result(30)
+            except KafkaException as error:
+                # A broker whose disk has just filled hands its partitions over.
+                if error.args[0].code() not in moved:
+                    raise
+
+        return wait_for(f"the first offset of {topic}", ask).offset
 
     def segment_bytes(topic: str) -> list[int]:
         # With those that wait to be deleted: what counts is room.
