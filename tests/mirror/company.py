@@ -145,13 +145,13 @@ class Company:
         for application in self.applications:
             application.catch_up(site)
 
-    def switch(self, target: Site, is_forced: bool = False) -> None:
+    def switch(self, target: Site, is_forced: bool = False, is_failback: bool = False) -> None:
         source = self.site
         with self.load():
             target.run(f"mirror create m --source {source.cluster.bootstrap} --acls --quotas")
             wait_for("the first copy", lambda: all(map(target.cluster.topic, self.topics)), TIMEOUT, 0.5)
         self.mark()
-        if target is self.former:
+        if is_failback:
             target.run("mirror replace-rights m")
         if is_forced:
             # A forced promotion promises only what has been copied.
@@ -176,7 +176,7 @@ class Company:
         self.former.is_lost = False
         topics = " ".join([*self.topics, "dlq.workers.redrive", "connect-offsets", "_schemas"])
         self.former.run(f"topics delete {topics} --delete-schemas")
-        self.switch(self.former)
+        self.switch(self.former, is_failback=True)
 
     def lose_and_restore(self) -> None:
         lost = self.site
