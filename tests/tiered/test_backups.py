@@ -15,7 +15,7 @@ from harness.recovery import offline
 
 MOVED = "no longer needs its former directories"
 STOPPED = "critical: uploads have stopped, because a cluster from the same disks has written to cluster-.*"
-COPIED = "warning: no objects are deleted, because a broker has started from a copy of its log directory"
+COPIED = "warning: no objects are deleted, because a copied log directory or new broker addresses suggest a clone"
 
 
 def directories(store):
@@ -184,25 +184,66 @@ def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start,
     original.assert_readable()
 
 
-@pytest.mark.parametrize("is_move", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, files, is_move):
-    """The grace period is over long before the original returns."""
+@pytest.mark.parametrize("kind", ["snapshot", *(pytest.param(it, marks=pytest.mark.long) for it in ("files", "move"))])
+def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, files, kind):
+    """The grace period is over long before the original returns. Copied files keep the address, and a snapshot does not."""
     original = offloaded(start(files))
     start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
     original.cluster.destroy()
-    clone = start_clone(files, vltava_remote_storage_deletion_grace_ms=0)
+    broker, settings = original.cluster.broker(1), {"vltava_remote_storage_deletion_grace_ms": 0}
+    if kind == "files":
+        clone, saved = original, broker.data.rename(broker.directory / "saved")
+        shutil.copytree(saved, broker.data)
+        set_grace(clone.cluster.start(), 0)
+    else:
+        # A renamed directory keeps its creation time, as a snapshot does.
+        backup = original.cluster.directory / "backup"
+        saved = backup.rename(broker.directory / "saved")
+        broker.data.rename(backup)
+        clone = start_clone(files, **settings)
     vltava(clone.cluster, "topics", "delete", clone.name)
     wait_for("the notice", lambda: any(key.endswith("-0/deletion.json") for key in files.objects()), 60)
     wait_renewed(files, 8)
     assert original.objects(files) == uploaded
     wait_finding(clone.cluster, COPIED)
-    if is_move:
+    if kind == "move":
         vltava(clone.cluster, "store", "adopt")
         wait_for("the sweep", lambda: not original.objects(files), 60)
         wait_finding(clone.cluster, "")
     else:
+        clone.cluster.destroy()
+        shutil.rmtree(broker.data, ignore_errors=True)
+        saved.rename(broker.data)
         original.cluster.start()
         original.assert_readable()
+
+
+@pytest.mark.long
+def test_a_rolling_change_of_addresses_does_not_suspend_deletions(start, files):
+    topic = offloaded(start(files, 3))
+    for broker in topic.cluster.brokers:
+        broker.stop()
+        broker.settings["advertised.listeners"] = f"PLAINTEXT://localhost:{broker.port}"
+        topic.cluster.start().wait_in_sync(topic.name)
+        wait_renewed(files, 4)
+    vltava(topic.cluster, "topics", "delete", topic.name)
+    wait_for("the sweep", lambda: not topic.objects(files), 60)
+    wait_finding(topic.cluster, "")
+    assert sum("/address-" in key for key in files.objects()) == 3
+
+
+@pytest.mark.parametrize("brokers", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_a_restarted_broker_does_not_wait_for_the_next_renewal(start, files, brokers):
+    cluster = start(files, brokers, remote_log_manager_task_interval_ms=30_000)
+
+    def wait_writing(broker, count):
+        wait_for("the claim", lambda: broker.log_text().count("using the object store") == count, 20)
+
+    for broker in cluster.brokers:
+        wait_writing(broker, 1)
+        broker.kill()
+        cluster.start()
+        wait_writing(broker, 2)
 
 
 def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, files):

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster-<store id>/cluster.json
 //! cluster-<store id>/claims/<sequence>-<nonce>
+//! cluster-<store id>/claims/address-<broker id>.<checksum>
 //! cluster-<store id>/claims/disk-<directory id>.<creation time>
 //! cluster-<store id>/claims/hold-cluster-<store id>
 //! cluster-<store id>/groups/<partition>/groups-<metadata offset>-<time>.json

@@ -44,15 +44,15 @@ pub struct Access {
     pub is_on_duty: bool,
     /// Names a cluster that lists segments of this directory, and vetoes all deletions.
     pub hold: Option<StoreId>,
-    /// A broker runs on a copy of a log directory, whose original may still list segments here.
-    pub has_copied_disk: bool,
+    /// The cluster has other disks or addresses than before, so a stopped original may still list segments here.
+    pub may_be_copy: bool,
     /// How often the directory has been adopted.
     pub adoptions: u64,
 }
 
 impl Access {
     pub const fn may_delete(&self) -> bool {
-        self.hold.is_none() && !self.has_copied_disk
+        self.hold.is_none() && !self.may_be_copy
     }
 }
 

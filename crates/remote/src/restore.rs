@@ -57,9 +57,7 @@ impl RemoteStorage {
                 return Failure::new(problem);
             }
             let pending = match self.node.image().remote.store_id {
-                Some(_) => {
-                    "this broker waits for a new claim to the object store, for about 30 s after a start; try again"
-                }
+                Some(_) => "this broker waits for a new claim to the object store; try again",
                 None => "this cluster has no directory in the object store yet; it needs remote.storage.version 1",
             };
             Failure::retriable(self.node.problems.get(Job::Check).unwrap_or_else(|| pending.to_owned()))

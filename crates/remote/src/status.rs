@@ -84,7 +84,7 @@ impl RemoteStorage {
                 .map(layout::cluster_directory)
                 .collect(),
             hold: self.node.access().and_then(|access| Some(layout::hold(access.store_id, access.hold?))),
-            has_copied_disk: self.node.access().is_some_and(|access| access.has_copied_disk),
+            may_be_copy: self.node.access().is_some_and(|access| access.may_be_copy),
             cached_bytes: self.running.as_ref().map_or(0, |running| running.reader.cached_bytes()),
             backup: self.backup_status(),
             partitions,

@@ -24,8 +24,8 @@ pub struct Status {
     pub former_directories: Vec<String>,
     /// The object with which a backup or clone vetoes this cluster's deletions.
     pub hold: Option<String>,
-    /// Whether deletions wait for `vltava store fork` or `adopt`, because a broker runs on a copy of a log directory.
-    pub has_copied_disk: bool,
+    /// Whether deletions wait for `vltava store fork` or `adopt`, because the cluster has other disks or addresses than before.
+    pub may_be_copy: bool,
     pub cached_bytes: usize,
     /// The tiered partitions that this broker leads.
     pub partitions: Vec<PartitionStatus>,

@@ -1,4 +1,4 @@
-//! Decides which of the clusters that were started from the same disks writes to their directory.
+//! Detects a second writer among the clusters that were started from the same disks.
 //!
 //! A cluster records a claim in its metadata, writes it to the store, and lists the claims. It records the next one only if
 //! the listing has no rival. Of two clusters that write different claims of one sequence number, at least one sees the
@@ -11,31 +11,73 @@ use vltava_types::mutation;
 /// The sequence numbers above these bits count the adoptions.
 const RENEWAL_BITS: u32 = 32;
 
-/// What a listing says about a cluster's newest claim.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    Held,
-    Unwritten,
-    /// The store lacks the previous claim too, so it is a copy that the cluster has not written to.
-    Outdated,
-    Lost,
+/// After this many intervals without a new claim, any broker replaces the holder.
+pub const TAKEOVER_INTERVALS: u128 = 2;
+
+/// What a broker knows after it has listed the claims.
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    /// The cluster's claim when this process started. Another cluster may have it too, so it allows nothing.
+    pub inherited: Claim,
+    /// The cluster's claim before the listing.
+    pub earlier: Claim,
+    pub own: Claim,
+    pub stored: Vec<Claim>,
+    /// Also true while no live broker is the holder.
+    pub is_holder: bool,
+    pub may_be_copy: bool,
+    /// The whole intervals since `own` was recorded.
+    pub age: u128,
 }
 
-pub fn standing(own: Claim, stored: &[Claim]) -> Standing {
-    if stored.iter().any(|other| *other != own && own.sequence <= other.sequence) {
-        if mutation::is_off("remote-claim") { Standing::Held } else { Standing::Lost }
-    } else if stored.contains(&own) {
-        Standing::Held
-    } else if own.sequence == 0 || stored.iter().any(|other| other.sequence + 1 == own.sequence) {
-        Standing::Unwritten
-    } else {
-        Standing::Outdated
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Another cluster has written to the directory.
+    Stop,
+    /// The store lacks the previous claim too, so it is a copy that the cluster has not written to.
+    Refuse,
+    Store,
+    /// Records the next claim as its holder, and stores it.
+    Renew,
+    /// Records the next claim for the holder to store. If every broker stored claims, two copies of the store would
+    /// both stay current.
+    Request,
+    Wait,
+}
+
+impl View {
+    /// Whether this broker may change the directory, unless the step is `Stop` or `Refuse`.
+    pub fn is_confirmed(&self) -> bool {
+        self.stored.iter().any(|claim| self.inherited.sequence < claim.sequence)
+    }
+
+    pub fn step(&self) -> Step {
+        if has_rival(self.own, &self.stored) {
+            return Step::Stop;
+        }
+        if self.stored.iter().map(|claim| claim.sequence + 1).max().unwrap_or(0) < self.earlier.sequence {
+            return Step::Refuse;
+        }
+        let (is_starting, is_abandoned) = (!self.is_confirmed(), TAKEOVER_INTERVALS <= self.age);
+        match (self.stored.contains(&self.own), self.is_holder || is_abandoned) {
+            // A running original goes first.
+            _ if is_starting && self.may_be_copy && !is_abandoned => Step::Wait,
+            (false, true) => Step::Store,
+            (true, true) if is_starting || self.age > 0 => Step::Renew,
+            (true, false) if is_starting => Step::Request,
+            _ => Step::Wait,
+        }
+    }
+
+    /// The two newest stay, because a listing is not atomic and must find one of them.
+    pub fn superseded(&self) -> impl Iterator<Item = Claim> {
+        let newest = self.stored.iter().map(|claim| claim.sequence).max().unwrap_or(0);
+        self.stored.iter().copied().filter(move |claim| claim.sequence + 1 < newest)
     }
 }
 
-/// The previous claim stays, because a listing is not atomic and must find one of the two.
-pub fn superseded(held: Claim, stored: &[Claim]) -> impl Iterator<Item = Claim> {
-    stored.iter().copied().filter(move |other| other.sequence < held.sequence.saturating_sub(1))
+pub fn has_rival(own: Claim, stored: &[Claim]) -> bool {
+    stored.iter().any(|other| *other != own && own.sequence <= other.sequence) && !mutation::is_off("remote-claim")
 }
 
 pub const fn adoptions(claim: Claim) -> u64 {
@@ -52,27 +94,4 @@ pub fn adoption(newest: Claim) -> Claim {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn another_claim_that_is_not_older_is_a_rival() {
-        let claim = |(sequence, nonce)| Claim { sequence, nonce };
-        for (stored, expected) in [
-            (vec![(4, 9), (5, 1)], Standing::Held),
-            (vec![(4, 9)], Standing::Unwritten),
-            (vec![(3, 9)], Standing::Outdated),
-            (vec![(5, 1), (5, 2)], Standing::Lost),
-            (vec![(5, 1), (6, 2)], Standing::Lost),
-        ] {
-            assert_eq!(standing(claim((5, 1)), &Vec::from_iter(stored.into_iter().map(claim))), expected);
-        }
-    }
-
-    #[test]
-    fn an_adoption_wins_against_a_later_renewal() {
-        let (renewed, adopted) = (successor(Claim::default()), adoption(Claim::default()));
-        assert_eq!([renewed, adopted].map(|own| standing(own, &[renewed, adopted])), [Standing::Lost, Standing::Held]);
-        assert_eq!([renewed, adopted, successor(adopted)].map(adoptions), [0, 1, 1]);
-    }
-}
+mod tests;

@@ -11,8 +11,7 @@ use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::remote::{Generation, RemoteLog, StoreId};
 use vltava_types::{PartitionIndex, TopicPartition};
 
-use super::claims::{self, Standing};
-use super::{create_directory, disks, holder, list_claims};
+use super::{claims, directory, holder, list_claims, marks};
 use crate::backup::point;
 use crate::catalog::{self, topics::TopicCatalog};
 use crate::layout::{self, SegmentKeys};
@@ -41,7 +40,7 @@ impl RemoteStorage {
         // A broker with a wrong store must not take the cluster there.
         store.get(&layout::marker(store_id), None).await?;
         let created = StoreId(random::u64());
-        let is_recorded = create_directory(&self.node, store, &image, created, Some(store_id)).await?;
+        let is_recorded = directory::create(&self.node, store, &image, created, Some(store_id)).await?;
         is_recorded.then(|| layout::cluster_directory(created)).ok_or_else(changed)
     }
 
@@ -51,14 +50,14 @@ impl RemoteStorage {
         store.get(&layout::marker(store_id), None).await?;
         let ((stored, names), image) = (list_claims(store, store_id).await?, node.image());
         let name = layout::cluster_directory(store_id);
-        if claims::standing(image.remote.claim, &stored) != Standing::Lost {
-            disks::forget(store, store_id, &names).await?;
+        if !claims::has_rival(image.remote.claim, &stored) {
+            marks::forget(store, store_id, &names).await?;
             return Ok(name);
         }
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
             return Err(Failure::new("an adoption needs remote.storage.version 2; run `vltava features upgrade`"));
         }
-        if !super::record(node, store_id, image.remote.claim, false).await {
+        if !super::record(node, store_id, image.remote.claim, holder(node)).await {
             return Err(changed());
         }
         let topics = store.list(&layout::topics_directory(store_id)).await?.directories;
@@ -84,7 +83,7 @@ impl RemoteStorage {
 
         let claim = claims::adoption(stored.into_iter().fold(image.remote.claim, Ord::max));
         store.put(&layout::claim(store_id, claim), vec![]).await?;
-        disks::forget(store, store_id, &names).await?;
+        marks::forget(store, store_id, &names).await?;
         // A restore must find neither the other cluster's segments nor its documents, whose names may be greater.
         for Unlisted { directory, names, .. } in unlisted.into_iter().filter(|it| !it.names.is_empty()) {
             document::write(store, &layout::notice(&directory), &Notice::of_foreign(names)).await?;

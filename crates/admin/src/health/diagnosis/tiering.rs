@@ -93,10 +93,10 @@ fn claims(brokers: &[&Status]) -> Vec<Finding> {
             format!("Run `vltava doctor` on that backup or clone. If it no longer exists, delete the object {hold}.");
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }
-    if brokers.iter().any(|status| status.has_copied_disk) {
+    if brokers.iter().any(|status| status.may_be_copy) {
         let problem =
-            "no objects are deleted, because a broker has started from a copy of its log directory".to_owned();
-        let fix = "In a clone, run `vltava store fork`. If the original directory will not be used again, run \
+            "no objects are deleted, because a copied log directory or new broker addresses suggest a clone".to_owned();
+        let fix = "In a clone, run `vltava store fork`. If the cluster has only moved, run \
                    `vltava store adopt`.";
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }

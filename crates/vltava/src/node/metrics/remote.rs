@@ -55,7 +55,7 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker, has_kafka_names: bo
     out.gauge(
         "vltava_remote_deletions_failing",
         help,
-        (status.deletion_problem.is_some() || status.hold.is_some() || status.has_copied_disk).into(),
+        (status.deletion_problem.is_some() || status.hold.is_some() || status.may_be_copy).into(),
     )?;
     let help = "1 while the claim to the cluster's directory cannot be renewed";
     out.gauge("vltava_remote_claim_failing", help, status.claim_problem.is_some().into())?;
