@@ -59,6 +59,13 @@ def fork(topic):
     return topic
 
 
+def forget_marks(store):
+    """Leaves the claims as release 0.1.2 did."""
+    for key in store.objects():
+        if "/claims/address-" in key or "/claims/disk-" in key:
+            store.delete(key)
+
+
 def refusal(topic, line):
     process = spawn(topic.cluster, line)
     _, messages = process.communicate(timeout=60)
@@ -184,13 +191,17 @@ def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start,
     original.assert_readable()
 
 
-@pytest.mark.parametrize("kind", ["snapshot", *(pytest.param(it, marks=pytest.mark.long) for it in ("files", "move"))])
+@pytest.mark.parametrize("kind", [
+    "snapshot", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("files", "move", "unmarked")),
+])
 def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, files, kind):
     """The grace period is over long before the original returns. Copied files keep the address, and a snapshot does not."""
     original = offloaded(start(files))
     start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
     original.cluster.destroy()
     broker, settings = original.cluster.broker(1), {"vltava_remote_storage_deletion_grace_ms": 0}
+    if kind == "unmarked":
+        forget_marks(files)
     if kind == "files":
         clone, saved = original, broker.data.rename(broker.directory / "saved")
         shutil.copytree(saved, broker.data)
@@ -220,12 +231,11 @@ def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, file
 
 @pytest.mark.long
 def test_a_rolling_change_of_addresses_does_not_suspend_deletions(start, files):
-    topic = offloaded(start(files, 3))
+    topic = offloaded(start(files, 3, remote_log_manager_task_interval_ms=3000))
     for broker in topic.cluster.brokers:
         broker.stop()
         broker.settings["advertised.listeners"] = f"PLAINTEXT://localhost:{broker.port}"
         topic.cluster.start().wait_in_sync(topic.name)
-        wait_renewed(files, 4)
     vltava(topic.cluster, "topics", "delete", topic.name)
     wait_for("the sweep", lambda: not topic.objects(files), 60)
     wait_finding(topic.cluster, "")
@@ -244,6 +254,23 @@ def test_a_restarted_broker_does_not_wait_for_the_next_renewal(start, files, bro
         broker.kill()
         cluster.start()
         wait_writing(broker, 2)
+
+
+@pytest.mark.long
+def test_a_broker_that_keeps_restarting_leaves_the_sweeps_to_a_peer(start, files):
+    """Each broker takes its turn, so that one of them is the holder."""
+    cluster = start(files, 3, remote_log_manager_task_interval_ms=3000)
+    for broker in cluster.brokers:
+        topic = offloaded(cluster)
+        cluster.wait_in_sync(topic.name)
+        vltava(cluster, "topics", "delete", topic.name)
+
+        def is_swept(broker=broker, topic=topic):
+            broker.stop()
+            cluster.start()
+            return not topic.objects(files)
+
+        wait_for("the sweep", is_swept, 60, 0.5)
 
 
 def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, files):

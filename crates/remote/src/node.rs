@@ -8,10 +8,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_config::BrokerConfig;
 use vltava_host::task;
-use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::remote::StoreId;
+use vltava_metadata::{BrokerImage, ClusterImage};
 use vltava_replica::controller::Controller;
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_replica::quota::Quota;
@@ -33,6 +33,8 @@ pub struct Node {
     pub access: Mutex<Option<Access>>,
     pub counters: Arc<Counters>,
     pub problems: Problems,
+    /// The cluster's directory, and this broker's registration, before this process has registered.
+    pub previous_run: Option<(StoreId, Arc<BrokerImage>)>,
     images: watch::Receiver<Arc<ClusterImage>>,
 }
 
@@ -58,8 +60,11 @@ impl Access {
 
 impl Node {
     pub fn new(config: Arc<BrokerConfig>, controller: Arc<dyn Controller>, replicas: Arc<ReplicaManager>) -> Self {
+        let images = controller.images();
+        let image = Arc::clone(&images.borrow());
         Self {
-            images: controller.images(),
+            previous_run: image.remote.store_id.zip(image.broker(config.node_id).cloned()),
+            images,
             config,
             controller,
             replicas,

@@ -78,6 +78,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
         let pause = if is_second_writer || access.is_some() { interval(node) } else { RETRY_PAUSE.min(interval(node)) };
         let changed = images.wait_for(|next| {
             next.remote.store_id != image.remote.store_id
+                || next.brokers != image.brokers
                 || (next.remote.claim != image.remote.claim && (access.is_none() || is_holder(node, next)))
         });
         if let Ok(Err(_)) = timeout(pause, changed).await {

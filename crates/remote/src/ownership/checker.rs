@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use vltava_metadata::ClusterImage;
-use vltava_metadata::remote::{Claim, StoreId};
+use vltava_metadata::remote::{Claim, Holder, StoreId};
+use vltava_types::BrokerId;
 
 use super::claims::{self, Step, View};
 use super::directory::Directory;
@@ -76,7 +77,8 @@ impl<'a> Checker<'a> {
             }
             Step::Renew if record(node, store_id, next, holder(node)).await => stored = self.put(store_id, next).await,
             Step::Request => {
-                _ = record(node, store_id, next, image.remote.holder.unwrap_or_else(|| holder(node))).await
+                let broker_id = peer(node, image).unwrap_or(node.config.node_id);
+                record(node, store_id, next, Holder { broker_id, ..holder(node) }).await;
             }
             Step::Renew | Step::Store | Step::Wait => {}
         }
@@ -94,7 +96,8 @@ impl<'a> Checker<'a> {
 
     async fn list(&mut self, store_id: StoreId) -> Result<Listing, StoreError> {
         let earlier = self.node.image().remote.claim;
-        let ((stored, names), image) = (list_claims(self.store, store_id).await?, self.node.image());
+        let ((stored, mut names), image) = (list_claims(self.store, store_id).await?, self.node.image());
+        self.marks.seed(self.store, store_id, claims::has_rival(image.remote.claim, &stored), &mut names).await;
         let is_vacant = image.remote.holder.is_none_or(|holder| !image.is_unfenced(holder.broker_id));
         let view = View {
             inherited: self.inherited,
@@ -102,6 +105,7 @@ impl<'a> Checker<'a> {
             own: image.remote.claim,
             stored,
             is_holder: is_vacant || is_holder(self.node, &image),
+            has_peer: peer(self.node, &image).is_some(),
             may_be_copy: self.marks.show_copy(&image, &names),
             age: self.age(&image),
         };
@@ -126,4 +130,10 @@ impl<'a> Checker<'a> {
         let holder_ms = image.remote.holder.map_or(1, |holder| holder.interval_ms.max(1));
         self.newest.1.elapsed().as_millis() / interval(self.node).as_millis().max(holder_ms.into())
     }
+}
+
+/// Another live broker: the holder if possible.
+fn peer(node: &Node, image: &ClusterImage) -> Option<BrokerId> {
+    let peers = image.live_brokers().map(|broker| broker.broker_id).filter(|id| *id != node.config.node_id);
+    peers.min_by_key(|id| image.remote.holder.is_none_or(|holder| holder.broker_id != *id))
 }

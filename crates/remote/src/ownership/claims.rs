@@ -25,6 +25,8 @@ pub struct View {
     pub stored: Vec<Claim>,
     /// Also true while no live broker is the holder.
     pub is_holder: bool,
+    /// Whether another broker is live.
+    pub has_peer: bool,
     pub may_be_copy: bool,
     /// The whole intervals since `own` was recorded.
     pub age: u128,
@@ -39,8 +41,8 @@ pub enum Step {
     Store,
     /// Records the next claim as its holder, and stores it.
     Renew,
-    /// Records the next claim for the holder to store. If every broker stored claims, two copies of the store would
-    /// both stay current.
+    /// Records the next claim for a peer to store. A starting broker may have a copy of the store, which its claims would
+    /// keep current, or may fail again before it has done the holder's jobs.
     Request,
     Wait,
 }
@@ -63,8 +65,8 @@ impl View {
             // A running original goes first.
             _ if is_starting && self.may_be_copy && !is_abandoned => Step::Wait,
             (false, true) => Step::Store,
+            (true, _) if is_starting && self.has_peer && !is_abandoned => Step::Request,
             (true, true) if is_starting || self.age > 0 => Step::Renew,
-            (true, false) if is_starting => Step::Request,
             _ => Step::Wait,
         }
     }

@@ -24,6 +24,8 @@ pub struct Marks {
     broker_id: BrokerId,
     /// The marks of this broker's log directories, except on file systems without creation times.
     disks: Vec<String>,
+    /// The directory and this broker's address mark before this process, until the store is known to have marks.
+    previous: Option<(StoreId, String)>,
 }
 
 impl Marks {
@@ -33,9 +35,18 @@ impl Marks {
             let online = replicas.log_dirs().into_iter().filter(|it| it.online);
             online.filter_map(|it| Some(format!("{DISK}{}.{}", it.directory_id, created_at(&it.path)?))).collect()
         };
-        Self {
-            broker_id: node.config.node_id,
-            disks: if cfg!(vltava_sim) { vec![] } else { task::blocking(read).await },
+        let disks = if cfg!(vltava_sim) { vec![] } else { task::blocking(read).await };
+        let previous = node.previous_run.as_ref().map(|(store_id, registration)| (*store_id, address(registration)));
+        Self { broker_id: node.config.node_id, disks, previous }
+    }
+
+    /// A directory from release 0.1.2 has no marks, and must not accept a clone's address as its first.
+    pub async fn seed(&mut self, store: &dyn Store, store_id: StoreId, has_rival: bool, stored: &mut Vec<String>) {
+        self.previous.take_if(|(previous, _)| *previous != store_id || has_rival || has_addresses(stored));
+        if let Some((_, name)) = &self.previous {
+            // The next check repeats it.
+            let _ = store.put(&key(store_id, name), vec![]).await;
+            stored.push(name.clone());
         }
     }
 
@@ -68,7 +79,7 @@ impl Marks {
     /// This broker's mark, if the store has it or has none yet.
     fn accepted_address(&self, image: &ClusterImage, stored: &[String]) -> Option<String> {
         let own = address(image.broker(self.broker_id)?);
-        (stored.contains(&own) || !stored.iter().any(|name| name.starts_with(ADDRESS))).then_some(own)
+        (stored.contains(&own) || !has_addresses(stored)).then_some(own)
     }
 }
 
@@ -76,6 +87,10 @@ impl Marks {
 pub async fn forget(store: &dyn Store, store_id: StoreId, stored: &[String]) -> Result<(), StoreError> {
     let marks = stored.iter().filter(|name| name.starts_with(DISK) || name.starts_with(ADDRESS));
     catalog::discard(store, marks.map(|name| key(store_id, name)).collect()).await
+}
+
+fn has_addresses(stored: &[String]) -> bool {
+    stored.iter().any(|name| name.starts_with(ADDRESS))
 }
 
 fn key(store_id: StoreId, name: &str) -> String {

@@ -12,7 +12,7 @@ fn started(stored: &[Claim]) -> View {
 }
 
 #[test]
-fn a_starting_holder_acts_without_a_wait() {
+fn a_single_broker_acts_without_a_wait() {
     for (stored, expected) in [
         (vec![claim(4, 9), claim(5, 1)], Step::Renew),
         (vec![claim(4, 9)], Step::Store),
@@ -26,8 +26,9 @@ fn a_starting_holder_acts_without_a_wait() {
 }
 
 #[test]
-fn another_starting_broker_is_confirmed_only_in_the_store_that_the_holder_writes_to() {
-    let start = started(&[claim(5, 1)]);
+fn a_starting_broker_is_confirmed_only_in_the_store_that_its_peer_writes_to() {
+    let start = View { has_peer: true, ..started(&[claim(5, 1)]) };
+    assert_eq!(View { is_holder: true, ..start.clone() }.step(), Step::Request);
     assert_eq!((start.step(), start.is_confirmed()), (Step::Request, false));
     let requested = View { own: claim(6, 1), ..start };
     assert_eq!((requested.step(), requested.is_confirmed()), (Step::Wait, false));
