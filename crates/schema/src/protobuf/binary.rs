@@ -1,7 +1,7 @@
 //! A Protobuf payload: the indexes that lead to the message's type in its file, and then the message.
 
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value};
 
 use super::{Schema, write};
 use crate::limits::{Budget, MAX_DEPTH};
@@ -11,28 +11,56 @@ use crate::{DataError, varint};
 pub(super) const MESSAGE_BYTES: usize = 640;
 
 impl Schema {
-    pub fn decode(&self, mut payload: &[u8]) -> Result<DynamicMessage, DataError> {
+    pub fn decode(&self, payload: &[u8]) -> Result<DynamicMessage, DataError> {
+        self.read(payload).map(|(message, _)| message)
+    }
+
+    /// The full names of the message that [`Schema::decode`] returns, and of another one that the record may be as well.
+    #[must_use]
+    pub fn ambiguity(&self, payload: &[u8]) -> Option<[String; 2]> {
+        let (message, rival) = self.map_fields.precede_a_message.then(|| self.read(payload))?.ok()?;
+        Some([message.descriptor(), rival?].map(|each| each.full_name().to_owned()))
+    }
+
+    /// The message, and another type that its indexes may name and that its fields fit equally well.
+    fn read(&self, mut payload: &[u8]) -> Result<(DynamicMessage, Option<MessageDescriptor>), DataError> {
         let count = varint::read_size(&mut payload)?;
         if count > MAX_DEPTH {
             return Err(DataError::new(format!("the record has more than {MAX_DEPTH} message indexes")));
         }
         let indexes = (0..count).map(|_| varint::read_size(&mut payload)).collect::<Result<Vec<_>, _>>()?;
-        let decode = |counts_entries| {
-            let message = self
-                .message_at(&indexes, counts_entries)
-                .map_err(|index| DataError::new(format!("the schema has no message at index {index}")))?;
-            decode_message(&message, payload, &mut Budget::default(), 0)
+        let decode = |message: &MessageDescriptor| decode_message(message, payload, &mut Budget::default(), 0);
+        let named = self.message_at(&indexes, true);
+        let compiled = match &named {
+            Ok(message) => decode(message),
+            Err(index) => Err(DataError::new(format!("the schema has no message at index {index}"))),
         };
-        let fits = |outcome: &Result<DynamicMessage, DataError>| {
-            outcome.as_ref().is_ok_and(|message| message.unknown_fields().next().is_none())
-        };
-        let compiled = decode(true);
         // Serializers disagree about the indexes of such a text, so only the fields can tell which message was written.
-        if self.map_fields.precede_a_message && count > 1 && !fits(&compiled) {
-            return Some(decode(false)).filter(fits).unwrap_or(compiled);
+        let other = self.map_fields.precede_a_message.then(|| self.message_at(&indexes, false).ok()).flatten();
+        let declared = other.filter(|other| named.as_ref() != Ok(other)).and_then(|other| decode(&other).ok());
+        match (compiled, declared) {
+            (compiled, None) => Ok((compiled?, None)),
+            (Err(_), Some(declared)) => Ok((declared, None)),
+            (Ok(compiled), Some(declared)) => Ok(match [&compiled, &declared].map(has_unknown_fields) {
+                [false, true] => (compiled, None),
+                [true, false] => (declared, None),
+                _ => (compiled, Some(declared.descriptor())),
+            }),
         }
-        compiled
     }
+}
+
+/// At any depth. The recursion is as deep as the decoded message, which is limited.
+fn has_unknown_fields(message: &DynamicMessage) -> bool {
+    fn within(value: &Value) -> bool {
+        match value {
+            Value::Message(message) => has_unknown_fields(message),
+            Value::List(items) => items.iter().any(within),
+            Value::Map(entries) => entries.values().any(within),
+            _ => false,
+        }
+    }
+    message.unknown_fields().next().is_some() || message.fields().any(|(_, value)| within(value))
 }
 
 /// Encodes what follows the schema's id.
@@ -103,7 +131,7 @@ fn measure_fields(
                     WireType::SixtyFourBit => length / 8,
                     _ => content.iter().filter(|byte| **byte < 0x80).count(),
                 };
-                budget.bytes(count.saturating_mul(size_of::<prost_reflect::Value>()))?;
+                budget.bytes(count.saturating_mul(size_of::<Value>()))?;
             }
         }
     }
