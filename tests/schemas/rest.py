@@ -57,6 +57,10 @@ class Registry:
     def register(self, subject: str, body: dict[str, Any]) -> int:
         return self.call("POST", f"/subjects/{subject}/versions", body)["id"]
 
+    def import_id(self, subject: str, schema_id: int, body: dict[str, Any]) -> dict[str, Any]:
+        self.call("PUT", f"/mode/{subject}", {"mode": "IMPORT"})
+        return self.call("POST", f"/subjects/{subject}/versions", body | {"id": schema_id})
+
     def erase(self, subject: str) -> None:
         self.call("DELETE", f"/subjects/{subject}")
         self.call("DELETE", f"/subjects/{subject}?permanent=true")

@@ -1,15 +1,16 @@
 """Contexts: namespaces for subjects, ids and settings."""
 
+import base64
 import json
 
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from console.pages import create_topic, produce
+from console.pages import create_topic, produce, read_pages
 from schemas.rest import Registry, framed, record, referring
 from schemas.test_validation import VALUES, accepts
-from schemas.tools import vltava
+from schemas.tools import vltava, write
 
 
 def test_a_context_has_its_own_subjects_references_and_settings(registry):
@@ -83,3 +84,26 @@ def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
     for request in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:
         assert "schema.version 2" in registry.refusal(*request).message
     assert registry.register("s", record("C")) == 4
+
+
+def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    subjects = {"plain": "plain-value", "named": ":.a:named-value", "aliased": ":.b:target"}
+    copied = [({"keytype": "SCHEMA", "subject": subject, "version": 1},
+               {"id": 1} | record("R", **{f"of_{topic}": "int"})) for topic, subject in subjects.items()]
+    copied.append(({"keytype": "CONFIG", "subject": "aliased-value"}, {"alias": ":.b:target"}))
+    produce(cluster, "_schemas", [{"key": json.dumps(key), "value": json.dumps(value)} for key, value in copied])
+    for topic in subjects:
+        field = f"of_{topic}"
+        assert registry.get(f"/schemas/ids/1/schema?subject={topic}-value")["fields"][0]["name"] == field
+        create_topic(cluster, topic)
+        write(cluster, topic, [framed(1, b"\2")])
+        vltava(cluster, "produce", topic, json.dumps({field: 2}), "--schema", 1)
+        lines = vltava(cluster, "consume", topic, "--values", "--decode").splitlines()
+        assert list(map(json.loads, lines)) == [{field: 1}, {field: 2}]
+        shown = next(read_pages(cluster.brokers[0], topic=topic, **{"from": "oldest"}))
+        assert [base64.b64decode(each["value"]["schema"]["json"]["base64"]).decode() for each in shown] == lines
+    # Such an alias selects only the context of an id.
+    assert registry.refusal("GET", "/subjects/aliased-value/versions/latest").code == 40401

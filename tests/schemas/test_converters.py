@@ -17,7 +17,8 @@ from harness.processes import wait_for
 from schemas import topics
 from schemas.browser import shown_values
 from schemas.nesting import nested_in_strings
-from schemas.rest import framed, record
+from schemas.rest import Registry, framed, record
+from schemas.test_message_indexes import EVENT
 from schemas.tools import vltava, write
 
 CLASSES = {"avro": "avro.AvroConverter", "protobuf": "protobuf.ProtobufConverter", "json": "json.JsonSchemaConverter"}
@@ -153,6 +154,28 @@ def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broke
     assert "sesame" not in json.dumps(created) + worker.log_text()
     assert worker.call("PUT", f"/connectors/{topic}/config", sink | converter(broker.registry_url))[0] == 200
     wait_for("the valid records", lambda: file.exists() and file.read_text() == "first\nlast\n", TIMEOUT)
+
+
+def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_record(make_cluster, tmp_path):
+    cluster = make_cluster().start()
+    registry, file = Registry(cluster.brokers[0]), tmp_path / "out"
+    registry.import_id("us-value", 1, record("R", dollars="int"))
+    registry.import_id(":.eu:eu-value", 1, record("R", euros="int"))
+    registry.import_id("both-value", 2, {"schemaType": "PROTOBUF", "schema": EVENT})
+    vltava(cluster, "topics", "create", "us", "eu", "both", "--partitions", 1)
+    for topic in ("us", "eu"):
+        write(cluster, topic, [framed(1, b"\2")])
+    write(cluster, "both", [framed(2, bytes([4, 0, 2, 8, 5]))] * 2)
+    worker = Worker(tmp_path / "worker", cluster.bootstrap,
+                    {"vltava.rest.file.directory": tmp_path, "offset.storage.partitions": 1})
+    try:
+        worker.start().create({"name": "contexts", "connector.class": "FileStreamSink", "topics": "us,eu,both",
+                               "file": str(file)} | converter(cluster.brokers[0].registry_url))
+        wait_for("the records", lambda: file.exists() and file.read_text().count("\n") == 4, TIMEOUT)
+    finally:
+        worker.kill()
+    assert set(file.read_text().split()) == {"Struct{dollars=1}", "Struct{euros=1}", "Struct{paid=5}"}
+    assert worker.log_text().count("are read as Outer.Paid, but are Outer.Refunded") == 1
 
 
 def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker, broker):

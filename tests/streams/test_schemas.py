@@ -19,7 +19,9 @@ def registry(tmp_path):
 
 def test_all_formats_are_read_and_a_failing_registry_makes_no_dead_letters(topics, start, registry):
     topics.create("payments", "balances", "bad-payments", partitions=1)
-    avro = registry.register("avro", record("Payment", "extra", cents="int"))
+    # The id means another schema in the default context.
+    avro = registry.register("other", record("Other", other="int", cents="int"))
+    registry.import_id(":.eu:payments-value", avro, record("Payment", "extra", cents="int"))
     message = "message P { optional int64 cents = 1; }"
     protobuf = registry.register("proto", {"schemaType": "PROTOBUF", "schema": message})
     registry.register("json", {"schemaType": "JSON", "schema": "{}"})

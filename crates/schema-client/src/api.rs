@@ -64,8 +64,12 @@ impl Client {
     }
 
     pub async fn definition(&self, id: SchemaId) -> Result<Definition, Error> {
-        let kind = if matches!(id, SchemaId::Guid(_)) { "guids" } else { "ids" };
-        let outcome = self.get(format!("/schemas/{kind}/{id}")).await;
+        let path = match (id, &self.subject) {
+            (SchemaId::Id(_), Some(subject)) => format!("/schemas/ids/{id}?subject={}", segment(subject)?),
+            (SchemaId::Id(_), None) => format!("/schemas/ids/{id}"),
+            (SchemaId::Guid(_), _) => format!("/schemas/guids/{id}"),
+        };
+        let outcome = self.get(path).await;
         outcome
             .map_err(|error| if error.code() == Some(Error::SCHEMA_NOT_FOUND) { Error::UnknownId(id) } else { error })
     }

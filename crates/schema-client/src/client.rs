@@ -7,13 +7,17 @@ use parking_lot::Mutex;
 use vltava_schema::wire::SchemaId;
 use vltava_schema::{Reference, Resolution, Schema};
 
-use crate::cache::Cache;
+use crate::cache::{Cache, Key};
 use crate::transport::Transport;
 use crate::{Config, Definition, Error, Version};
 
 /// Clones share their connections, and one cache of at most 16,384 schemas with 8 MiB of text.
 #[derive(Clone)]
-pub struct Client(Arc<Shared>);
+pub struct Client {
+    shared: Arc<Shared>,
+    /// See [`Client::for_subject`].
+    pub(crate) subject: Option<Arc<str>>,
+}
 
 struct Shared {
     transport: Transport,
@@ -23,7 +27,15 @@ struct Shared {
 impl Client {
     /// Sends no request.
     pub fn new(config: Config) -> Result<Self, Error> {
-        Ok(Self(Arc::new(Shared { transport: Transport::new(config)?, cache: Mutex::default() })))
+        let shared = Arc::new(Shared { transport: Transport::new(config)?, cache: Mutex::default() });
+        Ok(Self { shared, subject: None })
+    }
+
+    /// A clone that reads ids as the readers of this subject do, such as `orders-value` for the values of `orders`.
+    /// An id can mean another schema in each context, and the registry selects the context by the subject.
+    #[must_use]
+    pub fn for_subject(&self, subject: &str) -> Self {
+        Self { shared: Arc::clone(&self.shared), subject: Some(subject.into()) }
     }
 
     /// The schema with this id, from the cache if possible. A refusal is remembered for five seconds.
@@ -33,7 +45,7 @@ impl Client {
         }
         let outcome = Box::pin(async { self.load(id, &self.definition(id).await?).await }).await;
         if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_retriable()) {
-            self.0.cache.lock().insert_failure(id, error.clone());
+            self.shared.cache.lock().insert_failure(self.key(id), error.clone());
         }
         outcome
     }
@@ -41,7 +53,7 @@ impl Client {
     /// What [`Client::schema`] would return without a request.
     #[must_use]
     pub fn cached(&self, id: SchemaId) -> Option<Result<Arc<Schema>, Error>> {
-        self.0.cache.lock().get(id)
+        self.shared.cache.lock().get(&self.key(id))
     }
 
     /// Parses a schema, with its references from the registry.
@@ -52,12 +64,16 @@ impl Client {
     pub(crate) async fn load(&self, id: SchemaId, definition: &Definition) -> Result<Arc<Schema>, Error> {
         let (schema, text_bytes) = self.resolve(definition).await?;
         let schema = Arc::new(schema);
-        self.0.cache.lock().insert(id, Arc::clone(&schema), text_bytes);
+        self.shared.cache.lock().insert(self.key(id), Arc::clone(&schema), text_bytes);
         Ok(schema)
     }
 
     pub(crate) fn transport(&self) -> &Transport {
-        &self.0.transport
+        &self.shared.transport
+    }
+
+    fn key(&self, id: SchemaId) -> Key {
+        (self.subject.clone(), id)
     }
 
     /// The schema, and the size of its text with that of its references.

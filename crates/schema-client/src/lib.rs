@@ -12,5 +12,5 @@ pub use api::{Definition, Registered, Version};
 pub use client::Client;
 pub use config::Config;
 pub use error::Error;
-pub use records::{Decoded, Serializer};
+pub use records::{Ambiguity, Decoded, Serializer};
 pub use vltava_schema as schema;

@@ -1,5 +1,6 @@
 //! Keys and values in Confluent's wire format, to and from JSON.
 
+use std::fmt;
 use std::sync::Arc;
 
 use vltava_schema::wire::{self, SchemaId};
@@ -13,6 +14,17 @@ pub struct Decoded {
     pub id: SchemaId,
     pub format: Format,
     pub json: Json,
+    /// Set if the record may be another Protobuf message than the one that was decoded.
+    pub ambiguity: Option<Ambiguity>,
+}
+
+/// A Protobuf record that fits two messages, because serializers disagree about its schema's message indexes.
+/// It is displayed as a warning that names the fix.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Ambiguity {
+    id: SchemaId,
+    /// The message that is decoded, and the other one.
+    messages: [String; 2],
 }
 
 /// Encodes values with one registered schema.
@@ -30,20 +42,38 @@ impl Client {
         let Some((id, payload)) = wire::split(data, header) else { return Ok(None) };
         let schema = self.schema(id).await?;
         let json = schema.decode(&payload).map_err(|cause| Error::Data { id, cause })?;
-        Ok(Some(Decoded { id, format: schema.format(), json }))
+        Ok(Some(Decoded { id, format: schema.format(), json, ambiguity: Ambiguity::of(id, &schema, &payload) }))
     }
 
     pub async fn serializer(&self, subject: &str, version: Version) -> Result<Serializer, Error> {
         let found = self.version(subject, version).await?;
-        // The cache is by id, and in another context than the client's an id may mean another schema.
-        if found.subject.starts_with(":.") {
-            return Ok(Serializer::new(found.id, Arc::new(self.parse(&found.definition).await?)));
-        }
-        Ok(Serializer::new(found.id, self.load(SchemaId::Id(found.id), &found.definition).await?))
+        let schema = self.for_subject(&found.subject).load(SchemaId::Id(found.id), &found.definition).await?;
+        Ok(Serializer::new(found.id, schema))
     }
 
     pub async fn serializer_by_id(&self, id: i32) -> Result<Serializer, Error> {
         Ok(Serializer::new(id, self.schema(SchemaId::Id(id)).await?))
+    }
+}
+
+impl Ambiguity {
+    /// `payload` is what follows the id of `schema`.
+    #[must_use]
+    pub fn of(id: SchemaId, schema: &Schema, payload: &[u8]) -> Option<Self> {
+        let Model::Protobuf(file) = schema.model() else { return None };
+        Some(Self { id, messages: file.ambiguity(payload)? })
+    }
+}
+
+impl fmt::Display for Ambiguity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { id, messages: [compiled, declared] } = self;
+        write!(
+            formatter,
+            "records of schema {id} are read as {compiled}, but are {declared} if Java wrote them without counting map \
+             entries; set messageIndexes in the config of the schema's subject to COMPILED for the first or DECLARED for \
+             the second, and restart its clients"
+        )
     }
 }
 

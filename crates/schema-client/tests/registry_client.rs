@@ -71,6 +71,24 @@ async fn schemas_come_once_from_the_server_that_answers() {
 }
 
 #[tokio::test]
+async fn an_id_is_read_and_cached_for_each_subject() {
+    let respond = |path: &str| match path {
+        "/schemas/ids/1?subject=%3A.eu%3At-value" => (200, r#"{"schema":"\"boolean\""}"#.to_owned()),
+        "/schemas/ids/1?subject=absent-value" => (404, r#"{"error_code":40403,"message":""}"#.to_owned()),
+        _ => long(path),
+    };
+    let (url, requests) = serve(respond).await;
+    let client = client(&url).unwrap();
+    assert!(client.for_subject("absent-value").schema(SchemaId::Id(1)).await.is_err());
+    for _ in 0..2 {
+        for (client, expected) in [(client.for_subject(":.eu:t-value"), "false"), (client.clone(), "0")] {
+            assert_eq!(client.decode(&[0, 0, 0, 0, 1, 0], None).await.unwrap().unwrap().json.to_string(), expected);
+        }
+    }
+    assert_eq!(requests.lock().len(), 3);
+}
+
+#[tokio::test]
 async fn the_cache_is_bounded() {
     let large = |_: &str| (200, format!(r#"{{"schema":"\"long\"{}"}}"#, " ".repeat(1_000_000)));
     let client = client(&serve(large).await.0).unwrap();

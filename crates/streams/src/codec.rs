@@ -22,6 +22,12 @@ pub trait Codec: Clone + Send + 'static {
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError>;
 
+    /// As [`Codec::decode`], with a schema id that is read in the context of this subject.
+    #[doc(hidden)]
+    fn decode_for_subject(bytes: &[u8], _subject: &str) -> Result<Self, CodecError> {
+        Self::decode(bytes)
+    }
+
     /// What null decodes to. By default null is an error.
     #[must_use]
     fn null() -> Option<Self> {
@@ -123,6 +129,10 @@ impl<T: Codec> Codec for Option<T> {
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         T::decode(bytes).map(Some)
+    }
+
+    fn decode_for_subject(bytes: &[u8], subject: &str) -> Result<Self, CodecError> {
+        T::decode_for_subject(bytes, subject).map(Some)
     }
 
     fn null() -> Option<Self> {

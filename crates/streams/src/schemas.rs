@@ -53,8 +53,12 @@ impl<T: Registered> Codec for Framed<T> {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        Self::decode_for_subject(bytes, T::SUBJECT)
+    }
+
+    fn decode_for_subject(bytes: &[u8], subject: &str) -> Result<Self, CodecError> {
         let (id, payload) = wire::split(bytes, None).ok_or("it does not start with a schema id")?;
-        let json = registry::current()?.schema(id)?.decode(&payload)?;
+        let json = registry::current()?.decode(subject, id, &payload)?;
         Ok(Self(vltava_json::from_str(&json.to_string())?))
     }
 }

@@ -165,20 +165,25 @@ impl Topology {
         upstream: Option<SourceId>,
         extractor: Option<Extractor<K, V>>,
     ) -> Stream<K, V> {
+        // A repartition topic has no subject of its own.
+        let is_external = upstream.is_none();
         let event_time: EventTime = match extractor.clone() {
             None => Box::new(|record| record.timestamp.0),
             // An undecodable record comes first, and is reported when it is processed.
-            Some(extractor) => Box::new(move |record| decode(record, Some(&extractor)).map_or(-1, |(_, _, time)| time)),
+            Some(extractor) => {
+                Box::new(move |record| decode(record, is_external, Some(&extractor)).map_or(-1, |(_, _, time)| time))
+            }
         };
         let outlet = Outlet::new();
         let downstream = Arc::clone(&outlet);
         let process: Process = Box::new(move |task, record| {
-            let (key, value, time) = decode(record, extractor.as_ref()).map_err(|cause| Error::Decode {
-                topic: record.topic.to_string(),
-                partition: record.partition,
-                offset: record.offset.0,
-                cause,
-            })?;
+            let (key, value, time) =
+                decode(record, is_external, extractor.as_ref()).map_err(|cause| Error::Decode {
+                    topic: record.topic.to_string(),
+                    partition: record.partition,
+                    offset: record.offset.0,
+                    cause,
+                })?;
             downstream.forward(task, key, value, time)
         });
         let source = self.edit(|graph| {
@@ -227,10 +232,11 @@ impl Graph {
 
 fn decode<K: Codec, V: Codec>(
     record: &ConsumerRecord,
+    is_external: bool,
     extractor: Option<&Extractor<K, V>>,
 ) -> Result<(K, V, i64), CodecError> {
-    let key = decode_part(record, Part::Key, record.key.as_deref())?;
-    let value = decode_part(record, Part::Value, record.value.as_deref())?;
+    let key = decode_part(record, is_external, Part::Key, record.key.as_deref())?;
+    let value = decode_part(record, is_external, Part::Value, record.value.as_deref())?;
     let time = extractor.map_or(record.timestamp.0, |extractor| extractor(&key, &value));
     if !(0..=MAX_EVENT_TIME).contains(&time) {
         return Err(format!("invalid event time {time}").into());
@@ -238,11 +244,17 @@ fn decode<K: Codec, V: Codec>(
     Ok((key, value, time))
 }
 
-fn decode_part<T: Codec>(record: &ConsumerRecord, part: Part, bytes: Option<&[u8]>) -> Result<T, CodecError> {
+fn decode_part<T: Codec>(
+    record: &ConsumerRecord,
+    is_external: bool,
+    part: Part,
+    bytes: Option<&[u8]>,
+) -> Result<T, CodecError> {
     let header = || record.headers.iter().rfind(|header| header.key == part.header())?.value.as_deref();
-    let decoded = match T::NAMES_SCHEMA.then(header).flatten().zip(bytes) {
-        Some((frame, payload)) => T::decode(&[frame, payload].concat()),
-        None => decode_field(bytes),
+    let framed = T::NAMES_SCHEMA.then(header).flatten().zip(bytes).map(|(frame, payload)| [frame, payload].concat());
+    let decoded = match framed.as_deref().or(bytes) {
+        Some(bytes) if T::NAMES_SCHEMA && is_external => T::decode_for_subject(bytes, &part.subject(&record.topic)),
+        bytes => decode_field(bytes),
     };
     decoded.map_err(|cause| match registry_failure(&*cause) {
         Some(_) => cause,

@@ -10,7 +10,7 @@ use vltava_client::ConsumerRecord;
 use vltava_coordinator::records::RecordError;
 use vltava_schema::Format;
 use vltava_schema::wire::{self, Part, SchemaId};
-use vltava_schema_client::{Client, Error};
+use vltava_schema_client::{Ambiguity, Client, Error};
 
 use super::group_log;
 pub use super::group_log::TOPIC as GROUP_TOPIC;
@@ -29,6 +29,8 @@ pub struct Decoder {
     pub(super) allowed_failures: [usize; 2],
     /// The end of the pause, and its cause.
     outage: Option<(Instant, String)>,
+    /// Of the last record that fitted two messages. The caller takes it, and warns.
+    pub ambiguity: Option<Ambiguity>,
 }
 
 pub struct Decoded {
@@ -52,7 +54,7 @@ impl Decoder {
     /// Binary keys are common, so their lookups are limited.
     #[must_use]
     pub const fn new(registry: Option<Client>) -> Self {
-        Self { registry, allowed_failures: [MAX_FAILED_IDS, usize::MAX], outage: None }
+        Self { registry, allowed_failures: [MAX_FAILED_IDS, usize::MAX], outage: None, ambiguity: None }
     }
 
     /// `None` for plain bytes. A part that `is_needed` is never skipped.
@@ -71,6 +73,7 @@ impl Decoder {
         else {
             return Ok(None);
         };
+        let registry = registry.for_subject(&part.subject(&record.topic));
         let allowed_failures = &mut self.allowed_failures[usize::from(part == Part::Value)];
         let is_new = registry.cached(id).is_none();
         if is_new && !is_needed {
@@ -89,7 +92,9 @@ impl Decoder {
             Err(_) if is_new => *allowed_failures = allowed_failures.saturating_sub(1),
             _ => {}
         }
-        Ok(decoded?.map(|decoded| Decoded { schema: Some((id, decoded.format)), json: decoded.json.to_string() }))
+        let Some(decoded) = decoded? else { return Ok(None) };
+        self.ambiguity = decoded.ambiguity.or(self.ambiguity.take());
+        Ok(Some(Decoded { schema: Some((id, decoded.format)), json: decoded.json.to_string() }))
     }
 }
 

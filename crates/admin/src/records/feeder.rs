@@ -13,7 +13,7 @@ const MAX_STEP_BYTES: usize = 2 * 1024 * 1024;
 
 pub struct Feeder {
     decoder: Decoder,
-    /// The first reason, other than a key's unknown id, for which a search could not look into a record.
+    /// The first reason, other than a key's unknown id, for which a search could not look into a record or may have misread it.
     pub warning: Option<String>,
 }
 
@@ -55,6 +55,9 @@ impl Feeder {
                         self.warning
                             .get_or_insert_with(|| format!("some records are shown and searched as bytes: {cause}"));
                     }
+                }
+                if let Some(ambiguity) = self.decoder.ambiguity.take() {
+                    self.warning.get_or_insert_with(|| ambiguity.to_string());
                 }
                 decodings.insert(record, part, outcome);
             }

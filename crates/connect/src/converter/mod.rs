@@ -137,14 +137,15 @@ impl Converter {
         converter.encode(topic, data).await.context(self.setting)
     }
 
-    /// Decodes the key or value of a record with these headers.
+    /// Decodes the key or value of a record of `topic` with these headers.
     pub(crate) async fn decode_part(
         &mut self,
+        topic: &Arc<str>,
         bytes: Option<&Bytes>,
         headers: &[RecordHeader],
     ) -> anyhow::Result<Data> {
         let Format::Registry(converter) = &mut self.format else { return self.decode(bytes) };
-        converter.decode(bytes, headers).await.context(self.setting)
+        converter.decode(topic, bytes, headers).await.context(self.setting)
     }
 
     /// For the converters that need no registry, which include all converters of headers.

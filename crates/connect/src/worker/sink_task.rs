@@ -153,11 +153,11 @@ impl SinkTask<'_> {
             offset: Some(consumed.offset),
             timestamp: Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0),
             key: key_converter
-                .decode_part(consumed.key.as_ref(), &consumed.headers)
+                .decode_part(&consumed.topic, consumed.key.as_ref(), &consumed.headers)
                 .await
                 .map_err(|error| (Stage::KeyConverter, error))?,
             value: value_converter
-                .decode_part(consumed.value.as_ref(), &consumed.headers)
+                .decode_part(&consumed.topic, consumed.value.as_ref(), &consumed.headers)
                 .await
                 .map_err(|error| (Stage::ValueConverter, error))?,
             headers: consumed.headers.clone(),

@@ -1,17 +1,17 @@
 //! The process's schema registry. A codec has no context and cannot await, so the registry is global and blocks.
 
 use std::any::TypeId;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use vltava_client::SettingError;
 use vltava_schema::wire::SchemaId;
-use vltava_schema::{Reference, Schema};
-use vltava_schema_client::{Client, Config, Definition, Error, Serializer, Version};
+use vltava_schema::{Json, Reference, Schema};
+use vltava_schema_client::{Ambiguity, Client, Config, Definition, Error, Serializer, Version};
 
 use super::Registered;
-use crate::Settings;
+use crate::{CodecError, Settings};
 
 static REGISTRY: OnceLock<Registry> = OnceLock::new();
 
@@ -20,6 +20,7 @@ pub(super) struct Registry {
     /// `None` for `mock://`.
     client: Option<Client>,
     serializers: Mutex<HashMap<TypeId, Arc<Serializer>>>,
+    logged_ambiguities: Mutex<HashSet<Ambiguity>>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -44,8 +45,12 @@ pub fn use_registry(settings: &mut Settings) -> crate::Result<()> {
         registers: settings.flag("auto.register.schemas", true)?,
         normalizes: settings.flag("normalize.schemas", false)?,
     };
-    let registry =
-        REGISTRY.get_or_init(|| Registry { options: options.clone(), client, serializers: Mutex::default() });
+    let registry = REGISTRY.get_or_init(|| Registry {
+        options: options.clone(),
+        client,
+        serializers: Mutex::default(),
+        logged_ambiguities: Mutex::default(),
+    });
     if registry.options != options {
         return Err(SettingError::Conflict(
             "this process already uses a schema registry with other settings".to_owned(),
@@ -60,12 +65,23 @@ pub(super) fn current() -> Result<&'static Registry, Error> {
 }
 
 impl Registry {
-    pub(super) fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, Error> {
+    pub(super) fn decode(&self, subject: &str, id: SchemaId, payload: &[u8]) -> Result<Json, CodecError> {
+        let schema = self.schema(subject, id)?;
+        if let Some(ambiguity) = Ambiguity::of(id, &schema, payload)
+            && self.logged_ambiguities.lock().insert(ambiguity.clone())
+        {
+            tracing::warn!(subject, "{ambiguity}");
+        }
+        Ok(schema.decode(payload)?)
+    }
+
+    fn schema(&self, subject: &str, id: SchemaId) -> Result<Arc<Schema>, Error> {
         let Some(client) = &self.client else {
             let serializers = self.serializers.lock();
             let writer = serializers.values().find(|serializer| SchemaId::Id(serializer.id()) == id);
             return writer.map(|serializer| Arc::clone(serializer.schema())).ok_or(Error::UnknownId(id));
         };
+        let client = client.for_subject(subject);
         client.cached(id).unwrap_or_else(|| wait(client.schema(id)))
     }
 
@@ -104,7 +120,12 @@ impl Registry {
             Options { registers: true, normalizes, .. } => client.register(T::SUBJECT, &definition, normalizes).await?,
             Options { normalizes, .. } => client.lookup(T::SUBJECT, &definition, normalizes).await?.id,
         };
-        Ok(Serializer::new(id, client.parse(&definition).await?.into()))
+        let schema = client.parse(&definition).await?;
+        // With `messageIndexes`, the registry may serve the id with other indexes than this text has.
+        if schema.hides_map_entries() {
+            return client.for_subject(T::SUBJECT).serializer_by_id(id).await;
+        }
+        Ok(Serializer::new(id, schema.into()))
     }
 }
 

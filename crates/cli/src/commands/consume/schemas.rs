@@ -149,7 +149,14 @@ impl<'a> Decoder<'a> {
         let (is_caused_by_record, error) = match found {
             Err(error) => (false, error),
             Ok(()) => match self.records.decode(record, part, is_searched).await {
-                Ok(decoded) => return Ok(decoded),
+                Ok(decoded) => {
+                    if let Some(ambiguity) = self.records.ambiguity.take()
+                        && self.printed_warnings.insert(ambiguity.to_string())
+                    {
+                        console.complain(format_args!("warning: {ambiguity}"))?;
+                    }
+                    return Ok(decoded);
+                }
                 Err(DecodeError::Skipped(_)) => return Ok(None),
                 Err(error) => (error.is_caused_by_record(), error.into()),
             },

@@ -19,7 +19,7 @@ mod subject;
 mod tests;
 mod to_json;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
@@ -29,7 +29,7 @@ use vltava_protocol::batch::RecordHeader;
 use vltava_schema::protobuf::reflect::ReflectMessage as _;
 use vltava_schema::wire::{self, Part, SchemaId};
 use vltava_schema::{Format, Level, Model};
-use vltava_schema_client::{Client, Error, Serializer, Version};
+use vltava_schema_client::{Ambiguity, Client, Error, Serializer, Version};
 
 use crate::data::SchemaCache;
 use crate::{Config, ConfigError, Data, Schema, Type, Value};
@@ -59,8 +59,9 @@ pub(super) struct RegistryConverter {
     described: SchemaCache<Arc<str>>,
     serializers: HashMap<TopicAndDerivedSchema, (Serializer, Given)>,
     fetched_since: Instant,
-    /// By id and Protobuf message.
-    derived: HashMap<(SchemaId, String), Arc<Schema>>,
+    /// By topic, id and Protobuf message. An id can mean another schema in each topic.
+    derived: HashMap<(Arc<str>, SchemaId, String), Arc<Schema>>,
+    logged_ambiguities: HashSet<Ambiguity>,
 }
 
 impl RegistryConverter {
@@ -75,6 +76,7 @@ impl RegistryConverter {
             serializers: HashMap::new(),
             fetched_since: Instant::now(),
             derived: HashMap::new(),
+            logged_ambiguities: HashSet::new(),
         })
     }
 
@@ -113,17 +115,28 @@ impl RegistryConverter {
     }
 
     /// Reads all three formats, whichever this converter writes.
-    pub(super) async fn decode(&mut self, bytes: Option<&Bytes>, headers: &[RecordHeader]) -> anyhow::Result<Data> {
+    pub(super) async fn decode(
+        &mut self,
+        topic: &Arc<str>,
+        bytes: Option<&Bytes>,
+        headers: &[RecordHeader],
+    ) -> anyhow::Result<Data> {
         let Some(bytes) = bytes else { return Ok(Data::default()) };
         let header =
             headers.iter().rfind(|header| header.key == self.part.header()).and_then(|header| header.value.as_deref());
         let (id, payload) = wire::split(bytes, header)
             .context("unknown magic byte: no schema registry serializer wrote this; for JSON or text, use JsonConverter or StringConverter")?;
-        let writer = self.client.schema(id).await.map_err(|error| match error {
+        let client = self.client.for_subject(&self.part.subject(topic));
+        let writer = client.schema(id).await.map_err(|error| match error {
             Error::UnknownId(_) => anyhow::Error::from(error),
             _ => anyhow::Error::from(error).context(RegistryFailure(format!("cannot get schema {id}"))),
         })?;
-        self.convert(id, writer.model(), &payload).with_context(|| format!("schema {id}"))
+        if let Some(ambiguity) = Ambiguity::of(id, &writer, &payload)
+            && self.logged_ambiguities.insert(ambiguity.clone())
+        {
+            tracing::warn!(%topic, "{ambiguity}");
+        }
+        self.convert(topic, id, writer.model(), &payload).with_context(|| format!("schema {id}"))
     }
 
     /// A header that names a schema would take priority over the id that this converter writes.
@@ -131,10 +144,10 @@ impl RegistryConverter {
         headers.retain(|header| header.key != self.part.header());
     }
 
-    fn convert(&mut self, id: SchemaId, writer: &Model, payload: &[u8]) -> anyhow::Result<Data> {
+    fn convert(&mut self, topic: &Arc<str>, id: SchemaId, writer: &Model, payload: &[u8]) -> anyhow::Result<Data> {
         let Self { mapping, derived, .. } = self;
         let mut cached = |message: &str, derive: &dyn Fn() -> anyhow::Result<Schema>| {
-            let key = (id, message.to_owned());
+            let key = (Arc::clone(topic), id, message.to_owned());
             if !derived.contains_key(&key) {
                 let schema = derive().with_context(|| RegistryFailure(format!("cannot convert schema {id}")))?.into();
                 make_room(derived).insert(key.clone(), schema);
@@ -170,7 +183,7 @@ impl RegistryConverter {
         let name = derived.as_ref().and_then(vltava_schema::Schema::record_name);
         let subject = self.strategy.subject(topic, self.part, name.as_deref())?;
         let (chosen, is_strict) = match self.selection {
-            Selection::Id { id, is_strict } => (client.serializer_by_id(id).await?, is_strict),
+            Selection::Id { id, is_strict } => (client.for_subject(&subject).serializer_by_id(id).await?, is_strict),
             Selection::Latest { is_strict, .. } => (client.serializer(&subject, Version::Latest).await?, is_strict),
             Selection::Derived { registers, normalizes } => {
                 let (schema, derived) = schema.zip(derived).context(

@@ -53,7 +53,12 @@ fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Res
     let schema =
         vltava_schema::Schema::parse(format, vltava_schema::Schema::parse(format, schema, &[])?.canonical(), &[])?;
     schema.validate(true)?;
-    converter(format, settings).convert(SchemaId::Id(1), schema.model(), &schema.encode(&Json::parse(json)?, None)?)
+    converter(format, settings).convert(
+        &"t".into(),
+        SchemaId::Id(1),
+        schema.model(),
+        &schema.encode(&Json::parse(json)?, None)?,
+    )
 }
 
 #[test]
@@ -217,8 +222,9 @@ fn a_loss_is_an_error_unless_it_is_allowed() {
     read(Format::Json, "", double, "0.10000000000000001").unwrap();
 
     let empty = vltava_schema::Schema::parse(Format::Protobuf, "message M {}", &[]).unwrap();
-    let undeclared =
-        |settings| converter(Format::Protobuf, settings).convert(SchemaId::Id(1), empty.model(), &[0, 8, 1]);
+    let undeclared = |settings| {
+        converter(Format::Protobuf, settings).convert(&"t".into(), SchemaId::Id(1), empty.model(), &[0, 8, 1])
+    };
     assert!(undeclared("").is_err() && undeclared(LOSSY).is_ok());
 
     let null_array = data(
