@@ -158,17 +158,33 @@ def test_a_forced_promotion_gives_out_no_id_that_the_source_may_have_used(cluste
 @pytest.mark.long
 @pytest.mark.parametrize("scope", ["", "/events-value"])
 def test_equal_texts_with_other_message_indexes_are_other_schemas(start, scope):
-    def send(cluster, method, path, body):
-        url, headers = cluster.brokers[0].registry_url + path, {"Content-Type": "application/json"}
-        urlopen(Request(url, json.dumps(body).encode(), headers, method=method), timeout=60).close()
-
     source, target = (start(vltava_schema_registry_listener="127.0.0.1:0") for _ in range(2))
     text = 'syntax = "proto3"; message Event { map<string, string> labels = 1; message Paid {} message Refunded {} }'
     for cluster in (source, target):
         send(cluster, "POST", "/subjects/events-value/versions", {"schemaType": "PROTOBUF", "schema": text})
     send(source, "PUT", f"/config{scope}", {"messageIndexes": "DECLARED"})
+    send(source, "DELETE", f"/config{scope}", None)
     run(source, "topics create events")
     create = f"mirror create m --source {source.bootstrap} --topics events"
     assert "schema id 1" in run(target, create, 1).stderr
     send(target, "PUT", "/config/events-value", {"messageIndexes": "DECLARED"})
     run(target, create)
+
+
+@pytest.mark.long
+def test_an_id_is_compared_in_the_context_in_which_its_readers_find_it(start):
+    source, target = (start(vltava_schema_registry_listener="127.0.0.1:0") for _ in range(2))
+    send(source, "POST", "/subjects/events-value/versions", {"schema": '"long"'})
+    send(target, "POST", "/subjects/other/versions", {"schema": '"long"'})
+    send(target, "PUT", "/mode/:.eu:", {"mode": "IMPORT"})
+    send(target, "POST", "/subjects/:.eu:events-value/versions", {"id": 1, "schema": '"string"'})
+    run(source, "topics create events")
+    create = f"mirror create m --source {source.bootstrap} --topics events"
+    assert "schema id 1" in run(target, create, 1).stderr
+    send(target, "POST", "/subjects/events-value/versions", {"schema": '"long"'})
+    run(target, create)
+
+
+def send(cluster, method, path, body):
+    url, headers = cluster.brokers[0].registry_url + path, {"Content-Type": "application/json"}
+    urlopen(Request(url, json.dumps(body).encode(), headers, method=method), timeout=60).close()

@@ -7,9 +7,11 @@ import re
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
-from schemas.rest import framed, referring
+from console.pages import request
+from harness.processes import wait_for
+from schemas.rest import Registry, framed, referring
 from schemas.test_protobuf_oracle import compiled
-from schemas.tools import vltava, write
+from schemas.tools import attempt, vltava, write
 
 EVENT = """syntax = "proto3"; message Outer { map<string, string> labels = 1;
            message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; } }"""
@@ -62,7 +64,7 @@ def protoc_indexes(file):
 
 
 def descriptor(text, directory):
-    """protoc refuses an explicit entry, so another option stands in for its mark."""
+    """A recent protoc refuses an explicit entry, so another option stands in for its mark."""
     file = FileDescriptorProto.FromString(compiled(text.replace("map_entry", "deprecated"), directory)[0])
     pending = list(file.message_type)
     for message in pending:
@@ -109,7 +111,8 @@ def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_
             written = java_indexes(bodies["java"]["schema"], counts_entries=not omits_entries)
             assert protoc_indexes(reparsed) == protoc_indexes(serialized) == written, (subject, text)
             assert java_indexes(printed) == (java_indexes(text) if writer == "source" else written), (subject, text)
-            assert writer != "source" or "map_entry" not in printed
+            is_shifted = written != java_indexes(text)
+            assert ("map_entry" in printed) == (is_shifted and writer != "source"), (subject, text)
             equivalent = [{"schemaType": "PROTOBUF", "schema": printed}, *([] if omits_entries else bodies.values())]
             for body, end in [(bodies[writer], query), (equivalent[0], "?normalize=true"),
                               *((body, "") for body in equivalent)]:
@@ -121,9 +124,31 @@ def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_
 def test_a_lookup_gives_no_id_under_which_its_records_would_be_misread(registry, tmp_path, text):
     bodies, subject = forms(text, tmp_path)[1], f"misread-{len(text)}"
     counting, path = registry.register(subject, bodies["python"]), f"/subjects/{subject}"
-    assert registry.refusal("POST", f"{path}?normalize=true", bodies["java"]).code == 40403
+    refusal = registry.refusal("POST", f"{path}?normalize=true", bodies["java"])
+    assert refusal.code == 40403 and "Version 1 differs only" in refusal.message and "auto.register" in refusal.message
+    other = bodies["java"] | {"schema": bodies["java"]["schema"].replace("refunded", "returned")}
+    assert registry.refusal("POST", f"{path}?normalize=true", other).message == "Schema not found"
     assert registry.call("POST", f"{path}/versions?normalize=true", bodies["java"])["id"] != counting
     assert registry.call("POST", path, bodies["java"])["id"] == counting
+
+
+@pytest.mark.parametrize("queries", [("", "?normalize=true"), ("?normalize=true", "")], ids=["counted", "skipped"])
+def test_an_imported_file_is_found_with_either_numbering(registry, tmp_path, queries):
+    body, path = forms(EVENT, tmp_path)[1]["java"], f"/subjects/shop%2Fevent{len(queries[0])}.proto"
+    registry.call("POST", f"{path}/versions{queries[0]}", body)
+    assert registry.call("POST", path + queries[1], body)["version"] == 1
+    assert registry.call("POST", f"{path}/versions{queries[1]}", body)["version"] == 2
+
+
+def test_maps_after_the_nested_messages_suit_every_client(registry, tmp_path):
+    """Also Java with use.latest.version and normalize.schemas, which skips entries only when it writes."""
+    text = 'syntax = "proto3"; message Outer { message Paid {} message Refunded {} map<string, string> last = 1; }'
+    file, bodies = forms(text, tmp_path)
+    (schema_id,) = {registry.call("POST", f"/subjects/last/versions{query}", body)["id"]
+                    for body in bodies.values() for query in ("?normalize=true", "")}
+    printed = served(registry, schema_id)[0]
+    assert java_indexes(printed) == java_indexes(printed, counts_entries=False) == protoc_indexes(file)
+    assert protoc_indexes(FileDescriptorProto.FromString(compiled(printed, tmp_path)[0])) == protoc_indexes(file)
 
 
 def test_the_name_of_a_field_shifts_no_index(registry, tmp_path):
@@ -155,7 +180,7 @@ def test_a_subjects_setting_changes_only_its_own_ids_and_outlasts_soft_deletion(
     assert "share that id" in registry.refusal("PUT", "/config/unset", declared).message
     registry.call("PUT", "/config/declared-too", declared)
     assert registry.register("declared-too", body) == first
-    assert "share that id" in registry.refusal("DELETE", "/config/declared-too").message
+    assert "share that id" in registry.refusal("PUT", "/config/declared-too", {"messageIndexes": ""}).message
     registry.erase("declared-too")
 
     registry.call("DELETE", "/subjects/declared")
@@ -163,6 +188,67 @@ def test_a_subjects_setting_changes_only_its_own_ids_and_outlasts_soft_deletion(
     assert registry.get("/config/declared") == declared | {"compatibilityLevel": "BACKWARD"}
     registry.call("DELETE", "/subjects/declared/versions/1?permanent=true")
     assert registry.refusal("GET", "/config/declared").code == 40408
+
+
+@pytest.mark.parametrize("scope", ["reset", "context"])
+def test_a_reset_of_the_config_keeps_the_setting_and_an_empty_string_removes_it(registry, scope):
+    subject, path = f":.{scope}:reset", f"/config/:.{scope}:{'reset' * (scope == 'reset')}"
+    registry.register(subject, {"schemaType": "PROTOBUF", "schema": EVENT.replace("labels", scope)})
+
+    def text():
+        return registry.get(f"/subjects/{subject}/versions/1")["schema"]
+
+    plain = text()
+    registry.call("PUT", path, {"messageIndexes": "DECLARED", "compatibility": "NONE"})
+    moved = text()
+    assert registry.call("DELETE", path)["compatibilityLevel"] == "NONE"
+    assert registry.get(path) == {"messageIndexes": "DECLARED", "compatibilityLevel": "BACKWARD"}
+    assert text() == moved != plain
+    registry.call("PUT", path, {"messageIndexes": ""})
+    assert text() == plain and registry.refusal("DELETE", path).code == 40401
+
+
+def test_a_guid_has_one_numbering_in_all_contexts(make_cluster):
+    registry = Registry(make_cluster().start().brokers[0])
+    body, compiled_indexes = {"schemaType": "PROTOBUF", "schema": EVENT}, {"messageIndexes": "COMPILED"}
+    first, second = (registry.call("POST", f"/subjects/:.{context}:s/versions", body) for context in "ab")
+    (guid,) = {first["guid"], second["guid"]}
+    for scope in (":.a:", ":.b:s"):
+        assert guid in registry.refusal("PUT", f"/config/{scope}", compiled_indexes).message
+    registry.call("PUT", "/config", {"messageIndexes": "DECLARED"})
+    declared = registry.get(f"/schemas/guids/{guid}")["schema"]
+
+    registry.call("PUT", "/config/:.c:", compiled_indexes)
+    registry.call("PUT", "/mode/:.c:", {"mode": "IMPORT"})
+    path, same = "/subjects/:.c:s/versions", body | {"id": 1, "schema": first["schema"]}
+    assert "other messageIndexes" in registry.refusal("POST", path, same | {"guid": guid}).message
+    imported = registry.call("POST", path, same)
+    assert imported["guid"] != guid and "map_entry" in registry.get(f"/schemas/guids/{imported['guid']}")["schema"]
+    assert registry.get(f"/contexts/.c/schemas/guids/{guid}")["schema"] == declared
+    for context in "ab":
+        registry.erase(f":.{context}:s")
+    assert registry.refusal("GET", f"/schemas/guids/{guid}").code == 40403
+
+
+def test_an_id_that_needs_the_setting_is_reported_by_the_broker_and_the_tools(cluster, broker, registry):
+    def consume(topic):
+        done = attempt(cluster, "consume", topic, "--values", "--decode")
+        assert done.returncode == 0, done.stderr
+        return done.stdout.split(), done.stderr.count("are read as Outer.Paid, but are Outer.Refunded")
+
+    body = {"schemaType": "PROTOBUF", "schema": EVENT.replace("labels", "disputed")}
+    clear = registry.register("clear", body | {"schema": 'syntax = "proto3"; message M { map<bool, bool> m = 1; }'})
+    disputed = registry.register("disputed-value", body)
+    # Only Java gives the index 0 to a message, and only a compiler the index 2.
+    write(cluster, "decided", [framed(disputed, bytes([4, 0, index, 8, 5])) for index in (0, 4)])
+    assert consume("decided") == (['{"paid":5}', '{"refunded":5}'], 0)
+    write(cluster, "disputed", [framed(disputed, bytes([4, 0, 2, 8, 5]))] * 2)
+    assert consume("disputed") == (['{"paid":5}'] * 2, 1)
+    assert "messageIndexes" in request(broker, "/api/records", {"topic": "disputed", "from": "oldest", "limit": 9})[1]
+    wait_for("the warning", lambda: "PUT /config/disputed-value with messageIndexes" in broker.log_text())
+    assert [broker.log_text().count(f"schema {each} of subject") for each in (clear, disputed)] == [0, 1]
+    registry.call("PUT", "/config/disputed-value", {"messageIndexes": "DECLARED"})
+    assert consume("disputed") == (['{"refunded":5}'] * 2, 0)
 
 
 def test_a_stored_text_that_hides_entries_is_superseded_or_settled(cluster, registry, tmp_path):

@@ -2,6 +2,9 @@
 //!
 //! They do if `_schemas` is mirrored too, because the registry is then read-only. Otherwise this registry must already
 //! have each id with the same schema: it would give a missing one to the next schema that is registered here.
+//!
+//! Brokers do not depend on the registry's crate, so this file repeats three of its rules: `contexts::split` and `qualify`,
+//! the layers of `State::config`, and `Definition::may_have_map`. `tests/mirror/test_schemas.py` checks that they agree.
 
 pub mod hidden;
 
@@ -37,7 +40,7 @@ pub type Texts = Vec<(String, String)>;
 
 /// This broker's schema registry.
 pub trait Registry: Send + Sync + 'static {
-    /// The schema that each id stands for in the context of its subject.
+    /// The schema that each id stands for to a reader of its subject.
     fn texts<'a>(&'a self, ids: &'a [(&'a str, i32)]) -> BoxFuture<'a, Result<Vec<Texts>, String>>;
 }
 

@@ -39,8 +39,9 @@ pub struct Summary {
     pub normalized: Digest,
     /// Of an Avro schema. See [`Schema::essence`].
     pub essence: Option<Digest>,
-    /// If the text hides map entries, the normalized form with the message indexes that Java reads in it.
-    pub as_declared: Option<Digest>,
+    /// The normalized form with the message indexes that count no map entries. Java reads those in a text that hides them.
+    pub as_declared: Digest,
+    pub hides_map_entries: bool,
     /// The names that the record name strategies may use.
     pub names: Vec<String>,
 }
@@ -123,13 +124,14 @@ impl Definition {
 
 impl Summary {
     pub fn of(schema: &Schema) -> Self {
-        let as_declared = schema.hides_map_entries().then(|| schema.with_map_entries_last(true)).flatten();
+        let normalized =
+            Md5::digest(schema.with_map_entries_spelled(true).unwrap_or_else(|| schema.normalized())).into();
         Self {
             canonical: Md5::digest(schema.canonical()).into(),
-            normalized: Md5::digest(schema.with_map_entries_spelled(true).unwrap_or_else(|| schema.normalized()))
-                .into(),
+            normalized,
             essence: schema.essence().map(|text| Md5::digest(text).into()),
-            as_declared: as_declared.map(|text| Md5::digest(text).into()),
+            as_declared: schema.with_map_entries_last(true).map_or(normalized, |text| Md5::digest(text).into()),
+            hides_map_entries: schema.hides_map_entries(),
             names: schema.record_name().into_iter().chain(schema.message_names()).collect(),
         }
     }

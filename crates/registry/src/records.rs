@@ -76,8 +76,15 @@ pub struct Config {
     pub message_indexes: Option<MessageIndexes>,
 }
 
+impl Config {
+    /// What a reset leaves. Stored records depend on the message indexes, so those end only on request or with the ids.
+    pub fn after_reset(&self) -> Option<Self> {
+        self.message_indexes.map(|indexes| Self { message_indexes: Some(indexes), ..Self::default() })
+    }
+}
+
 /// How records count the nested messages of a stored Protobuf text that hides map entries. Only their writers know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum MessageIndexes {
     /// With the entries.

@@ -3,7 +3,7 @@
 mod parsing;
 mod replay;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -54,6 +54,8 @@ pub struct Stored {
     pub guid: Guid,
     pub definition: Definition,
     summary: OnceLock<Summary>,
+    /// Completed once this broker has checked whether clients can disagree about its message indexes.
+    pub indexes_check: Once,
 }
 
 /// Which versions a query sees.
@@ -138,13 +140,17 @@ impl State {
             SchemaId::Guid(guid) => self.with_digest(guid.0).collect(),
         };
         let has_other_guid = |stored: &Stored| matches!(id, SchemaId::Guid(guid) if guid.0 != stored.guid.0);
+        // An equal text with another GUID may have other message indexes.
+        found.retain(|stored| !has_other_guid(stored) || !stored.definition.may_have_map());
         found.sort_by_key(|stored| (has_other_guid(stored), *stored.context != *context));
         found
     }
 
     /// The context in which a reader of `subject` means this id. A subject without a context that lacks the id stands for
-    /// a subject of that name in another context that has it.
+    /// a subject of that name in another context that has it. An alias that lacks the id stands for its target.
     pub fn context_of_id(&self, id: i32, subject: &str) -> Arc<str> {
+        let alias = self.alias_in_any_context(subject).filter(|_| self.uses_in(id, subject).next().is_none());
+        let subject = alias.as_deref().unwrap_or(subject);
         let (context, name) = contexts::split(subject);
         if context != contexts::DEFAULT || name.is_empty() || self.uses_in(id, subject).next().is_some() {
             return context.into();
@@ -219,12 +225,12 @@ impl State {
     }
 
     /// The records of a copied alias have the ids of its target's context.
-    pub fn alias_in_any_context(&self, subject: &str) -> Option<String> {
+    fn alias_in_any_context(&self, subject: &str) -> Option<String> {
         let alias = self.own_config(Some(subject))?.alias.as_deref().filter(|alias| !alias.is_empty())?;
         Some(contexts::qualify(contexts::of(subject), alias))
     }
 
-    /// Readers ask for an id without a subject, so changes keep the settings of its subjects equal where they matter.
+    /// Readers may ask for an id without a subject, so changes keep the settings of its subjects equal where they matter.
     pub fn message_indexes(&self, context: &str, id: i32) -> Option<MessageIndexes> {
         let own = self.uses(context, id).find_map(|version| self.own_config(Some(&version.subject))?.message_indexes);
         own.or_else(|| self.config(Some(context)).message_indexes)

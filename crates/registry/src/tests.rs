@@ -131,7 +131,7 @@ fn a_copy_has_the_same_content_and_skips_ids_in_every_context() {
     let owned = Record::OwnedTopic("of the source".into());
     source.commit(|_| Ok(Decision { records: vec![owned], response: () })).unwrap();
     let alias = Config { alias: Some("s".into()), ..Config::default() };
-    source.commit(|state| decide::set_config(state, Some(":.c:a"), &alias)).unwrap();
+    source.commit(|state| decide::set_config(state, Some(":.c:a"), &alias, false)).unwrap();
     for subject in ["s", ":.c:s", ":.c:gone"] {
         source.register(&variant(subject, 0)).unwrap();
     }
@@ -154,7 +154,7 @@ fn keys_have_confluents_bytes() {
     let mut model = Model::default();
     model.register(&avro("s", r#"{"type": "string"}"#)).unwrap();
     model
-        .commit(|state| decide::set_config(state, None, &Config { normalize: Some(true), ..Config::default() }))
+        .commit(|state| decide::set_config(state, None, &Config { normalize: Some(true), ..Config::default() }, false))
         .unwrap();
     model.commit(|state| decide::set_mode(state, Some("t"), Mode::Import, false)).unwrap();
     model.delete("s", false).unwrap();

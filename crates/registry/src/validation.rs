@@ -55,15 +55,15 @@ impl Registry {
         }
     }
 
-    /// What each id stands for in the context of its subject, deleted or not: its type and any `messageIndexes` with its text,
+    /// What each id stands for to a reader of its subject, deleted or not: its type and any `messageIndexes` with its text,
     /// and then the name and the text of everything that it references. Empty for an unknown or ambiguous id.
     pub async fn texts(&self, ids: &[(&str, i32)]) -> Result<Vec<Vec<(String, String)>>, String> {
         let current = self.current().await.map_err(|error| error.message)?;
         let texts = |(subject, id): &(&str, i32)| {
-            let stored =
-                current.state.schema(contexts::of(subject), *id).filter(|it| !current.state.is_ambiguous(it))?;
+            let context = current.state.context_of_id(*id, subject);
+            let stored = current.state.schema(&context, *id).filter(|it| !current.state.is_ambiguous(it))?;
             // Readers find an id of another context by the name of its subject.
-            (*stored.context == *contexts::DEFAULT || current.state.uses_in(*id, subject).next().is_some())
+            (contexts::of(subject) == contexts::DEFAULT || current.state.uses_in(*id, subject).next().is_some())
                 .then_some(())?;
             let indexes = match current
                 .state

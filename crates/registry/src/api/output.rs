@@ -18,6 +18,7 @@ use crate::definition::Definition;
 use crate::error::{Code, Error, Result};
 use crate::limits::SMALL_LISTING_BYTES;
 use crate::reader::Snapshot;
+use crate::state::Version;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
@@ -95,6 +96,7 @@ pub async fn formatted(
         (None | Some("default" | "serialized" | "resolved"), _) => None,
         (Some(other), _) => return Err(Code::Unprocessable.error(format!("The format '{other}' is not supported."))),
     };
+    warn_of_disputed_indexes(call, snapshot, context, id).await;
     if convert.is_none() && !(definition.may_have_map() && snapshot.state.message_indexes(context, id).is_some()) {
         return Ok(definition);
     }
@@ -110,6 +112,32 @@ pub async fn formatted(
         Ok(definition)
     };
     call.registry.0.workers.run(format).await
+}
+
+/// Warns once for each id whose records the clients may read as different messages.
+async fn warn_of_disputed_indexes(call: &Call, snapshot: &Arc<Snapshot>, context: &str, id: i32) {
+    let Some(Version { subject, schema, .. }) = snapshot.state.uses(context, id).next() else { return };
+    if schema.indexes_check.is_completed()
+        || !schema.definition.may_have_map()
+        || snapshot.state.message_indexes(context, id).is_some()
+    {
+        return;
+    }
+    let (snapshot, subject, schema) = (Arc::clone(snapshot), Arc::clone(subject), Arc::clone(schema));
+    let check = move || {
+        let is_disputed = snapshot.state.hides_map_entries(&schema);
+        schema.indexes_check.call_once(|| {
+            if is_disputed {
+                tracing::warn!(
+                    "schema {id} of subject '{subject}' has a map field before a nested message, so Java and other \
+                     clients can misread each other's records of a nested type: PUT /config/{subject} with \
+                     messageIndexes DECLARED if Java writes them with auto.register.schemas, use.latest.version or \
+                     normalize.schemas, and otherwise COMPILED"
+                );
+            }
+        });
+    };
+    call.registry.0.workers.run(check).await;
 }
 
 /// Gives the router's own errors the usual body. Serializers probe routes that may not exist, and parse the answer.

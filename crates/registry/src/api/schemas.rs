@@ -129,11 +129,7 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
     let subject = input::scope(&call.context, call.query.get("subject").unwrap_or_default())?;
     let readable = |state: &State| {
         let context = match id {
-            SchemaId::Id(id) => {
-                let alias =
-                    state.alias_in_any_context(&subject).filter(|_| state.uses_in(id, &subject).next().is_none());
-                state.context_of_id(id, alias.as_deref().unwrap_or(&subject))
-            }
+            SchemaId::Id(id) => state.context_of_id(id, &subject),
             SchemaId::Guid(_) => contexts::of(&subject).into(),
         };
         let all = state.schemas(&context, id);

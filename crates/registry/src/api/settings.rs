@@ -13,7 +13,7 @@ use crate::contexts;
 use crate::decide;
 use crate::error::{Code, Result};
 use crate::limits::MAX_SUBJECT_BYTES;
-use crate::records::{Config, MessageIndexes, Mode, Scope};
+use crate::records::{Config, Mode, Scope};
 
 type ScopePath = Option<Path<String>>;
 
@@ -31,8 +31,8 @@ struct ConfigBody {
     alias: Option<String>,
     #[serde(skip_serializing_if = "is_blank")]
     compatibility_group: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message_indexes: Option<MessageIndexes>,
+    #[serde(skip_serializing_if = "is_blank")]
+    message_indexes: Option<String>,
     #[serde(flatten, skip_serializing)]
     others: BTreeMap<String, Value>,
 }
@@ -75,18 +75,23 @@ pub async fn set_config(call: Call, path: ScopePath) -> Reply {
     if body.compatibility_group.as_ref().is_some_and(|property| property.len() > MAX_SUBJECT_BYTES) {
         return Err(Code::Unprocessable.error(format!("A compatibilityGroup has at most {MAX_SUBJECT_BYTES} bytes.")));
     }
+    let removes_indexes = body.message_indexes.as_deref() == Some("");
+    let indexes = body.message_indexes.as_deref().filter(|_| !removes_indexes);
+    let indexes = indexes.map(|name| serde_json::from_value(name.into())).transpose().map_err(|_| {
+        Code::Unprocessable.error("Invalid messageIndexes. Use COMPILED or DECLARED, or an empty string to remove it.")
+    })?;
     let change = Config {
         compatibility_level: level.transpose().map_err(|_| invalid())?,
         normalize: body.normalize,
         alias: body.alias.clone(),
         compatibility_group: body.compatibility_group.clone(),
-        message_indexes: body.message_indexes,
+        message_indexes: indexes,
     };
-    if change == Config::default() {
+    if change == Config::default() && !removes_indexes {
         return Err(invalid());
     }
     body.compatibility = change.compatibility_level.map(|level| level.to_string());
-    call.change(move |state| decide::set_config(state, scope.as_deref(), &change)).await?;
+    call.change(move |state| decide::set_config(state, scope.as_deref(), &change, removes_indexes)).await?;
     reply(&body)
 }
 

@@ -52,10 +52,21 @@ pub fn look_up(state: &State, submission: &Submission, visible: Visible) -> Resu
     if let Some(version) = versions().rfind(|version| candidate.is(&version.schema)) {
         return Ok(Found { version: version.clone(), is_exact: !candidate.settles(version) });
     }
-    let similar = versions().rfind(|version| candidate.resembles(&version.schema)).cloned();
-    similar
-        .map(|version| Found { version, is_exact: candidate.definition.references.is_empty() })
-        .ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))
+    if let Some(version) = versions().rfind(|version| candidate.resembles(&version.schema)) {
+        return Ok(Found { version: version.clone(), is_exact: candidate.definition.references.is_empty() });
+    }
+    match versions().rfind(|version| candidate.equals_without_map_entries(&version.schema)) {
+        // Serializers look up an imported file by its path only for its version, and write no record with its id.
+        Some(version) if submission.subject.ends_with(".proto") => {
+            Ok(Found { version: version.clone(), is_exact: false })
+        }
+        Some(Version { number, .. }) => Err(Code::SchemaNotFound.error(format!(
+            "Schema not found. Version {number} differs only in whether message indexes count map entries, so records \
+             of a nested message would be misread under its id. Register the schema as this client sends it, for \
+             example with auto.register.schemas=true, or use the normalize.schemas of that version's writers."
+        ))),
+        None => Err(Code::SchemaNotFound.error("Schema not found")),
+    }
 }
 
 /// The usual case of [`look_up`], which needs no parser: the latest version has exactly this text.
@@ -152,11 +163,13 @@ impl<'a> Candidate<'a> {
         let compares_normalized = self.normalize || ours.schema_type == Format::Protobuf;
         let is_equal = other.canonical == self.summary.canonical
             || (compares_normalized && other.normalized == self.summary.normalized);
-        let Some(as_declared) = other.as_declared else { return is_equal };
+        if !other.hides_map_entries {
+            return is_equal;
+        }
         match self.state.message_indexes(&stored.context, stored.id) {
             Some(MessageIndexes::Compiled) => is_equal,
-            Some(MessageIndexes::Declared) => as_declared == self.summary.normalized,
-            None => is_equal || as_declared == self.summary.normalized,
+            Some(MessageIndexes::Declared) => other.as_declared == self.summary.normalized,
+            None => is_equal || other.as_declared == self.summary.normalized,
         }
     }
 
@@ -176,6 +189,14 @@ impl<'a> Candidate<'a> {
             && stored.definition.has_contract_of(&self.definition)
             && self.summary.essence.is_some()
             && self.state.summary(stored).is_some_and(|other| other.essence == self.summary.essence)
+    }
+
+    /// Whether they are equal Protobuf files apart from the positions of map entries.
+    fn equals_without_map_entries(&self, stored: &Stored) -> bool {
+        stored.definition.may_have_map()
+            && stored.definition.has_contract_of(&self.definition)
+            && stored.definition.has_references_of(&self.definition)
+            && self.state.summary(stored).is_some_and(|other| other.as_declared == self.summary.as_declared)
     }
 
     pub fn level(&self) -> Level {

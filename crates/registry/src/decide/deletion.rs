@@ -81,8 +81,7 @@ fn tombstone(version: &Version) -> Record {
 /// A subject's config and mode end with its last live version. Its message indexes last for as long as its ids decode records.
 fn end_settings(state: &State, subject: &str, is_erased: bool) -> impl Iterator<Item = Record> {
     let old = state.own_config(Some(subject));
-    let indexes = old.and_then(|config| config.message_indexes).filter(|_| !is_erased);
-    let kept = indexes.map(|indexes| Config { message_indexes: Some(indexes), ..Config::default() });
+    let kept = old.and_then(Config::after_reset).filter(|_| !is_erased);
     let config = (old != kept.as_ref()).then(|| Record::Config(Some(subject.to_owned()), kept));
     config.into_iter().chain(state.own_mode(Some(subject)).map(|_| Record::Mode(Some(subject.to_owned()), None)))
 }

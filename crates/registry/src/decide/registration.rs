@@ -7,7 +7,7 @@ use vltava_schema::wire::Guid;
 
 use super::{Candidate, Decision, Submission, check_capacity, check_writable};
 use crate::contexts;
-use crate::definition::Definition;
+use crate::definition::{Definition, Digest};
 use crate::error::{Code, Error, Result};
 use crate::limits::{MAX_ENTRIES, MAX_STORED_BYTES, MAX_VERSIONS_PER_SUBJECT};
 use crate::records::{Mode, Record, VersionValue};
@@ -97,11 +97,21 @@ fn evolve(state: &State, submission: &Submission, candidate: Candidate<'_>) -> R
         return Ok(Registered::new(same, version));
     }
     let id = state.highest_id().checked_add(1).ok_or_else(|| Code::NotPermitted.error("All schema ids are used."))?;
-    // A record may name its schema by the GUID, so other message indexes need another one.
-    let is_taken = state.with_digest(digest).any(|other| !state.suits(other, subject));
-    let guid =
-        if is_taken { Md5::digest([digest.as_slice(), id.to_be_bytes().as_slice()].concat()).into() } else { digest };
-    Ok(Registered { id, guid: Guid(guid), version, definition })
+    Ok(Registered { id, guid: new_guid(state, subject, id, digest), version, definition })
+}
+
+/// A record may name its schema by the GUID, so other message indexes need another one.
+fn new_guid(state: &State, subject: &str, id: i32, digest: Digest) -> Guid {
+    if state.with_digest(digest).all(|other| state.suits(other, subject)) {
+        return Guid(digest);
+    }
+    Guid(
+        Md5::new_with_prefix(digest)
+            .chain_update(id.to_be_bytes())
+            .chain_update(contexts::of(subject))
+            .finalize()
+            .into(),
+    )
 }
 
 fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: i32) -> Result<Registered> {
@@ -112,11 +122,12 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
         return taken(format!("Version {version} of subject '{subject}'"));
     }
     let context = contexts::of(subject);
+    let unsuited = |what: String| {
+        Err(Code::NotPermitted.error(format!("{what} has other messageIndexes than subject '{subject}'.")))
+    };
     if let Some(stored) = state.schema(context, id) {
         if !state.suits(stored, subject) {
-            return Err(
-                Code::NotPermitted.error(format!("The id {id} has other messageIndexes than subject '{subject}'."))
-            );
+            return unsuited(format!("The id {id}"));
         }
         return if candidate.is(stored) { Ok(Registered::new(stored, version)) } else { taken(format!("The id {id}")) };
     }
@@ -124,12 +135,18 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
     if let Some(guid) = submission.guid.filter(|guid| state.with_digest(guid.0).any(|other| is_rival(other))) {
         return taken(format!("The GUID {guid}"));
     }
+    let is_unsuited =
+        |guid: &Guid| state.with_digest(guid.0).any(|other| other.guid == *guid && !state.suits(other, subject));
+    if let Some(guid) = submission.guid.filter(is_unsuited) {
+        return unsuited(format!("The GUID {guid}"));
+    }
     // The source's GUID is a digest of the source's text, so that text is kept. Base64 has neither of these characters.
     let (given, mut definition) = (&submission.definition.schema, candidate.definition);
     if !submission.normalize && (definition.schema_type != Format::Protobuf || given.contains([';', '{'])) {
         definition.schema.clone_from(given);
     }
-    Ok(Registered { id, guid: submission.guid.unwrap_or_else(|| Guid(definition.digest())), version, definition })
+    let guid = submission.guid.unwrap_or_else(|| new_guid(state, subject, id, definition.digest()));
+    Ok(Registered { id, guid, version, definition })
 }
 
 fn next_version(state: &State, subject: &str) -> Result<i32> {

@@ -1,5 +1,7 @@
 //! The configs and modes of subjects, of contexts and of the whole registry. A subject can have them before it has a version.
 
+use std::collections::BTreeMap;
+
 use super::{Decision, check_capacity, check_writable, describe};
 use crate::contexts;
 use crate::error::{Code, Error, Result};
@@ -7,8 +9,8 @@ use crate::limits::MAX_ENTRIES;
 use crate::records::{Config, Mode, Record};
 use crate::state::{State, Visible};
 
-/// Keeps the values that `change` omits. An empty text removes a value.
-pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result<Decision<()>> {
+/// Keeps the values that `change` omits. An empty text removes a value, and `removes_indexes` the message indexes.
+pub fn set_config(state: &State, scope: Option<&str>, change: &Config, removes_indexes: bool) -> Result<Decision<()>> {
     check_writable(state, scope)?;
     let old = state.own_config(scope);
     check_capacity(state.usage().configs + usize::from(old.is_none()), MAX_ENTRIES, "configs")?;
@@ -27,7 +29,7 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
         normalize: change.normalize.or_else(|| old?.normalize),
         alias: text(|config| config.alias.clone()),
         compatibility_group: text(|config| config.compatibility_group.clone()),
-        message_indexes: change.message_indexes.or_else(|| old?.message_indexes),
+        message_indexes: change.message_indexes.or_else(|| old?.message_indexes).filter(|_| !removes_indexes),
     };
     if let Some(target) = config.alias.as_ref().filter(|_| change.message_indexes.is_some()) {
         return Err(
@@ -35,16 +37,16 @@ pub fn set_config(state: &State, scope: Option<&str>, change: &Config) -> Result
         );
     }
     check_shared_ids(state, scope, &config)?;
-    let record = (old != Some(&config)).then(|| Record::Config(scope.map(str::to_owned), Some(config)));
+    let config = Some(config).filter(|config| *config != Config::default());
+    let record = (old != config.as_ref()).then(|| Record::Config(scope.map(str::to_owned), config));
     Ok(Decision { records: record.into_iter().collect(), response: () })
 }
 
-/// Responds with the config that applied before.
+/// Keeps the message indexes. Responds with the config that applied before.
 pub fn delete_config(state: &State, scope: Option<&str>) -> Result<Decision<Config>> {
     check_writable(state, scope)?;
-    check_shared_ids(state, scope, &Config::default())?;
-    let tombstone = state.own_config(scope).map(|_| Record::Config(scope.map(str::to_owned), None));
-    unset(scope, tombstone, state.config(scope))
+    let reset = state.own_config(scope).map(|old| Record::Config(scope.map(str::to_owned), old.after_reset()));
+    unset(scope, reset, state.config(scope))
 }
 
 pub fn set_mode(state: &State, scope: Option<&str>, mode: Mode, is_forced: bool) -> Result<Decision<()>> {
@@ -82,14 +84,15 @@ fn check_may_be_alias(state: &State, scope: Option<&str>) -> Result<()> {
         .error(format!("Subject '{subject}' cannot have an alias: the schema with id {id} refers to it.")))
 }
 
-fn unset<T>(scope: Option<&str>, tombstone: Option<Record>, response: T) -> Result<Decision<T>> {
-    match (scope, tombstone) {
+fn unset<T>(scope: Option<&str>, record: Option<Record>, response: T) -> Result<Decision<T>> {
+    match (scope, record) {
         (Some(subject), None) => Err(Error::no_subject(subject)),
-        (_, tombstone) => Ok(Decision { records: tombstone.into_iter().collect(), response }),
+        (_, record) => Ok(Decision { records: record.into_iter().collect(), response }),
     }
 }
 
-/// An id is served in one way, so the subjects that share it must keep equal message indexes with this config.
+/// An id or a GUID is served in one way, so the subjects that share it must keep equal message indexes with this config.
+/// Those that share an id also share its GUID, which has no context.
 fn check_shared_ids(state: &State, scope: Option<&str>, config: &Config) -> Result<()> {
     if state.own_config(scope).and_then(|old| old.message_indexes) == config.message_indexes {
         return Ok(());
@@ -97,16 +100,14 @@ fn check_shared_ids(state: &State, scope: Option<&str>, config: &Config) -> Resu
     let mut after = state.clone();
     let record = Record::Config(scope.map(str::to_owned), Some(config.clone()));
     after.replay(&record.encode()).expect("a config can be decoded");
+    let mut outcomes = BTreeMap::new();
     for version in state.all_versions("", Visible::All).filter(|version| version.schema.definition.may_have_map()) {
-        let (stored, id) = (&version.schema, version.schema.id);
-        let first = state.uses(&stored.context, id).next().unwrap_or(version);
-        let agree = |state: &State| {
-            state.config(Some(&first.subject)).message_indexes == state.config(Some(&version.subject)).message_indexes
-        };
-        if agree(state) && !agree(&after) && state.hides_map_entries(stored) {
+        let [old, new] = [state, &after].map(|state| state.config(Some(&version.subject)).message_indexes);
+        let guid = version.schema.guid;
+        if *outcomes.entry((guid, old)).or_insert(new) != new && state.hides_map_entries(&version.schema) {
             return Err(Code::NotPermitted.error(format!(
-                "The subjects of /schemas/ids/{id}/subjects share that id, and would differ in messageIndexes. \
-                 Set it for their context instead."
+                "Several subjects have a schema of /schemas/guids/{guid}/ids. They share that id or its GUID, and would \
+                 differ in messageIndexes. Set it for their context, or for the registry if they are in several."
             )));
         }
     }

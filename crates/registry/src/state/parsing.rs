@@ -25,7 +25,7 @@ impl State {
 
     /// Whether `messageIndexes` changes how this schema is served. Parses it.
     pub fn hides_map_entries(&self, stored: &Stored) -> bool {
-        stored.definition.may_have_map() && self.summary(stored).is_some_and(|summary| summary.as_declared.is_some())
+        stored.definition.may_have_map() && self.summary(stored).is_some_and(|summary| summary.hides_map_entries)
     }
 
     /// Whether the id is served with the message indexes that this subject is set to.

@@ -1,6 +1,6 @@
 //! Applies the log's records. Compaction may have removed any record that a later one replaces or deletes.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use bytes::Bytes;
 use vltava_schema::wire::Guid;
@@ -92,7 +92,7 @@ impl State {
                 let digest = definition.digest();
                 let guid = guid.and_then(|guid| guid.parse().ok()).unwrap_or(Guid(digest));
                 self.digests.extend([digest, guid.0].map(|digest| (digest, (Arc::clone(&context), id))));
-                Arc::new(Stored { context, id, guid, definition, summary: OnceLock::new() })
+                Arc::new(Stored { context, id, guid, definition, summary: OnceLock::new(), indexes_check: Once::new() })
             }
         };
         self.index(Version { subject, number, is_deleted: deleted, schema });
