@@ -111,7 +111,7 @@ pub async fn judge(
             };
             for (((subject, _), version), ours) in versions.iter().zip(ours) {
                 if !subjects.is_same(subject, version, &ours) {
-                    others.insert(version.id, !ours.is_empty());
+                    others.insert((subject.as_str(), version.id), !ours.is_empty());
                 }
             }
         }
@@ -243,9 +243,9 @@ impl Subjects {
         theirs == ours.iter().map(|(name, text)| (name.as_str(), checksum(text))).collect()
     }
 
-    /// The ids that a topic's records may have. A subject that is not named after a topic can belong to any, and
+    /// The subjects and ids that a topic's records may have. A subject that is not named after a topic can belong to any, and
     /// dead letters are copies of other topics' records.
-    fn used_by(&self, topic: &str) -> impl Iterator<Item = i32> {
+    fn used_by(&self, topic: &str) -> impl Iterator<Item = (&str, i32)> {
         let owners: Vec<_> = match topic.starts_with("dlq.") {
             true => self.versions.values().collect(),
             false => {
@@ -254,13 +254,15 @@ impl Subjects {
                 owners.filter_map(|owner| self.versions.get(&owner)).collect()
             }
         };
-        owners.into_iter().flat_map(|versions| versions.values().map(|version| version.id))
+        owners
+            .into_iter()
+            .flat_map(|versions| versions.iter().map(|((subject, _), version)| (subject.as_str(), version.id)))
     }
 
     /// Why the topic's ids are not safe. `others` has the ids that are not the same here, and whether each is in use.
-    fn conflict(&self, topic: &str, others: &BTreeMap<i32, bool>) -> Option<String> {
-        let (id, is_in_use) = self.used_by(topic).find_map(|id| others.get_key_value(&id))?;
-        let fate = if *is_in_use { "has" } else { "can give it to" };
+    fn conflict(&self, topic: &str, others: &BTreeMap<(&str, i32), bool>) -> Option<String> {
+        let (id, is_in_use) = self.used_by(topic).find_map(|used| Some((used.1, *others.get(&used)?)))?;
+        let fate = if is_in_use { "has" } else { "can give it to" };
         Some(format!("its records may use schema id {id}, and this cluster's registry {fate} another schema"))
     }
 }
@@ -318,12 +320,14 @@ mod tests {
         let mut subjects = Subjects::default();
         let mut unsafe_after = |subject: &str, id: Option<i32>| {
             apply(&mut subjects, subject, id.map(|id| json!({ "id": id, "schema": "theirs" })));
-            let others = [(2, true), (3, false)].into();
+            let others =
+                [(("b-key", 2), true), ((":.eu:a-value", 2), true), (("com.example.Payment", 3), false)].into();
             Vec::from_iter(["a", "b", "dlq.q"].into_iter().filter(|topic| subjects.conflict(topic, &others).is_some()))
         };
         assert_eq!(unsafe_after("a-value", Some(1)), [""; 0]);
         assert_eq!(unsafe_after("b-key", Some(2)), ["b", "dlq.q"]);
         assert_eq!(unsafe_after("b-key", None), [""; 0]);
+        assert_eq!(unsafe_after(":.us:b-key", Some(2)), [""; 0]);
         assert_eq!(unsafe_after(":.eu:a-value", Some(2)), ["a", "dlq.q"]);
         assert_eq!(unsafe_after("com.example.Payment", Some(3)), ["a", "b", "dlq.q"]);
     }
@@ -333,7 +337,7 @@ mod tests {
         let mut subjects = Subjects::default();
         apply(&mut subjects, "a-value", Some(json!({ "id": 7, "schema": "A" })));
         subjects.apply(Some(br#"{"keytype":"CONFIG","subject":"b-value"}"#), Some(br#"{"alias":"a-value"}"#));
-        assert_eq!(["b", "c"].map(|topic| Vec::from_iter(subjects.used_by(topic))), [vec![7], vec![]]);
+        assert_eq!(["b", "c"].map(|topic| Vec::from_iter(subjects.used_by(topic))), [vec![("a-value", 7)], vec![]]);
     }
 
     #[test]
