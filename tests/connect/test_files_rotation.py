@@ -1,9 +1,12 @@
-"""The file source against the real logrotate."""
+"""The file connectors against the real logrotate."""
 
+import gzip
 import subprocess
 import time
 
-from records import append, consume, file_source
+import pytest
+from confluent_kafka import Producer
+from records import append, consume, file_sink, file_source
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
@@ -65,3 +68,40 @@ def test_rotations_while_the_worker_is_down_lose_nothing_in_silence(make_worker,
             assert worker.task(f"{name}-{style}-source")["gaps"] == 0, style
     gap = wait_for("the gap", lambda: worker.task(f"{name}-deleted-source")["last_gap"], TIMEOUT)
     assert f"{logs['deleted']} was truncated, replaced or deleted" in gap["message"]
+
+
+@pytest.mark.long
+def test_a_busy_sink_loses_no_line_to_copytruncate(make_worker, cluster, tmp_path, name):
+    out, config = tmp_path / "logs" / "out.log", tmp_path / "logrotate.conf"
+    out.parent.mkdir(mode=0o700)
+    config.write_text(f'"{out}" {{\nrotate 99\ncopytruncate\ncompress\n}}\n')
+    config.chmod(0o644)
+    worker = make_worker().start(file_sink(name, out) | {"value.converter": "StringConverter"})
+    producer, count = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0, "enable.idempotence": True}), 0
+
+    def send():
+        nonlocal count
+        producer.produce(name, b"%d %s" % (count, b"x" * 2000), partition=0)
+        count += 1
+        time.sleep(0.001)
+
+    def wait_for_all():
+        assert producer.flush(TIMEOUT) == 0
+        wait_for("the lines", lambda: worker.task(f"{name}-sink")["records"] >= count, TIMEOUT)
+
+    send()
+    wait_for_all()
+    for _ in range(30):
+        for _ in range(100):
+            send()
+        with subprocess.Popen(["logrotate", "--force", "--state", tmp_path / "state", config]) as rotation:
+            while rotation.poll() is None:
+                send()
+        assert rotation.returncode == 0
+    send()
+    wait_for_all()
+    worker.stop()
+    texts = [out.read_bytes(), *(gzip.decompress(path.read_bytes()) for path in out.parent.glob("*.gz"))]
+    lines = [line for text in texts for line in text.splitlines(keepends=True) if line.endswith(b"\n")]
+    assert {int(line.split()[0]) for line in lines} == set(range(count))
+    assert "was truncated" not in worker.log_text()

@@ -76,6 +76,7 @@ def test_an_abandoned_writer_and_restarted_ids_are_gaps(make_worker, cluster, da
     wait_for_polls(database)
     database.sql(f"INSERT INTO {name} DEFAULT VALUES")
     wait_for("the gap", lambda: "ids started again" in worker.task(f"{name}-source")["last_gap"]["message"], TIMEOUT)
+    assert ids(cluster, name, 2) == [2, 1]
 
 
 def test_ids_wait_for_the_delay(make_worker, cluster, database, name):

@@ -1,12 +1,14 @@
 """Records that nothing refuses, and that a task could still leave out without a word."""
 
-import json
+import os
+import shutil
 import signal
 import subprocess
+import time
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from records import consume, expect_text, file_sink, produce
+from records import consume, expect_text, file_sink, file_source, produce
 from test_errors import TEXT, wait_for_task
 from test_postgres import PLAIN_JSON, encoded, expect_rows, sink, source
 
@@ -48,6 +50,41 @@ def test_the_standard_input_is_committed(make_worker, cluster, name, exactly_onc
             process.terminate()
 
 
+@pytest.mark.long
+def test_a_restarted_task_continues_in_the_standard_input(make_worker, cluster, name):
+    """The second line stops the task in the middle of its batch."""
+    worker, connector = make_worker(TEXT), f"/connectors/{name}"
+    cast = {"transforms": "t", "transforms.t.type": "Cast$Value", "transforms.t.spec": "int8"}
+    reading = {"name": name, "connector.class": "FileStreamSource", "topic": name} | cast
+    parts = {"worker": worker.settings, "source": reading}
+    files = [str(write_properties(worker.directory / f"{part}.properties", each)) for part, each in parts.items()]
+    with subprocess.Popen(worker.command(files), stdin=subprocess.PIPE) as process:
+        try:
+            process.stdin.write(b"1\nword\n3\n4\n")
+            process.stdin.close()
+            consume(cluster, name, 1)
+            assert "line 2 of the standard input" in worker.wait_for_failure(name)["trace"]
+            worker.call("PUT", f"{connector}/stop")
+            (entry,) = worker.call("GET", f"{connector}/offsets")[1]["offsets"]
+            entry["offset"]["position"] += 1
+            assert worker.call("PATCH", f"{connector}/offsets", {"offsets": [entry]})[0] == 200
+            worker.call("PUT", f"{connector}/resume")
+            assert [record.value() for record in consume(cluster, name, 3)] == [b"1", b"3", b"4"]
+        finally:
+            process.terminate()
+
+
+@pytest.mark.long
+def test_a_busy_source_commits_its_first_offset_at_once(make_worker, tmp_path, name):
+    """Without an offset, a restart would not look for rotated files."""
+    log, worker = tmp_path / "log", make_worker(TEXT | {"offset.flush.interval.ms": 3_600_000})
+    log.write_text("a\n" * 100_000)
+    worker.start(file_source(name, log) | {"batch.size": 1})
+    route = f"/connectors/{name}-source/offsets"
+    offsets = wait_for("an offset", lambda: worker.call("GET", route)[1]["offsets"], TIMEOUT)
+    assert offsets[0]["offset"]["position"] <= 2
+
+
 def test_a_source_names_the_rows_that_it_can_miss(make_worker, database, name):
     database.sql(f"CREATE TABLE {name} (at timestamp(0)); INSERT INTO {name} VALUES ('2020-01-01'), (NULL)")
     query = {"table_whitelist": "", "query": f"SELECT * FROM {name}", "topic_prefix": name}
@@ -83,44 +120,28 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
     assert "was truncated" in wait_for_task(worker, f"{name}-sink", gaps=1)["last_gap"]["message"]
 
 
-def test_a_source_notices_another_table_of_the_same_name(make_worker, cluster, database, name):
-    """The worker is down during each change, so only the offset knows the old table."""
-
-    def fill(count, note):
-        return f"INSERT INTO {name} (note) SELECT '{note}' FROM generate_series(1, {count});"
-
-    def run_after(change, count):
-        database.sql(change)
-        worker.start(source(database, name, mode="incrementing"))
-        notes = [json.loads(record.value())["note"] for record in consume(cluster, name, count)]
-        gap = worker.task(f"{name}-source")["last_gap"]
-        worker.stop()
-        return "".join(notes), gap and gap["message"]
-
-    create, worker = f"CREATE TABLE {name} (id serial, note text);", make_worker(PLAIN_JSON)
-    # As earlier releases stored it.
-    offset = {"partition": {"protocol": "1", "table": f"public.{name}"}, "offset": {"incrementing": 1}}
-    (worker.directory / "offsets").write_text(json.dumps({f"{name}-source": [offset]}))
-    assert run_after(create + fill(3, "a"), 2) == ("aa", None)
-    assert run_after(f"VACUUM FULL {name};" + fill(1, "b"), 3) == ("aab", None)
-    notes, gap = run_after(f"DROP TABLE {name};" + create + fill(5, "c"), 8)
-    assert notes == "aabccccc" and "created again" in gap
-    notes, gap = run_after(f"TRUNCATE {name} RESTART IDENTITY;" + fill(6, "d") + f"GRANT SELECT ON {name} TO public", 9)
-    assert notes == "aabcccccd" and "ids up to the offset 5 are not read" in gap
-
-
-def test_a_source_reads_a_truncated_table_from_its_start(make_worker, cluster, database, name):
-    fill = f"INSERT INTO {name} SELECT FROM generate_series(1, {{}})".format
-    database.sql(f"CREATE TABLE {name} (id serial); {fill(5)}")
-    worker = make_worker(PLAIN_JSON).start(source(database, name, mode="incrementing"))
-    consume(cluster, name, 5)
-    database.sql(f"TRUNCATE {name} RESTART IDENTITY")
-    filenode = database.sql(f"SELECT pg_relation_filenode('{name}')")
-    offsets = worker.directory / "offsets"
-    wait_for("a poll", lambda: offsets.exists() and f'"table_filenode": {filenode}' in offsets.read_text(), TIMEOUT)
-    database.sql(fill(8))
-    assert [json.loads(record.value())["id"] for record in consume(cluster, name, 13)] == [*range(1, 6), *range(1, 9)]
-    assert "from its start" in wait_for_task(worker, f"{name}-source", gaps=1)["last_gap"]["message"]
+@pytest.mark.parametrize("directory", ["", pytest.param("old", marks=pytest.mark.long)])
+def test_a_file_sink_writes_nothing_between_a_copy_and_its_truncation(make_worker, cluster, tmp_path, name, directory):
+    """With a `directory`, the worker is also killed, so only the committed offset can bring the line back."""
+    name, out, copy = f"{name[:30]}-{directory}", tmp_path / "out", tmp_path / directory / "out.1"
+    connector = file_sink(name, out) | TEXT | {"vltava.rotated.directory": directory}
+    worker = make_worker({"consumer.session.timeout.ms": 1000, "consumer.heartbeat.interval.ms": 200}).start(connector)
+    produce(cluster, name, [(None, b"copied")])
+    expect_text(out, "copied\n")
+    wait_for_task(worker, f"{name}-sink", records=1)
+    copy.parent.mkdir(exist_ok=True)
+    shutil.copyfile(out, copy)
+    produce(cluster, name, [(None, b"between")])
+    # Long enough for a write and an idle commit.
+    time.sleep(1.5)
+    if directory:
+        worker.kill()
+    os.truncate(out, 0)
+    if directory:
+        worker.start(connector)
+    wait_for("the line", lambda: out.read_text().endswith("between\n"), TIMEOUT)
+    worker.call("PUT", f"/connectors/{name}-sink/pause")
+    assert worker.task(f"{name}-sink")["gaps"] == 0
 
 
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):

@@ -107,7 +107,8 @@ impl Scope {
         reader.filter(|reader| reader.identity == archive.identity).ok_or_else(|| Rotating.into())
     }
 
-    fn list(&self, name: &str) -> anyhow::Result<Vec<Archive>> {
+    /// As [`Scope::archives`], but also during a rotation.
+    pub(super) fn list(&self, name: &str) -> anyhow::Result<Vec<Archive>> {
         let log = resolve(name);
         let log_name = log.file_name().unwrap_or_default().to_string_lossy();
         let mut archives = Vec::new();

@@ -2,6 +2,7 @@
 
 mod archives;
 mod content;
+mod copies;
 mod follower;
 mod log;
 #[cfg(test)]

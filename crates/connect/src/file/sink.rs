@@ -1,17 +1,33 @@
 //! Appends each record's value to a file, as one line. After a rotation, it continues in the new file of that name.
+//!
+//! A rotated file may be compressed and deleted at any time, and `copytruncate` deletes what follows its copy. A put
+//! therefore ends only with a write that no rotation has overlapped. Any later rotation keeps those lines, so their
+//! offsets can be committed. The lines of an overlapped write are written again, and both files may have them.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use vltava_host::fs::{self, FileExt as _};
 use vltava_host::task;
 
+use super::copies::{self, Copies};
+use super::offset::Position;
 use super::reader::identity;
 use crate::{Config, ConfigError, FileAccess, Kind, Record, Setting, Sink, SinkError, Value};
 
 /// How often a put writes its lines, if a rotation interrupts each attempt.
 const MAX_ATTEMPTS: usize = 3;
+
+const TRUNCATION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+const ROTATED_DIRECTORY: Setting = Setting::optional(
+    super::source::ROTATED_DIRECTORY,
+    Kind::String,
+    "Where copytruncate puts the file's copies, if not beside it. Absolute, or relative to the file's directory.",
+);
 
 pub(crate) struct FileSink {
     /// A blocking task holds it during each operation.
@@ -22,18 +38,21 @@ struct Output {
     path: PathBuf,
     access: FileAccess,
     file: Option<fs::File>,
-    /// The least length that the file has, unless it is truncated.
-    length: u64,
-    was_truncated: bool,
+    copies: Copies,
+    /// After the lines that may be committed. Always at 0 for a pipe or a terminal.
+    end: Position,
+    has_lost_lines: bool,
 }
 
 impl Sink for FileSink {
     const SETTINGS: &[Setting] =
-        &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to.")];
+        &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to."), ROTATED_DIRECTORY];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
         let (path, access) = (config.path("file")?, config.files().clone());
-        Ok(Self { output: Some(Output { path, access, file: None, length: 0, was_truncated: false }) })
+        let copies = Copies::new(&path, config.get(ROTATED_DIRECTORY.name).map(PathBuf::from), access.clone());
+        let output = Output { path, access, file: None, copies, end: Position::default(), has_lost_lines: false };
+        Ok(Self { output: Some(output) })
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
@@ -53,7 +72,7 @@ impl Sink for FileSink {
             }
             lines.push(b'\n');
         }
-        self.run("write", move |output| output.append(&lines)).await?;
+        self.append(lines.into()).await?;
         let cause = || anyhow::anyhow!("a field has bytes that are not UTF-8, which a line of text cannot hold");
         rejected.map_or(Ok(()), |index| Err(SinkError::Rejected { index, cause: cause() }))
     }
@@ -63,21 +82,43 @@ impl Sink for FileSink {
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let Some(output) = self.output.as_mut().filter(|output| output.was_truncated) else { return Vec::new() };
-        output.was_truncated = false;
+        let Some(output) = self.output.as_mut().filter(|output| output.has_lost_lines) else { return Vec::new() };
+        output.has_lost_lines = false;
         vec![format!(
-            "{} was truncated, and a copy from before may lack its last lines; rotate it by renaming, not by copytruncate",
-            output.path.display()
+            "{} was truncated, and no rotated file has its last lines; if its copies are in another directory, set {}",
+            output.path.display(),
+            ROTATED_DIRECTORY.name
         )]
     }
 }
 
 impl FileSink {
-    async fn run(
+    async fn append(&mut self, lines: Bytes) -> anyhow::Result<()> {
+        for _ in 0..MAX_ATTEMPTS {
+            // This wait only avoids repeated lines. The second one prevents their loss.
+            self.await_truncation(false).await?;
+            let (attempt, length) = (lines.clone(), lines.len() as u64);
+            let start = self.run("write", move |output| output.write(&attempt)).await?;
+            self.await_truncation(start == 0 && length > 0).await?;
+            if self.run("write", move |output| output.confirm(start + length)).await? {
+                return Ok(());
+            }
+        }
+        self.run("write", |_| Err(io::Error::other("it was rotated during each write"))).await
+    }
+
+    async fn await_truncation(&mut self, was_empty: bool) -> anyhow::Result<()> {
+        while self.run("write", move |output| output.is_truncation_due(was_empty)).await? {
+            tokio::time::sleep(TRUNCATION_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn run<T: Send + 'static>(
         &mut self,
         action: &'static str,
-        work: impl FnOnce(&mut Output) -> io::Result<()> + Send + 'static,
-    ) -> anyhow::Result<()> {
+        work: impl FnOnce(&mut Output) -> io::Result<T> + Send + 'static,
+    ) -> anyhow::Result<T> {
         let mut output = self.output.take().context("an earlier write was cancelled")?;
         let (outcome, output) = task::blocking(move || (work(&mut output), output)).await;
         let path = &self.output.insert(output).path;
@@ -86,18 +127,26 @@ impl FileSink {
 }
 
 impl Output {
-    /// A rotated file may be compressed and deleted at any time. Lines are therefore safe only if their file still has
-    /// its name after the write. If not, they are written again, and both files may have them.
-    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
-        for _ in 0..MAX_ATTEMPTS {
-            self.current()?.write_all(lines)?;
-            self.length += lines.len() as u64;
-            self.measure()?;
-            if self.is_current()? {
-                return Ok(());
-            }
+    /// Returns the length of the file before the write.
+    fn write(&mut self, lines: &[u8]) -> io::Result<u64> {
+        self.current()?.write_all(lines)?;
+        Ok(self.end.position)
+    }
+
+    fn is_truncation_due(&self, was_empty: bool) -> io::Result<bool> {
+        let Some(file) = self.regular_file()? else { return Ok(false) };
+        Ok(self.is_current()? && self.copies.is_truncation_due(file, was_empty))
+    }
+
+    /// Whether the file still has its name and the `length` that a write gave it.
+    fn confirm(&mut self, length: u64) -> io::Result<bool> {
+        let Some(file) = self.regular_file()? else { return Ok(true) };
+        match copies::position(file, length) {
+            Ok(end) => self.end = end,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
+            Err(error) => return Err(error),
         }
-        Err(io::Error::other("it was replaced during each write"))
+        self.is_current()
     }
 
     /// The file that has the name now. The next commit also covers the lines of the previous one, so that one is synced.
@@ -105,18 +154,31 @@ impl Output {
         if !self.is_current()? {
             self.sync()?;
             self.access.check(&self.path)?;
-            (self.file, self.length) = (Some(open(&self.path)?), 0);
+            (self.file, self.end) = (Some(open(&self.path)?), Position::default());
         }
         self.measure()?;
         Ok(self.file.as_mut().expect("it was opened"))
     }
 
-    /// Notices that the file has become shorter.
+    /// Moves `end` to the end of the file, and notices a truncation that has lost lines.
     fn measure(&mut self) -> io::Result<()> {
-        let Some(metadata) = self.file.as_ref().map(fs::File::metadata).transpose()? else { return Ok(()) };
-        self.was_truncated |= metadata.is_file() && metadata.len() < self.length;
-        self.length = metadata.len();
+        let Some(file) = self.regular_file()? else { return Ok(()) };
+        let length = file.metadata()?.len();
+        if length == self.end.position {
+            return Ok(());
+        }
+        let end = match copies::position(file, length) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Position::default(),
+            end => end?,
+        };
+        self.has_lost_lines |= end.position < self.end.position && !self.copies.hold(self.end);
+        self.end = end;
         Ok(())
+    }
+
+    fn regular_file(&self) -> io::Result<Option<&fs::File>> {
+        let Some(file) = &self.file else { return Ok(None) };
+        Ok(file.metadata()?.is_file().then_some(file))
     }
 
     /// A pipe or a terminal is never rotated.
@@ -132,16 +194,14 @@ impl Output {
     }
 
     fn sync(&self) -> io::Result<()> {
-        match &self.file {
-            Some(file) if file.metadata()?.is_file() => file.sync_data(),
-            _ => Ok(()),
-        }
+        self.regular_file()?.map_or(Ok(()), fs::File::sync_data)
     }
 }
 
 /// Ends a line that a crash or a full disk left incomplete, so that the next record does not join it.
 fn open(path: &Path) -> io::Result<fs::File> {
-    let mut file = fs::OpenOptions::new().create(true).read(path.is_file()).append(true).open(path)?;
+    let mut file =
+        fs::OpenOptions::new().create(true).read(path.is_file() || !path.exists()).append(true).open(path)?;
     let (metadata, mut last) = (file.metadata()?, *b"\n");
     if metadata.is_file() && metadata.len() > 0 {
         file.read_exact_at(&mut last, metadata.len() - 1)?;

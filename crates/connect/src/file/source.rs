@@ -14,7 +14,7 @@ use super::stdin;
 use crate::{Config, ConfigError, Data, Kind, Offsets, Record, Schema, Setting, Source, SourceBatch, Type, Value};
 
 const IDLE_WAIT: Duration = Duration::from_millis(100);
-const ROTATED_DIRECTORY: &str = "vltava.rotated.directory";
+pub(super) const ROTATED_DIRECTORY: &str = "vltava.rotated.directory";
 
 pub(crate) struct FileSource {
     topic: Arc<str>,
@@ -22,6 +22,8 @@ pub(crate) struct FileSource {
     batch_size: usize,
     /// `None` for the standard input.
     follower: Option<Arc<Mutex<Follower>>>,
+    /// How many lines of the standard input were read.
+    stdin_lines: u64,
 }
 
 impl Source for FileSource {
@@ -52,7 +54,7 @@ impl Source for FileSource {
                 Some(Arc::new(Mutex::new(follower.map_err(|error| config.invalid("file", error))?)))
             }
             None => {
-                let is_allowed = config.files().check(Path::new("/dev/stdin"));
+                let is_allowed = config.files().check(Path::new(stdin::NAME));
                 is_allowed.map_err(|_| {
                     config.invalid("file", "is required, since a request may not name the standard input")
                 })?;
@@ -64,10 +66,12 @@ impl Source for FileSource {
             schema: Arc::new(Schema::new(Type::String)),
             batch_size,
             follower,
+            stdin_lines: 0,
         })
     }
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
+        self.stdin_lines = stdin::covered_lines(offsets);
         let Some(follower) = &self.follower else { return Ok(()) };
         follower.lock().resume(offsets).context("a file's offset needs a filename and a position of 0 or more")
     }
@@ -77,7 +81,12 @@ impl Source for FileSource {
         let record = move |line| Record::new(Arc::clone(&topic), Data::new(&schema, Value::String(line)));
         let batch = match self.follower.clone() {
             Some(follower) => task::blocking(move || follower.lock().poll(Instant::now(), record)).await?,
-            None => task::blocking(move || stdin::poll(limit, record)).await?,
+            None => {
+                let start = self.stdin_lines;
+                let (batch, end) = task::blocking(move || stdin::poll(start, limit, record)).await?;
+                self.stdin_lines = end;
+                batch
+            }
         };
         if batch.offsets.is_empty() && batch.records.is_empty() {
             sleep(IDLE_WAIT).await;

@@ -20,6 +20,7 @@ mod settings;
 mod sink;
 mod source;
 mod statement;
+mod storage;
 mod tables;
 mod tls;
 mod zones;

@@ -13,9 +13,10 @@ use super::columns::{self, Mapping};
 use super::connection::Database;
 use super::cursor::{Cursor, Limits};
 use super::driver;
-use super::horizon::{self, Horizon, Stall, Waits};
-use super::identity::{self, EarlierRows, Identity};
+use super::horizon::{self, Horizon, Stall, Transaction, Waits};
+use super::identity::{self, Covered, Identity, Verdict};
 use super::select::{Attribute, Mode, Order, Place};
+use super::storage::{File, Storage};
 use super::tables::{Selection, Table};
 use super::{blind_spots, settings};
 use crate::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
@@ -80,6 +81,10 @@ struct TableState {
     horizon: Horizon,
     /// The greatest id at the previous poll.
     greatest_id: Option<i64>,
+    /// Whether the last poll saw the greatest id grow without passing the offset.
+    has_reused_ids: bool,
+    /// Files that the offset does not know, and the wait for the transactions that were open when they appeared.
+    new_files: Option<(Vec<File>, Horizon)>,
     inspected_at: Option<Instant>,
     /// Messages that are not repeated.
     reported: HashSet<String>,
@@ -240,7 +245,12 @@ impl Reader {
         let statement = client.prepare(&format!("SELECT * FROM {} s", table.relation)).await?;
         let attributes = attributes(client, &table).await?;
         let order = self.mode.order(&table, &attributes)?;
-        let identity = self.identify(client, &table, &order, batch).await?;
+        // Timestamps do not start again, so they need no identity.
+        let mut identity = None;
+        if let Some(id) = order.only_id() {
+            let Some(current) = self.identify(client, &table, id, batch).await? else { return Ok(None) };
+            identity = Some(current);
+        }
         let state = self.state(&table);
         if state.inspected_at.is_none_or(|at| at.elapsed() >= INSPECTION_INTERVAL) {
             state.inspected_at = Some(Instant::now());
@@ -252,7 +262,29 @@ impl Reader {
             }
         }
         let after = self.start(client, &table, &order, batch).await?;
-        let Some(horizon) = self.horizon(client, &table, &order, after, batch).await? else { return Ok(None) };
+        let horizon = self.horizon(client, &table, &order, after, batch).await?;
+        if let (Some(id), Some(identity)) = (order.only_id(), &identity) {
+            let has_reused_ids = std::mem::take(&mut self.state(&table).has_reused_ids);
+            if has_reused_ids || horizon.is_some() {
+                let storage = Storage::of(client, &table, id).await?;
+                // The offset must not pass rows of a file that got its first ones during this poll.
+                if !identity.new_files(&storage).is_empty() {
+                    self.recheck_later(&table);
+                    return Ok(None);
+                }
+                if has_reused_ids
+                    && self.report_unread(
+                        &table,
+                        after,
+                        "seems to have had its ids started again, and has new rows",
+                        batch,
+                    )
+                {
+                    self.start_again(&table, &storage, batch);
+                }
+            }
+        }
+        let Some(horizon) = horizon else { return Ok(None) };
         let mut limits = Limits { batch_rows: self.batch_rows, horizon, min_unit_micros: 1 };
         let not_null: HashSet<_> = attributes.iter().filter(|each| each.is_not_null).map(|each| &*each.name).collect();
         let mut columns = Vec::new();
@@ -268,56 +300,96 @@ impl Reader {
         Cursor::declare(client, table, identity, columns, &order, after, limits).await.map(Some)
     }
 
-    /// Checks that the offset counts the ids of this very table. Timestamps do not start again, so they need no check.
+    /// Makes the offset count the ids of the table's current rows. `None` while that has to wait.
     async fn identify(
         &mut self,
         client: &Client,
-        table: &Table,
-        order: &Order,
+        table: &Arc<Table>,
+        id: &str,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<Option<Identity>> {
-        let Some(id) = order.only_id().filter(|_| !table.is_computed) else { return Ok(None) };
-        let current = Identity::of(client, table).await?;
-        let Some(offset) = self.offsets.get(&table.partition) else { return Ok(Some(current)) };
-        let (known, mut place) = (Identity::from_offset(offset), Place::from_offset(offset)?);
-        if known.is_some_and(|known| known.has_file_of(current)) {
-            return Ok(Some(current));
+        let storage = Storage::of(client, table, id).await?;
+        let offset = self.offsets.get(&table.partition);
+        let known = offset.and_then(Identity::from_offset);
+        let place = offset.map(Place::from_offset).transpose()?.unwrap_or_default();
+        let Some(last_id) = place.incrementing else { return Ok(Some(Identity::new(&storage))) };
+        let rows = Covered { table, id, last_id };
+        let Some(known) = known else {
+            let identity = Identity::adopt(client, &storage, rows).await?;
+            return Ok(Some(self.store(table, place, identity, batch)));
+        };
+        let new_files = known.new_files(&storage);
+        if new_files.is_empty() {
+            return Ok(Some(known.moved_to(&storage)));
         }
-        if let (Some(known), Some(last_id)) = (known, place.incrementing) {
-            let (name, is_new) = (table.description(), known.oid != current.oid);
-            let rows = if is_new {
-                EarlierRows::Unknown
-            } else {
-                current.earlier_rows(known, client, table, id, last_id).await?
-            };
-            match rows {
-                EarlierRows::Survived => {}
-                EarlierRows::None if self.rereads_new_tables => {
-                    batch.report_gap(format!(
-                        "{name} has lost all rows that were read, so the source reads it from its start"
-                    ));
-                    place = Place::default();
-                }
-                EarlierRows::Unknown if is_new && self.rereads_new_tables => {
-                    batch.report_gap(format!(
-                        "{name} was dropped and created again, so the source reads it from its start"
-                    ));
-                    place = Place::default();
-                }
-                EarlierRows::None | EarlierRows::Unknown => batch.report_gap(format!(
-                    "{name} was replaced, truncated or rewritten, and its rows with ids up to the offset {last_id} are \
-                     not read; if its ids started again, reset the connector's offsets"
-                )),
+        if !self.are_first_writes_done(client, table, new_files, batch).await? {
+            return Ok(None);
+        }
+        // The rows that waited need a bound, which a recheck does not observe.
+        (self.is_recheck, self.state(table).greatest_id) = (false, None);
+        let starts_again = match known.judge(client, &storage, rows).await? {
+            Verdict::Read => false,
+            // This repeats no row, and the ids may still start again.
+            Verdict::NoRows => self.rereads_new_tables,
+            Verdict::PossiblyUnread => {
+                self.report_unread(table, place, "was truncated, created again or rewritten, and has other rows", batch)
             }
+        };
+        Ok(Some(match starts_again {
+            true => self.start_again(table, &storage, batch),
+            false => self.store(table, place, known.moved_to(&storage), batch),
+        }))
+    }
+
+    /// A file grows before its rows commit, so it is judged only after the transactions that were open then.
+    async fn are_first_writes_done(
+        &mut self,
+        client: &Client,
+        table: &Arc<Table>,
+        files: Vec<File>,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<bool> {
+        let waits = Waits { delay: Duration::ZERO, ..self.waits };
+        let transactions = waits.open_transactions(client).await?;
+        let earlier = self.state(table).new_files.take().filter(|(earlier, _)| *earlier == files);
+        let mut wait = earlier.map(|(_, wait)| wait).unwrap_or_default();
+        report_stalls(wait.observe(Instant::now(), Some(0), &transactions, waits), table, batch);
+        if !wait.is_waiting() {
+            return Ok(true);
         }
-        if known.is_some() {
-            // The horizon was that of the old file's writers.
-            self.states.remove(&table.relation);
+        self.state(table).new_files = Some((files, wait));
+        self.recheck_later(table);
+        Ok(false)
+    }
+
+    /// Reports rows below the offset that may not have been read. Returns whether to read the table again.
+    fn report_unread(&mut self, table: &Table, place: Place, cause: &str, batch: &mut SourceBatch) -> bool {
+        let (name, last_id) = (table.description(), place.incrementing.unwrap_or_default());
+        let finding = format!("{name} {cause}");
+        if self.rereads_new_tables {
+            batch.report_gap(format!("{finding} up to the offset {last_id}, so the source reads it from its start"));
+        } else {
+            let gap = format!(
+                "{finding} up to the offset {last_id}; they are not read because {} is false, \
+                 unless you reset the connector's offsets",
+                identity::REREAD.name
+            );
+            self.state(table).once(gap, |gap| batch.report_gap(gap));
         }
-        let offset = identity::offset(place, Some(current));
+        self.rereads_new_tables
+    }
+
+    fn start_again(&mut self, table: &Table, storage: &Storage, batch: &mut SourceBatch) -> Identity {
+        // Its bounds were ids of the old rows.
+        self.state(table).horizon = Horizon::default();
+        self.store(table, Place::default(), Identity::new(storage), batch)
+    }
+
+    fn store(&mut self, table: &Table, place: Place, identity: Identity, batch: &mut SourceBatch) -> Identity {
+        let offset = identity.to_offset(place, identity.checksum);
         self.offsets.insert(table.partition.clone(), offset.clone());
         batch.offsets.insert(table.partition.clone(), offset);
-        Ok(Some(current))
+        identity
     }
 
     /// The place after which rows are new.
@@ -363,7 +435,7 @@ impl Reader {
         let delay = if select_id.is_none() { std::mem::take(&mut waits.delay) } else { Duration::ZERO };
         let state = self.state(table);
         let bound = match &select_id {
-            Some(select) if !is_recheck => match state.new_id(client, select, table, after, batch).await? {
+            Some(select) if !is_recheck => match state.new_id(client, select, after).await? {
                 None => return Ok(None),
                 id => id,
             },
@@ -375,21 +447,10 @@ impl Reader {
             }
         };
         let (transactions, previous) = (waits.open_transactions(client).await?, state.horizon.settled());
-        for (transaction, stall) in state.horizon.observe(Instant::now(), bound, &transactions, waits) {
-            let (transaction, table, setting) =
-                (transaction.description(), table.description(), horizon::TRANSACTION_WAIT.name);
-            match stall {
-                Stall::Waiting => tracing::warn!("new rows of {table} wait for {transaction}, which writes to it"),
-                Stall::Abandoned => batch.report_gap(format!(
-                    "{transaction} has been writing to {table} for longer than {setting}, \
-                     and the rows that it commits may be missed"
-                )),
-            }
-        }
+        report_stalls(state.horizon.observe(Instant::now(), bound, &transactions, waits), table, batch);
         let settled = state.horizon.settled();
         if state.horizon.is_waiting() {
-            self.waiting.push(Arc::clone(table));
-            self.next_recheck = Instant::now() + RECHECK_INTERVAL;
+            self.recheck_later(table);
         }
         let has_rows = if select_id.is_some() { after.incrementing < settled } else { settled != previous };
         Ok(settled.filter(|_| has_rows))
@@ -411,6 +472,14 @@ impl Reader {
         Ok(batch)
     }
 
+    fn recheck_later(&mut self, table: &Arc<Table>) {
+        // One poll can ask twice.
+        if !self.waiting.last().is_some_and(|last| Arc::ptr_eq(last, table)) {
+            self.waiting.push(Arc::clone(table));
+        }
+        self.next_recheck = Instant::now() + RECHECK_INTERVAL;
+    }
+
     fn state(&mut self, table: &Table) -> &mut TableState {
         self.states.entry(table.relation.clone()).or_default()
     }
@@ -418,35 +487,32 @@ impl Reader {
 
 impl TableState {
     /// The table's greatest id, if it is above the offset.
-    async fn new_id(
-        &mut self,
-        client: &Client,
-        select: &str,
-        table: &Table,
-        after: Place,
-        batch: &mut SourceBatch,
-    ) -> anyhow::Result<Option<i64>> {
+    async fn new_id(&mut self, client: &Client, select: &str, after: Place) -> anyhow::Result<Option<i64>> {
         let text: Option<String> = client.query_typed_one(select, &[]).await?.try_get(0)?;
         let id =
             text.map(|text| text.parse()).transpose().context("incrementing.column.name is not an integer column")?;
         let previous = self.greatest_id.replace(id.unwrap_or(i64::MIN));
-        if let (Some(previous), Some(id), Some(offset)) = (previous, id, after.incrementing)
-            && previous < id
-            && id <= offset
-        {
-            let gap = format!(
-                "{} has new rows with ids up to the offset {offset}, which are not read; \
-                 if its ids started again, reset the connector's offsets",
-                table.description()
-            );
-            self.once(gap, |gap| batch.report_gap(gap));
-        }
+        self.has_reused_ids = previous.is_some() && previous < id && id <= after.incrementing;
         Ok(id.filter(|_| id > after.incrementing))
     }
 
     fn once(&mut self, message: String, report: impl FnOnce(String)) {
         if self.reported.insert(message.clone()) {
             report(message);
+        }
+    }
+}
+
+fn report_stalls(stalls: Vec<(&Transaction, Stall)>, table: &Table, batch: &mut SourceBatch) {
+    for (transaction, stall) in stalls {
+        let (transaction, table, setting) =
+            (transaction.description(), table.description(), horizon::TRANSACTION_WAIT.name);
+        match stall {
+            Stall::Waiting => tracing::warn!("new rows of {table} wait for {transaction}, which writes to it"),
+            Stall::Abandoned => batch.report_gap(format!(
+                "{transaction} has been writing to {table} for longer than {setting}, \
+                 and the rows that it commits may be missed"
+            )),
         }
     }
 }

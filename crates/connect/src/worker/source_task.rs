@@ -85,7 +85,7 @@ pub(super) async fn run(
         is_covered: true,
         created_topics: BTreeSet::new(),
     };
-    let copied = task.copy(&mut *source).await;
+    let copied = task.copy(&mut *source, offsets.is_empty()).await;
     let outcome = copied.and(task.commit().await);
     if let Some(late) = outcome.as_ref().err().and_then(anyhow::Error::downcast_ref::<LateRefusal>) {
         task.refusals.suspect(task.uncommitted_records, late.min_bytes);
@@ -94,7 +94,9 @@ pub(super) async fn run(
 }
 
 impl SourceTask<'_> {
-    async fn copy(&mut self, source: &mut dyn AnySource) -> anyhow::Result<()> {
+    /// A new connector commits its first offsets at once. Until then, a restart would begin with the input of that later
+    /// time, such as a log without its rotated files.
+    async fn copy(&mut self, source: &mut dyn AnySource, mut is_new: bool) -> anyhow::Result<()> {
         let mut committed_at = Instant::now();
         loop {
             let batch = tokio::select! {
@@ -107,8 +109,9 @@ impl SourceTask<'_> {
                 interval = interval.min(IDLE_COMMIT_INTERVAL);
                 tokio::task::yield_now().await;
             }
+            let is_first = !batch.offsets.is_empty() && std::mem::take(&mut is_new);
             self.deliver(batch).await?;
-            if committed_at.elapsed() >= interval {
+            if is_first || committed_at.elapsed() >= interval {
                 self.commit().await?;
                 committed_at = Instant::now();
             }

@@ -1,0 +1,127 @@
+//! Finds the relations and files that hold the rows of a table, a view or a query: those that its plan scans.
+
+use std::fmt;
+
+use tokio_postgres::types::Type as Sql;
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::tables::Table;
+
+/// A refresh gives a materialized view a new file, but stands for updates and deletes, so that file does not count.
+/// A grant on a partitioned table does not cover its partitions, and grants on single columns do not cover `xmin`.
+const RELATIONS: &str = "WITH RECURSIVE ancestors AS (\
+        SELECT c.oid AS leaf, c.oid, 0 AS depth FROM unnest($1, $2) scanned (nspname, relname) \
+            JOIN pg_namespace n ON n.nspname = scanned.nspname::name \
+            JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = scanned.relname::name \
+        UNION SELECT leaf, inhparent, depth + 1 FROM ancestors JOIN pg_inherits ON inhrelid = ancestors.oid), \
+    lines AS (SELECT leaf, (array_agg(a.oid ORDER BY depth DESC, a.oid))[1] AS root, \
+        bool_or(a.oid = to_regclass($3)) IS TRUE AS is_in_table, \
+        (array_agg(a.oid::regclass::text ORDER BY depth) FILTER (WHERE has_table_privilege(a.oid, 'SELECT') \
+            AND has_schema_privilege(relnamespace, 'USAGE') AND NOT row_security_active(a.oid)))[1] AS readable \
+        FROM ancestors a JOIN pg_class c ON c.oid = a.oid GROUP BY leaf) \
+    SELECT root, hashtext(relnamespace::regnamespace::text || '.' || relname::text)::oid, leaf, \
+        CASE relkind WHEN 'm' THEN leaf ELSE relfilenode END, coalesce(pg_relation_size(leaf), 0) = 0, readable, is_in_table \
+    FROM lines JOIN pg_class c ON c.oid = leaf ORDER BY leaf";
+
+const XMIN: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
+
+pub(super) struct Storage {
+    pub(super) relations: Vec<Relation>,
+    /// All earlier transactions had ended before the relations were listed.
+    pub(super) xmin: i64,
+}
+
+pub(super) struct Relation {
+    pub(super) file: File,
+    /// If false, its rows may still be uncommitted or deleted.
+    pub(super) is_empty: bool,
+    /// Its own name or an ancestor's, as SQL, under which the role may read all its rows with their system columns.
+    readable_name: Option<String>,
+    /// Whether it is the source's table or one of its partitions, and not behind a view or a query.
+    is_in_table: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct File {
+    /// The topmost table of which the relation is a partition, or else the relation itself.
+    pub(super) root: u32,
+    name_hash: u32,
+    pub(super) oid: u32,
+    /// Changes with `TRUNCATE`, but also with `VACUUM FULL` and some kinds of `ALTER TABLE`.
+    filenode: u32,
+}
+
+impl Storage {
+    /// Planning locks the relations, so none gets another file until the transaction ends.
+    pub(super) async fn of(client: &Client, table: &Table, id: &str) -> anyhow::Result<Self> {
+        let explain = format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) SELECT {id} FROM {} s", table.relation);
+        let (mut schemas, mut names) = (Vec::new(), Vec::new());
+        for message in client.simple_query(&explain).await? {
+            if let SimpleQueryMessage::Row(row) = message {
+                (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).unzip();
+            }
+        }
+        let xmin = client.query_typed_one(XMIN, &[]).await?.try_get(0)?;
+        let own = table.name.as_ref().map(|_| &table.relation);
+        let rows = client
+            .query_typed(RELATIONS, &[(&schemas, Sql::TEXT_ARRAY), (&names, Sql::TEXT_ARRAY), (&own, Sql::TEXT)])
+            .await?;
+        let relation = |row: &tokio_postgres::Row| {
+            let (root, name_hash) = (row.try_get(0)?, row.try_get(1)?);
+            anyhow::Ok(Relation {
+                file: File { root, name_hash, oid: row.try_get(2)?, filenode: row.try_get(3)? },
+                is_empty: row.try_get(4)?,
+                readable_name: row.try_get(5)?,
+                is_in_table: row.try_get(6)?,
+            })
+        };
+        Ok(Self { relations: rows.iter().map(relation).collect::<Result<_, _>>()?, xmin })
+    }
+
+    pub(super) fn filled(&self) -> impl Iterator<Item = &Relation> {
+        self.relations.iter().filter(|relation| !relation.is_empty)
+    }
+
+    pub(super) fn readable_name(&self, file: File) -> Option<&str> {
+        self.relations.iter().find(|relation| relation.file == file)?.readable_name.as_deref()
+    }
+
+    pub(super) fn has_columns_of_table(&self, file: File) -> bool {
+        self.relations.iter().any(|relation| relation.file == file && relation.is_in_table)
+    }
+}
+
+impl File {
+    /// Reads what `Display` writes.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let numbers = text.split(':').map(|number| u32::from_str_radix(number, 16).ok()).collect::<Option<Vec<_>>>()?;
+        let [root, name_hash, oid, filenode] = numbers.try_into().ok()?;
+        Some(Self { root, name_hash, oid, filenode })
+    }
+
+    /// A rename changes no file.
+    pub(super) const fn is_same(self, other: Self) -> bool {
+        self.oid == other.oid && self.filenode == other.filenode
+    }
+
+    /// Whether `later` belongs to the same relation, or to one that has taken its name.
+    pub(super) const fn is_predecessor_of(self, later: Self) -> bool {
+        self.oid == later.oid || self.name_hash == later.name_hash
+    }
+}
+
+impl fmt::Display for File {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{:x}:{:x}:{:x}:{:x}", self.root, self.name_hash, self.oid, self.filenode)
+    }
+}
+
+/// The schemas and names of the relations in a plan. Each property has its own line, and a plan can nest deeper than a
+/// JSON parser allows.
+fn scanned(plan: &str) -> impl Iterator<Item = (String, String)> {
+    let property = |line: &str, key: &str| -> Option<String> {
+        serde_json::from_str(line.trim().strip_prefix(key)?.trim_end_matches(',')).ok()
+    };
+    let pairs = plan.lines().zip(plan.lines().skip(1));
+    pairs.filter_map(move |(name, schema)| property(schema, "\"Schema\":").zip(property(name, "\"Relation Name\":")))
+}
