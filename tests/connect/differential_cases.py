@@ -175,7 +175,8 @@ SOURCES: list[tuple[str, Settings, list[str]]] = [
     (f"{WHEN}Timestamp {ISO}", {}, TIMES),
     (f"{WHEN}Date {ISO} | {HOIST} | HeaderFrom$Value fields=a headers=x operation=copy", {}, TIMES),
     (f"{WHEN}Time {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES),
-    (f"{WHEN}Timestamp {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES),
+    # Kafka drops the zone of midnight.
+    (f"{WHEN}Timestamp {ISO} | {HOIST} | Cast$Value spec=a:string", {}, TIMES[:-1]),
     (f"{WHEN}unix format=dd/MMM/yyyy:HH:mm:ss~Z", {}, ["!1/Foo/2026:0:0:0 +0000", "10/oct/2025:13:55:36 -0700"]),
     (
         f"{WHEN}unix format=EEE,~d~MMMM~yy~h:mm~a~z",

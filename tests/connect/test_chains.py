@@ -133,10 +133,7 @@ def draw_values(rng, chain):
     is_coarse = chain.granularity == LOGICAL or "timestamp" in (chain.source_transform, chain.sink_transform)
     drawn = [datetime(1960, 1, 1) + timedelta(milliseconds=rng.randrange(2 * 10**12)) for _ in range(3)]
     fine = [] if is_coarse else ["2026-07-01 12:00:00.123456", "1969-12-31 23:59:59.999999"]
-    values = [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
-    # As in Kafka, a cast writes midnight in UTC as a date, which has no zone.
-    is_cast = chain.column != "date" and "cast" in (chain.source_transform, chain.sink_transform)
-    return [value for value in values if not (is_cast and value.endswith(" 00:00"))]
+    return [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
 
 
 def is_equal(chain, original, copy, has_gap):

@@ -11,6 +11,7 @@ __all__ = ["cluster"]
 
 FINE, MICROS = "2026-07-01 12:00:00.123456", 1782907200123456
 LOCAL, DEBEZIUM = avro("local-timestamp-micros"), {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
+CAST = {"type": "Cast$Value", "spec": "v:string"}
 FRACTIONS = {"vltava.fraction.enable": "true"}
 
 
@@ -42,7 +43,8 @@ CASES = [
     case("timestamptz", FINE, avro_long(MICROS), "Avro", LOCAL, ISO),
     case("timestamptz", FINE, b'.123456+00:00"}', granularity=ISO),
     case("timestamptz", FINE, b'.123456"}', granularity=ISO, settings={"vltava.utc.offset.enable": "false"}),
-    case("timestamp", "2026-07-01", b':"2026-07-01"}', settings=transforms({"type": "Cast$Value", "spec": "v:string"})),
+    case("timestamptz", "2026-07-01", b':"2026-07-01T00:00:00.000Z"}', settings=transforms(CAST)),
+    case("date", "2026-07-01", b':"2026-07-01"}', settings=transforms(CAST)),
     case("timestamptz", FINE, b":%d}" % MICROS, granularity=LONG, settings=transforms(convert("unix"))),
     case("timestamptz", FINE, b'"00.123456"}', granularity=LONG,
          settings=transforms(convert("string", format="ss.SSSSSS", **FRACTIONS))),

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 use crate::data::Text;
-use crate::time::Temporal;
+use crate::time::{Meaning, Temporal, TimeType};
 use crate::{Schema, Type, Value};
 
 /// Bytes are in base64, dates in ISO 8601, and collections resemble JSON.
@@ -15,7 +15,9 @@ pub(crate) fn text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<Str
         _ => (None, None),
     };
     Ok(match (value, Temporal::of(schema)) {
-        (Value::Int(number), Some(temporal)) => temporal.short_text(*number)?,
+        (Value::Int(number), Some(temporal)) => {
+            temporal.text(*number, TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local))?
+        }
         (Value::Bytes(bytes), _) => BASE64_STANDARD.encode(bytes),
         (Value::Array(items), _) => format!("[{}]", join(items.iter().map(|item| embedded(item, values)))?),
         (Value::Object(fields), _) => {

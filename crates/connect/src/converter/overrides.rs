@@ -46,26 +46,36 @@ impl Converter {
         let overridden = JsonConverter::new(&inherited.with_values_of(&own, &names));
         let is_enabled = worker.get(SETTING.name).is_some() && worker.flag(SETTING.name)?;
         let (advice, enable) = (format!("set {setting} in the connector"), SETTING.name);
+        let overrides =
+            format!("overrides the worker's option, because of {enable}; unlike Kafka, which needs {setting} too");
         let effect = match overridden {
             Err(error) if is_enabled => return Err(error),
             Err(_) => "has no effect: its value is invalid, and the worker's converter applies".to_owned(),
             Ok(overridden) if is_source && is_enabled => {
                 **first = overridden;
-                format!("overrides the worker's option, because of {enable}; unlike Kafka, which needs {setting} too")
+                overrides
             }
             Ok(mut second) if !is_source && (is_enabled || first.has_envelope()) => {
                 if is_enabled {
                     std::mem::swap(&mut **first, &mut second);
                 }
                 converter.fallback = Some(second.into());
-                format!(
-                    "differs from the worker's option, so the sink reads records of either form; to choose, {advice}"
-                )
+                if is_enabled {
+                    overrides
+                } else {
+                    format!(
+                        "has no effect on the records that the worker's converter can read; {advice}, or {enable}=true in the worker"
+                    )
+                }
             }
             // Without an envelope, the worker's converter reads any JSON, and leaves nothing for a second one.
             Ok(_) => format!("has no effect: the worker's converter applies; {advice}, or {enable}=true in the worker"),
         };
-        names.iter().for_each(|name| own.note(name, &effect));
+        let either =
+            format!("differs from the worker's option, so the sink reads records of either form; to choose, {advice}");
+        for name in names {
+            own.note(name, if name == "schemas.enable" && converter.fallback.is_some() { &either } else { &effect });
+        }
         Ok(converter)
     }
 
@@ -117,6 +127,18 @@ mod tests {
         let (mut sink, _) = converter("", "value.converter.schemas.enable=maybe", false);
         assert!(sink.decode(Some(&Bytes::from("1"))).is_err());
         assert_eq!(converter(PLAIN, PLAIN, false).1, "");
+    }
+
+    #[test]
+    fn only_the_envelope_has_two_forms() {
+        for option in ["value.converter.decimal.format=NUMERIC", "value.converter.replace.null.with.default=false"] {
+            for (worker, expected) in [("", "has no effect"), ("vltava.converter.override.enable=true", "overrides")] {
+                let (_, warning) = converter(worker, option, false);
+                assert!(warning.contains(expected) && !warning.contains("either form"), "{warning}");
+                let (_, warnings) = converter(worker, &format!("{option} {PLAIN}"), false);
+                assert_eq!(warnings.matches("either form").count(), 1, "{warnings}");
+            }
+        }
     }
 
     #[test]

@@ -68,11 +68,12 @@ impl Temporal {
         })
     }
 
-    /// A value as Kafka writes it to headers and strings, where a timestamp at midnight is only a date. Kafka also
-    /// drops the date before 2 January 1970, and this does not.
-    pub(crate) fn short_text(self, value: i64) -> anyhow::Result<String> {
-        let is_midnight = self == Self::Timestamp && value > 0 && value % DAY_MS == 0;
-        if is_midnight { Self::Date } else { self }.iso_text(self.millis(value))
+    /// A value as text for headers and strings. Kafka writes any timestamp at midnight as a date, which drops the zone of
+    /// an instant, so here only a local timestamp is shortened. Kafka also drops the date before 2 January 1970.
+    pub(crate) fn text(self, value: i64, is_local: bool) -> anyhow::Result<String> {
+        let is_date = is_local && self == Self::Timestamp && value > 0 && value % DAY_MS == 0;
+        let text = if is_date { Self::Date } else { self }.iso_text(self.millis(value))?;
+        Ok(if is_local { text.replace('Z', "") } else { text })
     }
 }
 

@@ -9,7 +9,6 @@ use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
 use crate::converter::{header, json};
 use crate::data::SchemaCache;
-use crate::time::{Meaning, TimeType};
 use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 const TYPES: [(&str, Type); 8] = [
@@ -113,9 +112,6 @@ pub(super) fn cast(value: &Value, schema: Option<&Schema>, kind: &Type) -> anyho
     let cast = match (value, kind) {
         (Value::Null, _) => Some(Value::Null),
         (Value::Array(_) | Value::Object(_) | Value::Map(_), _) => bail!("cannot cast {}", value.type_name()),
-        (Value::Int(_), Type::String) if TimeType::of(schema).is_some_and(|time| time.meaning == Meaning::Local) => {
-            Some(Value::String(header::text(value, schema)?.replace('Z', "")))
-        }
         (_, Type::String) => Some(Value::String(header::text(value, schema)?)),
         (Value::String(text), Type::Boolean) => text.to_ascii_lowercase().parse().ok().map(Value::Boolean),
         (Value::Float(number), Type::Boolean) => Some(Value::Boolean(number.abs() >= 1.0)),

@@ -26,8 +26,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         "true",
         "Whether a schema's default replaces null.",
     ),
+    Setting::with_default(
+        LOSSY,
+        Kind::Boolean,
+        "false",
+        "Whether a sink drops the fields of a payload that its envelope's schema lacks, instead of refusing the record.",
+    ),
     Setting::superseded("schemas.cache.size", "the cache has a fixed size"),
 ];
+
+const LOSSY: &str = "vltava.allow.lossy.conversion";
 
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -50,6 +58,7 @@ pub(super) struct JsonConverter {
 struct Options {
     numeric_decimals: bool,
     replace_null_with_default: bool,
+    drops_undeclared_fields: bool,
 }
 
 #[derive(Deserialize)]
@@ -67,6 +76,8 @@ impl JsonConverter {
         let options = Options {
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             replace_null_with_default: config.flag("replace.null.with.default")?,
+            // A schema in the settings chooses the fields.
+            drops_undeclared_fields: config.flag(LOSSY)? || config.get("schema.content").is_some(),
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -154,7 +165,8 @@ pub(super) fn is_envelope(bytes: &[u8]) -> bool {
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();
-    write::value(&mut out, value, schema, Options { numeric_decimals: true, replace_null_with_default: false })?;
+    let options = Options { numeric_decimals: true, replace_null_with_default: false, drops_undeclared_fields: false };
+    write::value(&mut out, value, schema, options)?;
     Ok(out)
 }
 
@@ -240,6 +252,16 @@ mod tests {
             let error = copy("", &text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_field_that_the_envelope_does_not_declare_is_dropped_only_on_request() {
+        let schema = r#"{"type":"struct","fields":[{"type":"int8","optional":false,"field":"a"}],"optional":false}"#;
+        let (wide, narrow) = (r#"{"a":1,"b":2}"#, Ok(envelope(schema, r#"{"a":1}"#)));
+        assert!(copy("", &envelope(schema, wide)).unwrap_err().contains(r#"does not declare the field "b""#));
+        assert_eq!(copy("", &envelope(schema, r#"{"a":1,"b":null}"#)), narrow);
+        assert_eq!(copy(&format!("{LOSSY}=true"), &envelope(schema, wide)), narrow);
+        assert_eq!(copy(&format!("schema.content={schema}"), wide), narrow);
     }
 
     #[test]

@@ -9,9 +9,9 @@ use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::Options;
 use super::decimal::{self, Decimal};
 use super::write::{holds, type_name};
+use super::{LOSSY, Options};
 use crate::{Field, Fields, Schema, Type, Value};
 
 const MAX_DEPTH: usize = 64;
@@ -89,6 +89,12 @@ pub(super) fn value(text: &str, schema: Option<&Schema>, options: Options, depth
             for Field { name, schema } in fields {
                 let text = members.get(&**name).copied().unwrap_or(RawValue::NULL);
                 values.insert(Arc::clone(name), member(text, Some(schema)).with_context(|| format!("field {name:?}"))?);
+            }
+            if !options.drops_undeclared_fields
+                && let Some((name, _)) =
+                    members.iter().find(|(name, text)| !values.contains_key(name.as_str()) && text.get() != "null")
+            {
+                bail!("the schema does not declare the field {name:?}; to drop it, set the converter's {LOSSY}=true");
             }
             Value::Object(Box::new(values))
         }
