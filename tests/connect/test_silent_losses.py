@@ -152,3 +152,17 @@ def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
     gap = wait_for_task(worker, f"{name}-sink", records=2, gaps=1)["last_gap"]["message"]
     assert 'fields.whitelist names "emial"' in gap and 'did you mean "email"?' in gap
     wait_for("the warning", lambda: 'did you mean "card"?' in worker.log_text(), TIMEOUT)
+
+
+@pytest.mark.long
+def test_a_field_that_its_envelope_does_not_declare_stops_a_sink(make_worker, cluster, tmp_path, name):
+    schema = {"type": "struct", "fields": [{"field": "a", "type": "int8"}]}
+    produce(cluster, name, encoded([(None, {"schema": schema, "payload": {"a": 1, "b": 2}})]))
+    strict = file_sink(name, tmp_path / "strict") | {"value.converter.decimal.format": "NUMERIC"}
+    lossy = {"name": "lossy", "value.converter": "Json", "value.converter.vltava.allow.lossy.conversion": True}
+    worker = make_worker().start(strict, file_sink(name, tmp_path / "lossy") | lossy)
+    task = worker.wait_for_failure(f"{name}-sink")
+    assert 'does not declare the field "b"' in task["trace"]
+    (warning,) = task["warnings"]
+    assert "decimal.format has no effect" in warning
+    expect_text(tmp_path / "lossy", "Struct{a=1}\n")
