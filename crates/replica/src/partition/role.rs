@@ -207,12 +207,11 @@ impl Partition {
         }
     }
 
-    /// Must precede the role that `assignment` gives this replica.
-    pub(crate) fn note_former_leaders(&self, assignment: &PartitionImage) {
+    /// Must precede the role that `assignment` gives this replica. `brokers` are all that its image has.
+    pub(crate) fn note_former_leaders(&self, assignment: &PartitionImage, brokers: &Arc<[BrokerId]>) {
         let mut state = self.state.lock();
         let lease_end_ms = self.context.now_ms().saturating_add(state.config.replication.session_timeout_ms);
-        let PartitionImage { leader_epoch, leader, replicas, .. } = assignment;
-        state.former_leaders.on_assignment(*leader_epoch, *leader, replicas, lease_end_ms);
+        state.former_leaders.on_assignment(assignment.leader_epoch, assignment.leader, brokers, lease_end_ms);
     }
 
     /// On a leader: whether an earlier one may still serve clients, because it has not learned of an election.

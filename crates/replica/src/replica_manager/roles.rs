@@ -67,6 +67,7 @@ impl RoleAssigner {
         image: &ClusterImage,
         configs: &TopicConfigs,
     ) {
+        let brokers = image.brokers.keys().copied().collect();
         for &id in ids {
             if let (Some(partition), Some(state)) =
                 (self.partitions.get(id), image.partition(id.topic_id, id.partition))
@@ -74,6 +75,7 @@ impl RoleAssigner {
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
                 partition.set_restored_in(image.remote.restored_in(id));
                 partition.set_tier(Tier::of(image, id));
+                partition.note_former_leaders(state, &brokers);
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
             }
@@ -149,7 +151,6 @@ impl RoleAssigner {
         image: &ClusterImage,
         config: Option<&Arc<PartitionConfig>>,
     ) {
-        partition.note_former_leaders(state);
         if self.broker.is_leader_candidate(state) {
             // The controller relies on this log for lack of a better one, so it is kept even if it is stale.
             partition.set_stale(false);

@@ -6,6 +6,7 @@ mod compaction;
 mod damage;
 mod disks;
 mod flushing;
+mod former_leaders;
 mod last_copy;
 mod promises;
 mod shutdown;
