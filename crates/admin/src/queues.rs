@@ -6,7 +6,7 @@ mod settings;
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use vltava_client::admin::ShareOffsets;
+use vltava_client::admin::{ShareOffsets, ShareProblem};
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
@@ -30,8 +30,7 @@ pub async fn offsets(admin: &mut Admin, name: &str) -> anyhow::Result<ShareOffse
 pub fn stopped(offsets: &ShareOffsets) -> Vec<String> {
     let mut partitions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for ((topic, index), partition) in &offsets.partitions {
-        let details = partition.details.as_ref().filter(|it| it.pending_dead_letters == 0 && it.delayed > 0);
-        if let Some(problem) = details.and_then(|details| details.problem.as_deref()) {
+        if let Some(ShareProblem::StoppedByBackoff(problem)) = partition.details.as_ref().and_then(ShareProblem::of) {
             partitions.entry(problem).or_default().push(format!("{topic}-{index}"));
         }
     }
@@ -91,4 +90,25 @@ pub async fn delete(admin: &mut Admin, name: &str, notices: &mut dyn Notices) ->
         let _ = notices.notice(warning);
     }
     deleted
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_client::admin::{ShareDetails, SharePartition};
+    use vltava_protocol::make;
+
+    use super::*;
+
+    #[test]
+    fn each_problem_is_reported_as_one_kind() {
+        let mut offsets = ShareOffsets::default();
+        let cases =
+            [(2, 0, Some("full")), (3, 9, Some("full")), (0, 9, Some("late")), (0, 0, Some("old")), (4, 9, None)];
+        for (index, (pending_dead_letters, delayed, problem)) in (0..).zip(cases) {
+            let details = make!(ShareDetails { pending_dead_letters, delayed, problem: problem.map(str::to_owned) });
+            offsets.partitions.insert(("jobs".to_owned(), index), make!(SharePartition { details: Some(details) }));
+        }
+        assert_eq!(offsets.problems(), BTreeMap::from([("full".to_owned(), 5)]));
+        assert_eq!(stopped(&offsets), ["takes no new records of jobs-2: late"]);
+    }
 }

@@ -88,7 +88,7 @@ pub(crate) async fn details(
         let timestamp = report.timestamp.or_else(|| known_timestamp(&offsets[index]));
         let report = LeaderReport { timestamp, delayed: report.delayed.max(offsets[index].delayed), ..report };
         all[index] = offsets[index].summary.map(|summary| {
-            // Clients tell the two kinds of problem apart by the number of pending dead letters.
+            // The response has room for one problem. The client's `ShareProblem::of` is the inverse of this choice.
             let problem = match summary.pending_dead_letters {
                 0 => summary.backoff_problem(&report, &broker.groups.share_config(&offsets[index].group_id)),
                 _ => report.problem.clone(),

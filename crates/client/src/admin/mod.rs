@@ -24,7 +24,7 @@ pub use offsets::{
 };
 pub use quorum::{QuorumState, silent_voters};
 pub use quotas::{QuotaEntity, QuotaMatch};
-pub use share_groups::{ShareOffsets, SharePartition};
+pub use share_groups::{ShareOffsets, SharePartition, ShareProblem};
 pub use transactions::{ListedTransaction, TransactionFilter};
 pub use users::{ScramChange, ScramIterations};
 pub use vltava_protocol::share::ShareDetails;

@@ -46,6 +46,28 @@ pub struct SharePartition {
     pub error: Option<ApiError>,
 }
 
+/// What holds up a share partition, with the broker's explanation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ShareProblem<'a> {
+    /// Its pending dead letters cannot be written.
+    DeadLettersBlocked(&'a str),
+    /// Records in their back-off keep new ones from being delivered.
+    StoppedByBackoff(&'a str),
+}
+
+impl<'a> ShareProblem<'a> {
+    /// The response has one text for both kinds. A text without records that it could concern is out of date.
+    #[must_use]
+    pub fn of(details: &'a ShareDetails) -> Option<Self> {
+        let cause = details.problem.as_deref()?;
+        if details.pending_dead_letters > 0 {
+            return Some(Self::DeadLettersBlocked(cause));
+        }
+        (details.delayed > 0).then_some(Self::StoppedByBackoff(cause))
+    }
+}
+
 impl Admin {
     /// The share groups in order of name.
     pub async fn list_share_groups(&mut self) -> Result<Vec<ListedGroup>, AdminError> {
@@ -189,8 +211,8 @@ impl ShareOffsets {
     pub fn problems(&self) -> BTreeMap<String, i64> {
         let mut problems = BTreeMap::new();
         for details in self.partitions.values().filter_map(|partition| partition.details.as_ref()) {
-            if let Some(problem) = details.problem.as_ref().filter(|_| details.pending_dead_letters > 0) {
-                *problems.entry(problem.clone()).or_default() += details.pending_dead_letters;
+            if let Some(ShareProblem::DeadLettersBlocked(cause)) = ShareProblem::of(details) {
+                *problems.entry(cause.to_owned()).or_default() += details.pending_dead_letters;
             }
         }
         problems

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use vltava_broker::Broker;
+use vltava_client::admin::ShareProblem;
 use vltava_host::clock;
 use vltava_protocol::share::ShareDetails;
 
@@ -48,11 +49,11 @@ pub(super) fn encode(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
     })?;
     let help = "1 if dead letters cannot be written";
     out.family("vltava_share_dead_letters_blocked", help, &partitions, |(labels, details)| {
-        (labels.clone(), i64::from(details.problem.is_some() && details.pending_dead_letters > 0))
+        (labels.clone(), i64::from(matches!(ShareProblem::of(details), Some(ShareProblem::DeadLettersBlocked(_)))))
     })?;
     let help = "1 if records in their back-off keep new ones from being delivered";
     out.family("vltava_share_stopped_by_backoff", help, &partitions, |(labels, details)| {
-        (labels.clone(), i64::from(details.problem.is_some() && details.pending_dead_letters == 0))
+        (labels.clone(), i64::from(matches!(ShareProblem::of(details), Some(ShareProblem::StoppedByBackoff(_)))))
     })?;
     let help = "Share partitions of groups coordinated here whose counts are missing or stale";
     out.gauge("vltava_share_unknown_partitions", help, progress.unknown as u64)?;
