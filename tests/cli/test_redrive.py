@@ -8,7 +8,7 @@ from harness.processes import Cluster, wait_for
 from harness.secure import AUTHORIZER
 
 from queueing import SMALL, Queue
-from shell import DEADLINE, running
+from shell import DEADLINE, Shell, running
 
 HEADERS_ONLY = "--config errors.deadletterqueue.copy.record.enable=false"
 
@@ -131,16 +131,40 @@ def test_a_compacted_topic_gets_old_values_only_on_request(address):
     assert redrive(queue, "--allow-compacted") == {"sent": 1}
 
 
-def test_a_user_who_may_not_describe_the_queue_or_its_destination_is_warned(tmp_path):
+def test_destinations_are_checked_for_a_user_who_may_describe_neither_the_queue_nor_their_configs(tmp_path):
     settings = {"authorizer_class_name": AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
-    with running(Cluster(tmp_path, 1, **SMALL, **settings)) as cluster:
-        queue = Queue(cluster.bootstrap, "jobs").create()
-        queue.tools.run("kafka-acls --add --allow-principal User:ANONYMOUS --operation Write --topic jobs")
-        queue.produce([letter(queue, 0, "a")], "dlq.jobs")
-        queue.tools.run("kafka-acls --add --allow-principal User:ANONYMOUS --operation DescribeConfigs --group jobs")
-        said = queue.shell.run("queues redrive jobs").stderr
-        assert "if jobs is compacted" in said and "lacks Describe on jobs" in said
-        assert redrive(queue) == {}
+    with running(Cluster(tmp_path, 3, **SMALL, **settings)) as cluster:
+        queue, other = Queue(cluster.bootstrap, "jobs").create(), Queue(cluster.bootstrap, "foreign").create()
+        table = Queue(cluster.bootstrap, "table").create()
+        table.shell.run("configs set topic table cleanup.policy=compact")
+        other.shell.run("topics create listed --partitions 1")
+        other.shell.run("produce foreign pay")
+        queue.shell.run("produce jobs referenced")
+        reference = {"vltava.copied": "false"}
+        queue.produce([letter(queue, 0, "forged", topic="foreign"), letter(queue, 0, "pay", topic="foreign"),
+                       letter(queue, 0, None, topic="foreign", **reference), letter(queue, 0, "x", topic="hidden"),
+                       letter(queue, 0, None, **reference), letter(queue, 7, "expired") | {"key": "k"}], "dlq.jobs")
+        table.produce([letter(table, 0, "old") | {"key": "k"}], "dlq.table")
+        for rule in ("User:ANONYMOUS --operation Read --operation Write --topic jobs --topic foreign --topic table",
+                     "User:ANONYMOUS --operation DescribeConfigs --group jobs --group table",
+                     "User:ANONYMOUS --operation Describe --topic listed",
+                     "User:other --operation Read --topic hidden"):
+            queue.tools.run(f"kafka-acls --add --allow-principal {rule}")
+        for shell in (Shell(f"127.0.0.1:{broker.port}") for broker in cluster.brokers):
+            wait_for("the ACLs", lambda shell=shell: "AUTHORIZATION" in shell.run("offsets hidden", 1).stderr)
+
+        said = queue.shell.run("queues redrive jobs", 1).stderr
+        assert said.count("jobs does not read foreign") == 3 and "0:3: the user lacks Read and Write on hidden" in said
+        assert (values(queue), values(other)) == (["referenced", "referenced", "expired"], ["pay"])
+        for options in ("", "--to table"):
+            assert "table is compacted, so" in table.shell.run(f"queues redrive table {options}", 1).stderr
+        assert values(table) == []
+        assert redrive(table, "--to jobs") == {"sent": 1}
+
+        # The brokers answer no question about a topic that the user may only describe.
+        table.produce([letter(table, 0, "y", topic="listed")], "dlq.table")
+        assert "give the user Describe on the group" in table.shell.run("queues redrive table", 1).stderr
+        assert "give the user DescribeConfigs on" in table.shell.run("queues redrive table --to listed", 1).stderr
 
 
 def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):

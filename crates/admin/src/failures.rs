@@ -64,6 +64,14 @@ impl Failures {
     }
 }
 
+/// Whether the error is a [`Failed`] for lack of a right on a topic or a group.
+#[must_use]
+pub fn is_denied(error: &anyhow::Error) -> bool {
+    use ErrorCode::{GroupAuthorizationFailed, TopicAuthorizationFailed};
+    let cause = error.downcast_ref::<Failed>().map(|failed| &failed.cause);
+    matches!(cause, Some(AdminError::Api(ApiError { code: GroupAuthorizationFailed | TopicAuthorizationFailed, .. })))
+}
+
 /// For a code whose name hides what to do.
 const fn advice(cause: &AdminError) -> &'static str {
     match cause {

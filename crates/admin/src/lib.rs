@@ -1,8 +1,7 @@
 //! What an operator can ask of a cluster, or do to it. The command line and the console only present it.
 //!
-//! Brokers use the messages in [`mirrors`] and [`tiering`]. The types of this crate are not a stable interface.
+//! Brokers use the messages in [`mirrors`], [`redrive_checks`] and [`tiering`]. The types of this crate are not a stable interface.
 
-#[cfg(feature = "tools")]
 pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;
@@ -11,7 +10,6 @@ pub mod health;
 pub mod inventory;
 #[cfg(feature = "tools")]
 pub mod lag;
-#[cfg(feature = "tools")]
 pub mod lookup;
 pub mod mirrors;
 #[cfg(feature = "tools")]
@@ -29,6 +27,7 @@ pub mod progress;
 pub mod queues;
 #[cfg(feature = "tools")]
 pub mod records;
+pub mod redrive_checks;
 pub mod reports;
 #[cfg(feature = "tools")]
 pub mod reset;

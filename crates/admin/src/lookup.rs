@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use vltava_client::admin::{ByPartition, Partition};
-use vltava_client::{Admin, ApiError};
+use vltava_client::{Admin, ApiError, ClientError};
+use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;
+use vltava_types::{ErrorCode, TopicId};
 
 use crate::failures::{Failures, cannot};
 
@@ -17,6 +19,21 @@ pub async fn find_topics(
     let mut topics = admin.topics((!names.is_empty()).then_some(names)).await.map_err(cannot("list topics"))?;
     topics.retain(|topic| failures.check_api(topic_name(topic), ApiError::check(topic.error_code, None)).is_some());
     Ok(topics)
+}
+
+pub(crate) async fn topic_exists(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
+    Ok(find_topic(admin, name).await?.is_some())
+}
+
+/// The topic's id and its number of partitions.
+pub(crate) async fn find_topic(admin: &mut Admin, name: &str) -> anyhow::Result<Option<(TopicId, usize)>> {
+    let what = || cannot(format!("look up {name}"));
+    let topic = admin.topics(Some(&[name.to_owned()])).await.map_err(what())?.pop().ok_or(ClientError::Incomplete)?;
+    match ApiError::check(topic.error_code, None) {
+        Err(ApiError { code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException, .. }) => Ok(None),
+        Err(error) => Err(what()(error.into())),
+        Ok(()) => Ok(Some((TopicId::from_wire(topic.topic_id), topic.partitions.len()))),
+    }
 }
 
 pub fn topic_name(topic: &MetadataResponseTopic) -> &str {

@@ -114,8 +114,7 @@ pub async fn prepare(
 }
 
 async fn has_registry(admin: &mut MirrorAdmin) -> bool {
-    let found = admin.channel.admin.topics(Some(&[SCHEMAS_TOPIC.to_owned()])).await;
-    found.is_ok_and(|topics| topics.iter().any(|topic| topic.error_code == 0))
+    crate::lookup::topic_exists(&mut admin.channel.admin, SCHEMAS_TOPIC).await.unwrap_or(false)
 }
 
 impl Plan {

@@ -145,7 +145,7 @@ impl Redrive<'_> {
                  prevents that"
         ))?;
         }
-        self.destinations.check_request(&mut self.admin, topic, notices).await?;
+        self.destinations.check_request(&mut self.admin, topic).await?;
         self.send_all(topic, notices).await?;
         for (partition, offset) in &self.unused_skips {
             notices.notice(format!(
@@ -256,7 +256,7 @@ impl Redrive<'_> {
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
             } else {
-                let restored = self.restore(&letter, notices).await;
+                let restored = self.restore(&letter).await;
                 match restored.with_context(|| format!("stopped at dead letter {}", letter.name()))? {
                     Ok(record) => Verdict::Send(record),
                     Err(cause) => self.fail(&letter, &cause, notices)?,
@@ -268,11 +268,7 @@ impl Redrive<'_> {
     }
 
     /// The inner error says why the record cannot be sent.
-    async fn restore(
-        &mut self,
-        letter: &Letter<'_>,
-        notices: &mut dyn Notices,
-    ) -> anyhow::Result<Result<ProducerRecord, String>> {
+    async fn restore(&mut self, letter: &Letter<'_>) -> anyhow::Result<Result<ProducerRecord, String>> {
         let Self { admin, sources, destinations, request, .. } = self;
         let Some((partition @ (topic, _), offset)) = &letter.source else {
             return Ok(Err("its headers do not name a record".to_owned()));
@@ -283,10 +279,10 @@ impl Redrive<'_> {
         if other_topic.is_none() || !letter.is_copy {
             let mut refusal = sources.refuse_missing(admin, partition).await?;
             if refusal.is_none() {
-                refusal = destinations.refuse_source(admin, topic, notices).await?;
+                refusal = destinations.refuse_source(admin, topic).await?;
             }
             if refusal.is_none() && other_topic.is_none() {
-                refusal = destinations.refuse_write(admin, topic, notices).await?;
+                refusal = destinations.refuse_write(admin, topic).await?;
             }
             if let Some(cause) = refusal {
                 return Ok(Err(cause));

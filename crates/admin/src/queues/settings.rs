@@ -6,12 +6,12 @@ use anyhow::ensure;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError, ClientError};
 use vltava_metadata::configs::ConfigSource;
-use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use vltava_types::{ErrorCode, TopicId};
+use vltava_types::ErrorCode;
 
 use crate::Notices;
 use crate::failures::cannot;
+pub(super) use crate::lookup::topic_exists;
 use crate::place::Place;
 use crate::topics;
 
@@ -168,21 +168,6 @@ pub async fn create_topic(admin: &mut Admin, name: &str, configs: &[(&str, &str)
     match topics::create(admin, name, Some(1), Some(brokers.min(MAX_REPLICAS) as i16), configs).await {
         Err(AdminError::Api(ApiError { code: ErrorCode::TopicAlreadyExists, .. })) => Ok(false),
         outcome => outcome.map(|()| true).map_err(what()),
-    }
-}
-
-pub async fn topic_exists(admin: &mut Admin, name: &str) -> anyhow::Result<bool> {
-    Ok(find_topic(admin, name).await?.is_some())
-}
-
-/// The topic's id and its number of partitions.
-pub async fn find_topic(admin: &mut Admin, name: &str) -> anyhow::Result<Option<(TopicId, usize)>> {
-    let what = || cannot(format!("look up {name}"));
-    let topic = admin.topics(Some(&[name.to_owned()])).await.map_err(what())?.pop().ok_or(ClientError::Incomplete)?;
-    match ApiError::check(topic.error_code, None) {
-        Err(ApiError { code: ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException, .. }) => Ok(None),
-        Err(error) => Err(what()(error.into())),
-        Ok(()) => Ok(Some((TopicId::from_wire(topic.topic_id), topic.partitions.len()))),
     }
 }
 

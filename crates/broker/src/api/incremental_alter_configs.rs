@@ -2,6 +2,7 @@
 //! (KIP-339).
 
 use vltava_admin::mirrors::messages::MIRRORS;
+use vltava_admin::redrive_checks::REDRIVE_CHECKS;
 use vltava_admin::reports::REPORTS;
 use vltava_admin::tiering::TIERED_STORAGE;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
@@ -15,7 +16,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::refused::{error_fields, refuse};
-use crate::api::{mirrors, reports, tiered_storage};
+use crate::api::{mirrors, redrive_checks, reports, tiered_storage};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
@@ -23,7 +24,8 @@ const DELETE: i8 = 1;
 pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(
     &const {
         let ([topic, group, cluster], [manage, status]) = (*ALTER_PERMISSIONS, mirrors::PERMISSIONS);
-        [topic, group, cluster, manage, status]
+        let [queue, source, destination] = redrive_checks::PERMISSIONS;
+        [topic, group, cluster, manage, status, queue, source, destination]
     },
 )
 .audited(changes::incremental_alter_configs);
@@ -42,6 +44,10 @@ pub async fn handle(
     }
     if request.resources.is_empty() && REPORTS.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = Box::pin(reports::handle(context, &request.unknown_tagged_fields)).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
+    if request.resources.is_empty() && REDRIVE_CHECKS.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(redrive_checks::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {

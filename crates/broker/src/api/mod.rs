@@ -75,6 +75,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod redrive_checks;
 mod refused;
 mod remove_raft_voter;
 mod repeats;

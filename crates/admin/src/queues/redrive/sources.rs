@@ -12,7 +12,8 @@ use vltava_protocol::batch::Record;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::letter::Letter;
-use crate::queues::settings::find_topic;
+use crate::failures::is_denied;
+use crate::lookup::find_topic;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -24,14 +25,20 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Says so if the partition does not exist.
+    /// Says so if the partition does not exist, or is hidden from the user.
     pub async fn refuse_missing(
         &mut self,
         admin: &mut Admin,
         (topic, index): &Partition,
     ) -> anyhow::Result<Option<String>> {
         if !self.topics.contains_key(topic) {
-            self.topics.insert(topic.clone(), find_topic(admin, topic).await?);
+            let found = match find_topic(admin, topic).await {
+                Err(error) if is_denied(&error) => {
+                    return Ok(Some(format!("the user lacks Read and Write on {}", topic.escape_debug())));
+                }
+                found => found?,
+            };
+            self.topics.insert(topic.clone(), found);
         }
         let exists =
             self.topics[topic].is_some_and(|(_, count)| usize::try_from(*index).is_ok_and(|index| index < count));
