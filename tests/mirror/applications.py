@@ -5,8 +5,6 @@ import json
 import re
 import struct
 import time
-import urllib.request
-from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import closing
@@ -16,11 +14,11 @@ from typing import Any
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from mirroring import TIMEOUT, consumer, create
+from registries import Version
 from sites import Contents, Record, Site, record_of
 
 from harness.connect import Worker
 from harness.processes import wait_for
-from harness.secure import password
 
 #: Yields after each piece of work: True if it has made progress.
 Work = Generator[bool, None, None]
@@ -28,6 +26,7 @@ Work = Generator[bool, None, None]
 #: Consumers under load stay this far behind, so that every move finds work waiting.
 BACKLOG = 6
 SERIALS = itertools.count(1)
+TIERED = {"remote.storage.enable": "true", "local.retention.ms": "1"}
 
 
 def retry(site: Site, call: Callable[[float], Any]) -> Any:
@@ -100,8 +99,19 @@ class Application:
     def attend(self, site: Site) -> None:
         """What an operator does for it under load."""
 
+    def mark_input(self, site: Site) -> None:
+        """Notes the input that must survive the next move, even the way back to Kafka."""
+        for ledger in self.ledgers:
+            ledger.safe = ledger.acknowledged
+
     def mark(self, site: Site) -> None:
-        """Notes the state outside its topics that must survive the next move."""
+        """Notes the other state outside its topics that must survive the next move."""
+
+    def leave_kafka(self, site: Site) -> None:
+        """Runs on Vltava right after the switch."""
+
+    def return_to_kafka(self, site: Site) -> None:
+        """Runs on Vltava right before the way back, which finds Kafka as it was at the switch."""
 
     def audit(self, site: Site, contents: Contents) -> None:
         """Checks the state that a move has left, before anything runs."""
@@ -130,6 +140,7 @@ class Typed(Application):
     def __init__(self) -> None:
         self.topics, self.ledgers = (self.user,), (Ledger(self.user),)
         self.values: dict[int, dict[str, object]] = {}
+        self.safe_versions: dict[int, Version] = {}
 
     def schema(self, version: int) -> str:
         raise NotImplementedError
@@ -141,29 +152,35 @@ class Typed(Application):
         create(site.cluster, self.user)
         self.grant_topics(site)
 
-    def register(self, site: Site, version: int) -> int:
-        body = json.dumps({"schemaType": self.schema_type, "schema": self.schema(version)}).encode()
-        login = b64encode(f"{self.user}:{password(self.user)}".encode()).decode()
-        request = urllib.request.Request(f"http://{site.registry}/subjects/{self.user}-value/versions", body,
-                                         {"Content-Type": "application/json", "Authorization": f"Basic {login}"})
-        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
-            return json.load(response)["id"]
-
     def work(self, site: Site) -> Work:
         producer = self.producer(site)
         while True:
             version = next(SERIALS)
-            prefix = struct.pack(">bi", 0, self.register(site, version))
+            prefix = struct.pack(">bi", 0, site.registry.register(self.user, self.schema_type, self.schema(version)))
             for serial in itertools.islice(SERIALS, 5):
                 self.values[serial], encoded = self.encode(version, serial)
                 self.ledgers[0].write(site, producer, serial, None, prefix + encoded)
                 yield True
 
+    def mark_input(self, site: Site) -> None:
+        super().mark_input(site)
+        self.safe_versions = site.registry.versions(self.user)
+
     def audit(self, site: Site, contents: Contents) -> None:
         super().audit(site, contents)
-        decoded = [json.loads(line)["value"] for line in site.consume(self.user, self.user).splitlines()]
+        versions = site.registry.versions(self.user)
+        assert self.safe_versions
+        for schema_id, version in self.safe_versions.items():
+            assert versions.get(schema_id) == version, f"id {schema_id} has {versions.get(schema_id)}, not {version}"
         expected = [self.values[serial] for serial in serials(contents[self.user])]
-        assert decoded == expected, f"{decoded} instead of {expected}"
+        if site.is_kafka:
+            # Kafka has no registry to decode with. A field's name identifies the schema.
+            for record, value in zip(contents[self.user], expected, strict=True):
+                version = versions[struct.unpack_from(">bi", record.value or b"")[1]]
+                assert set(value) <= set(re.findall(r"\w+", version.schema)), f"{value} has {version}"
+        else:
+            decoded = [json.loads(line)["value"] for line in site.consume(self.user, self.user).splitlines()]
+            assert decoded == expected, f"{decoded} instead of {expected}"
 
 
 class Payments(Typed):
@@ -219,7 +236,7 @@ class Accounts(Application):
 
 
 class Clicks(Application):
-    """A tiered topic, whose records leave the disks at once."""
+    """A topic that is tiered on Vltava, where its records leave the disks at once."""
 
     user, topics = "clicks", ("clicks",)
 
@@ -227,8 +244,14 @@ class Clicks(Application):
         self.ledgers = (Ledger("clicks"),)
 
     def install(self, site: Site) -> None:
-        create(site.cluster, "clicks", configs={"remote.storage.enable": "true", "local.retention.ms": "1"})
+        create(site.cluster, "clicks", configs={} if site.is_kafka else TIERED)
         self.grant_topics(site)
+
+    def leave_kafka(self, site: Site) -> None:
+        site.run("configs set topic clicks " + " ".join(map("=".join, TIERED.items())))
+
+    def return_to_kafka(self, site: Site) -> None:
+        self.wait_until_remote(site)
 
     def work(self, site: Site) -> Work:
         producer = self.producer(site)
@@ -236,9 +259,13 @@ class Clicks(Application):
             self.ledgers[0].write(site, producer, serial, None, b"click %d " % serial * 20)
             yield True
 
-    def catch_up(self, site: Site) -> None:
+    def wait_until_remote(self, site: Site) -> None:
         wait_for("the clicks to leave the disks",
                  lambda: site.rows("topics describe clicks --sizes")[0]["local_bytes"] == 0, TIMEOUT, 0.5)
+
+    def catch_up(self, site: Site) -> None:
+        if not site.is_kafka:
+            self.wait_until_remote(site)
         self.ledgers[0].safe = self.ledgers[0].acknowledged
         self.ledgers[0].audit(site.read(self.topics)["clicks"])
 
@@ -311,23 +338,22 @@ class Billing(Application):
 
 
 class Jobs(Application):
-    """A queue whose workers write a result before they accept a job. With `has_failures`, every third job fails
-    until it is redriven, which gives it a timestamp other than the one in its value."""
+    """A queue whose workers write a result before they accept a job. Every third job fails until it is redriven,
+    which gives it a timestamp other than the one in its value."""
 
-    user = "jobs"
+    user, topics = "jobs", ("jobs", "results", "dlq.workers")
 
-    def __init__(self, has_failures: bool) -> None:
-        self.has_failures = has_failures
-        self.topics = ("jobs", "results", "dlq.workers") if has_failures else ("jobs", "results")
+    def __init__(self) -> None:
         self.ledgers = (Ledger("jobs"),)
         self.rejected = self.safe_start = 0
         self.configs: dict[str, str] = {}
+        #: The redrives that came back to Kafka as records of `jobs`. Kafka's own dead letters do not know of them.
+        self.returned: Counter[int] = Counter()
 
     def install(self, site: Site) -> None:
         for topic in ["jobs", "results"]:
             create(site.cluster, topic)
-        site.run("queues create workers --topic jobs --delivery-limit 9" if self.has_failures
-                 else "configs set group workers share.auto.offset.reset=earliest")
+        site.run("queues create workers --topic jobs --delivery-limit 9")
         self.grant_topics(site)
         site.run("acls allow jobs read --group workers")
         self.configs = self.describe(site)
@@ -337,6 +363,14 @@ class Jobs(Application):
 
     def is_redriven(self, job: Record) -> bool:
         return job.value != b"%d" % job.timestamp
+
+    def redriven(self, site: Site) -> Counter[int]:
+        return Counter(job.serial for job in site.read(["jobs"])["jobs"] if self.is_redriven(job))
+
+    def dead(self, contents: Contents) -> set[int]:
+        """The jobs with a dead letter. Kafka's dead letters lack the headers of their records."""
+        by_offset = {job.offset: job.serial for job in contents["jobs"]}
+        return {letter.serial or by_offset[letter.source_offset or 0] for letter in contents["dlq.workers"]}
 
     def serve(self, site: Site) -> Generator[list[int], None, None]:
         """Polls once for each step, and yields the serials of the jobs that it got."""
@@ -363,7 +397,7 @@ class Jobs(Application):
         producer, waiting = self.producer(site), set()
         with closing(self.serve(site)) as worker:
             for count, serial in enumerate(SERIALS):
-                now, key = int(time.time() * 1000), b"fails" if self.has_failures and count % 3 == 0 else b"works"
+                now, key = int(time.time() * 1000), b"fails" if count % 3 == 0 else b"works"
                 self.ledgers[0].write(site, producer, serial, key, b"%d" % now, now)
                 waiting.add(serial)
                 yield False
@@ -374,10 +408,10 @@ class Jobs(Application):
 
     def attend(self, site: Site) -> None:
         """Leaves both dead letters that were redriven and ones that were not."""
-        if self.has_failures:
-            site.run("queues redrive workers")
-            before = self.rejected
-            wait_for("more failures", lambda: self.rejected > before + 1, TIMEOUT)
+        wait_for("a dead letter", lambda: site.read(["dlq.workers"])["dlq.workers"], TIMEOUT, 0.5)
+        site.run("queues redrive workers")
+        before = self.rejected
+        wait_for("more failures", lambda: self.rejected > before + 1, TIMEOUT)
 
     def start_offset(self, site: Site) -> int:
         return site.rows("queues describe workers")[0]["start_offset"]
@@ -385,13 +419,21 @@ class Jobs(Application):
     def mark(self, site: Site) -> None:
         self.safe_start = self.start_offset(site)
 
+    def leave_kafka(self, site: Site) -> None:
+        self.start_on_kafka, self.redriven_on_kafka = self.safe_start, self.redriven(site)
+        assert self.redriven_on_kafka
+
+    def return_to_kafka(self, site: Site) -> None:
+        self.safe_start, self.returned = self.start_on_kafka, self.redriven(site) - self.redriven_on_kafka
+        assert self.returned
+
     def audit(self, site: Site, contents: Contents) -> None:
         self.ledgers[0].audit([job for job in contents["jobs"] if not self.is_redriven(job)])
         assert self.configs and self.describe(site) == self.configs
         start = self.start_offset(site)
         assert start >= self.safe_start > 0, f"the queue is back at {start} from {self.safe_start}"
         passed = {job.serial for job in contents["jobs"] if job.offset < start}
-        handled = set(serials(contents["results"] + contents.get("dlq.workers", [])))
+        handled = set(serials(contents["results"])) | self.dead(contents)
         assert passed and passed <= handled, f"the queue is at {start}, and has skipped {passed - handled}"
         assert handled < set(serials(contents["jobs"])), "no job is waiting, or a result has no job"
 
@@ -399,17 +441,16 @@ class Jobs(Application):
         jobs = {serial for serial, _, _ in self.ledgers[0].sent}
         failing = {serial for serial, key, _ in self.ledgers[0].sent if key == b"fails"}
         with closing(self.serve(site)) as worker:
-            def have_reached(topic: str, expected: set[int]) -> bool:
+            def drain() -> Contents:
                 while next(worker):
                     pass
-                return set(serials(site.read([topic])[topic])) == expected
+                return site.read(self.topics)
 
-            if self.has_failures:
-                wait_for("a dead letter for each failure", lambda: have_reached("dlq.workers", failing), TIMEOUT)
-                site.run("queues redrive workers")
-            wait_for("a result for each job", lambda: have_reached("results", jobs), TIMEOUT)
-        redriven = Counter(job.serial for job in site.read(["jobs"])["jobs"] if self.is_redriven(job))
-        assert redriven == dict.fromkeys(failing, 1), f"redriven: {redriven}; failed: {failing}"
+            wait_for("a dead letter for each failure", lambda: self.dead(drain()) == failing, TIMEOUT)
+            site.run("queues redrive workers")
+            wait_for("a result for each job", lambda: set(serials(drain()["results"])) == jobs, TIMEOUT)
+        redriven, expected = self.redriven(site), Counter(failing) + self.returned
+        assert redriven == expected, f"redriven too often: {redriven - expected}; too seldom: {expected - redriven}"
 
 
 class Importer(Application):
@@ -508,6 +549,12 @@ class Analyst(Application):
             return all(name in str(self.rights[kind]) for kind in ["acls", "quotas"])
 
         wait_for("the new rights", are_listed, TIMEOUT)
+
+    def leave_kafka(self, site: Site) -> None:
+        self.rights_on_kafka = self.rights
+
+    def return_to_kafka(self, site: Site) -> None:
+        self.rights = self.rights_on_kafka
 
     def audit(self, site: Site, contents: Contents) -> None:
         found = self.describe(site)

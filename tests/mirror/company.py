@@ -10,6 +10,7 @@ from pathlib import Path
 
 from applications import Accounts, Analyst, Application, Billing, Clicks, Importer, Jobs, Payments, Shipments
 from mirroring import PROMOTE, TIMEOUT
+from registries import TOPIC as SCHEMAS_TOPIC
 from runbook import Runbook
 from sites import Contents, Site
 
@@ -25,15 +26,12 @@ class Company:
 
     def __init__(self, directory: Path, on_kafka: bool = False) -> None:
         self.directory, self.on_kafka = directory, on_kafka
-        self.analyst = Analyst()
         self.applications: list[Application] = [
-            Accounts(), Billing(), Jobs(has_failures=not on_kafka), Importer(directory), self.analyst,
+            Accounts(), Billing(), Jobs(), Importer(directory), Analyst(), Payments(), Shipments(), Clicks(),
         ]
-        if not on_kafka:
-            self.applications += [Payments(), Shipments(), Clicks()]
         self.topics = [topic for application in self.applications for topic in application.topics]
         self.sites: list[Site] = []
-        #: The cluster that the last promotion left, with its old state.
+        #: The Vltava cluster that the last promotion left, with its old state.
         self.former: Site | None = None
         self.safe: Contents = {}
         self.configs: dict[str, dict[str, str]] = {}
@@ -120,15 +118,10 @@ class Company:
             assert time.monotonic() < deadline, f"{idle} make no progress"
             time.sleep(PAUSE)
 
-    def mark_input(self) -> None:
-        for application in self.applications:
-            for ledger in application.ledgers:
-                ledger.safe = ledger.acknowledged
-
     def mark(self) -> None:
         """All that is acknowledged now must survive the next move, at the same offsets unless it is compacted."""
-        self.mark_input()
         for application in self.applications:
+            application.mark_input(self.site)
             application.mark(self.site)
         self.safe = self.site.read(topic for topic in self.topics if "cleanup.policy" not in self.configs[topic])
 
@@ -174,7 +167,7 @@ class Company:
         assert self.former
         self.former.cluster.start(240)
         self.former.is_lost = False
-        topics = " ".join([*self.topics, "dlq.workers.redrive", "connect-offsets", "_schemas"])
+        topics = " ".join([*self.topics, "dlq.workers.redrive", "connect-offsets", SCHEMAS_TOPIC])
         self.former.run(f"topics delete {topics} --delete-schemas")
         self.switch(self.former, is_failback=True)
 
@@ -191,7 +184,7 @@ class Company:
         site.run(f"restore --from={cluster_id}")
         self.arrive(site)
 
-    def migrate(self) -> Runbook:
+    def migrate(self) -> None:
         target = self.standby()
         book = Runbook(self.directory, self.site.cluster, target.cluster)
         with self.load():
@@ -199,20 +192,23 @@ class Company:
                 book.enter(commands.replace("mirror create old", "mirror create old --acls --quotas"))
         self.mark()
         book.enter(book.switch)
-        self.former = self.site
+        self.left_on_kafka = self.site, self.safe, self.configs
+        for application in self.applications:
+            application.leave_kafka(target)
         self.arrive(target)
-        return book
+        self.configs = self.topic_configs()
 
-    def return_to_kafka(self, book: Runbook) -> None:
-        """Only the input returns. Derived topics, positions and rights are those of the switch."""
-        assert self.former
-        rights = self.analyst.rights
+    def return_to_kafka(self) -> None:
+        """Only the input and its schemas return. Derived topics, positions and rights are those of the switch."""
         with self.load():
             pass
-        self.mark_input()
-        self.analyst.rights = rights
+        kafka, self.safe, self.configs = self.left_on_kafka
+        for application in self.applications:
+            application.mark_input(self.site)
+            application.return_to_kafka(self.site)
         topics = {ledger.topic for application in self.applications for ledger in application.ledgers}
-        book.back_after = book.back_after.replace("orders refunds", " ".join(sorted(topics)))
+        book = Runbook(self.directory, kafka.cluster, self.site.cluster)
+        book.back_after = book.back_after.replace("orders refunds", " ".join([*sorted(topics), SCHEMAS_TOPIC]))
         try:
             book.worker.start()
             book.enter(book.back_after)
@@ -220,4 +216,4 @@ class Company:
         finally:
             book.worker.kill()
         self.site.cluster.stop()
-        self.arrive(self.former)
+        self.arrive(kafka)

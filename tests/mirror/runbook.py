@@ -12,7 +12,7 @@ PAGE = Path(__file__).parents[2] / "docs/start/migration.md"
 
 
 class Runbook:
-    """The caller starts and ends `worker`, which the way back needs."""
+    """The caller starts and ends `worker`, which the way back needs. `directory` keeps the commands' files."""
 
     def __init__(self, directory: Path, kafka: Cluster, vltava: Cluster) -> None:
         self.directory = directory
@@ -22,7 +22,8 @@ class Runbook:
         page = re.sub(r"[a-z]+-1:\d+", lambda address: addresses[address[0]], PAGE.read_text())
         blocks: list[str] = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
         self.check, self.copy, self.switch, self.back_before, self.back_after, self.completion = blocks
-        (directory / "vltava").symlink_to(binary())
+        if not (directory / "vltava").exists():
+            (directory / "vltava").symlink_to(binary())
 
     def enter(self, commands: str) -> str:
         script = f"{self.check.splitlines()[0]}\n{commands}"

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
 from mirroring import TIMEOUT, consumer, run
+from registries import HttpRegistry, TopicRegistry
 from sources import jars
 
 from harness.kafka import KafkaCluster
@@ -50,6 +51,8 @@ class Record(NamedTuple):
     value: bytes | None
     #: Identifies a record of the company, and whatever is derived from it. 0 for a record without that header.
     serial: int
+    #: Where a dead letter's record is.
+    source_offset: int | None
 
 
 #: The committed records of each topic, by partition and offset.
@@ -57,8 +60,10 @@ Contents = dict[str, list[Record]]
 
 
 def record_of(message: Any) -> Record:
-    serial = int(dict(message.headers() or []).get("serial", 0))
-    return Record(message.partition(), message.offset(), message.timestamp()[1], message.key(), message.value(), serial)
+    headers = dict(message.headers() or [])
+    source = headers.get("__dlq.errors.offset")
+    return Record(message.partition(), message.offset(), message.timestamp()[1], message.key(), message.value(),
+                  int(headers.get("serial", 0)), None if source is None else int(source))
 
 
 class Site:
@@ -66,16 +71,19 @@ class Site:
 
     def __init__(self, directory: Path, store: FileStore | None) -> None:
         self.directory, self.store = directory, store
-        self.is_lost = False
-        self.address, self.registry = (f"127.0.0.1:{port}" for port in free_ports(2))
+        self.is_kafka, self.is_lost = store is None, False
+        self.address, self.registry_address = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.cluster: Cluster
+        self.registry: HttpRegistry | TopicRegistry
         if store:
             store.directory.mkdir(exist_ok=True)
             self.cluster = Cluster(directory, 1)
-            own = BACKUP | store.settings | {"vltava.schema.registry.listener": self.registry}
+            own = BACKUP | store.settings | {"vltava.schema.registry.listener": self.registry_address}
+            self.registry = HttpRegistry(self.registry_address)
         else:
             self.cluster = KafkaCluster(directory, 1, jars=jars("4.4"))
             own = {"share.coordinator.state.topic.num.partitions": "1"}
+            self.registry = TopicRegistry(self.cluster)
         (self.broker,) = self.cluster.brokers
         self.broker.settings |= SETTINGS | own
         self.broker.settings["listeners"] += f",APPS://{self.address}"
@@ -106,8 +114,8 @@ class Site:
         """The records as JSON lines, decoded with the registry."""
         login = self.access(user).write(self.directory / f"{user}.properties")
         command = [str(binary()), "consume", topic, "-o", "json", "--timeout", "60", "--command-config", str(login)]
-        return subprocess.check_output([*command, "-b", self.address, "--schema-registry", f"http://{self.registry}"],
-                                       text=True, timeout=300)
+        command += ["-b", self.address, "--schema-registry", f"http://{self.registry_address}"]
+        return subprocess.check_output(command, text=True, timeout=300)
 
     def read(self, topics: Iterable[str]) -> Contents:
         contents: Contents = {topic: [] for topic in topics}

@@ -16,6 +16,13 @@ def company(tmp_path):
         yield company
 
 
+@pytest.fixture
+def company_on_kafka(tmp_path):
+    with closing(Company(tmp_path, on_kafka=True)) as company:
+        company.open()
+        yield company
+
+
 def test_promotion_and_failback(company):
     company.promote()
     company.fail_back()
@@ -25,9 +32,8 @@ def test_total_loss_and_restore(company):
     company.lose_and_restore()
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_seeded_moves(company, seed):
-    """Every kind of move in a seeded order. A seed repeats the moves, not the timing."""
+def make_moves(company, seed):
+    """Every kind of move among Vltava clusters, in a seeded order. A seed repeats the moves, not the timing."""
     moves = [company.promote, company.fail_over, company.fail_back, company.lose_and_restore]
     order = random.Random(seed)
     while moves:
@@ -37,8 +43,18 @@ def test_seeded_moves(company, seed):
         move()
 
 
-def test_migration_from_kafka_and_back(tmp_path):
-    """Without the registry, tiering and redrives, which this Kafka lacks."""
-    with closing(Company(tmp_path, on_kafka=True)) as company:
-        company.open()
-        company.return_to_kafka(company.migrate())
+@pytest.mark.parametrize("seed", [1, 2])
+def test_seeded_moves(company, seed):
+    make_moves(company, seed)
+
+
+def test_migration_from_kafka_and_back(company_on_kafka):
+    company_on_kafka.migrate()
+    company_on_kafka.return_to_kafka()
+
+
+def test_seeded_moves_between_migration_and_way_back(company_on_kafka):
+    """This seed fails back to the cluster of the migration, and returns to Kafka from a restored one."""
+    company_on_kafka.migrate()
+    make_moves(company_on_kafka, seed=4)
+    company_on_kafka.return_to_kafka()
