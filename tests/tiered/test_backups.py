@@ -10,6 +10,7 @@ from confluent_kafka.admin import AdminClient
 from tiering import Topic, alter, metric, offloaded, set_grace, spawn, vltava, wait_finding, wait_renewed
 
 from harness import log_files
+from harness.object_store import FileStore
 from harness.processes import Cluster, wait_for
 from harness.recovery import offline
 
@@ -211,7 +212,11 @@ def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, file
         backup = original.cluster.directory / "backup"
         saved = backup.rename(broker.directory / "saved")
         broker.data.rename(backup)
-        clone = start_clone(files, **settings)
+        clone = start_clone(FileStore(broker.directory / "mistyped") if kind == "unmarked" else files, **settings)
+    if kind == "unmarked":
+        clone.cluster.stop()
+        clone.cluster.broker(1).settings |= files.settings
+        clone.cluster.start()
     vltava(clone.cluster, "topics", "delete", clone.name)
     wait_for("the notice", lambda: any(key.endswith("-0/deletion.json") for key in files.objects()), 60)
     wait_renewed(files, 8)

@@ -98,13 +98,13 @@ impl<'a> Checker<'a> {
         let earlier = self.node.image().remote.claim;
         let ((stored, mut names), image) = (list_claims(self.store, store_id).await?, self.node.image());
         self.marks.seed(self.store, store_id, claims::has_rival(image.remote.claim, &stored), &mut names).await;
-        let is_vacant = image.remote.holder.is_none_or(|holder| !image.is_unfenced(holder.broker_id));
         let view = View {
             inherited: self.inherited,
             earlier,
             own: image.remote.claim,
             stored,
-            is_holder: is_vacant || is_holder(self.node, &image),
+            is_holder: is_holder(self.node, &image),
+            is_vacant: image.remote.holder.is_none_or(|holder| !image.is_unfenced(holder.broker_id)),
             has_peer: peer(self.node, &image).is_some(),
             may_be_copy: self.marks.show_copy(&image, &names),
             age: self.age(&image),
@@ -132,8 +132,9 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Another live broker: the holder if possible.
+/// Another live broker: the holder, or else the one that has run longest, whose store is the least likely to be a copy.
 fn peer(node: &Node, image: &ClusterImage) -> Option<BrokerId> {
-    let peers = image.live_brokers().map(|broker| broker.broker_id).filter(|id| *id != node.config.node_id);
-    peers.min_by_key(|id| image.remote.holder.is_none_or(|holder| holder.broker_id != *id))
+    let (peers, holder) = (image.live_brokers().filter(|it| it.broker_id != node.config.node_id), image.remote.holder);
+    let rank = |id, epoch| (holder.is_none_or(|holder| holder.broker_id != id), epoch);
+    peers.min_by_key(|it| rank(it.broker_id, it.broker_epoch)).map(|it| it.broker_id)
 }

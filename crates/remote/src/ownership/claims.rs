@@ -23,8 +23,9 @@ pub struct View {
     pub earlier: Claim,
     pub own: Claim,
     pub stored: Vec<Claim>,
-    /// Also true while no live broker is the holder.
     pub is_holder: bool,
+    /// Whether no live broker is the holder.
+    pub is_vacant: bool,
     /// Whether another broker is live.
     pub has_peer: bool,
     pub may_be_copy: bool,
@@ -61,7 +62,8 @@ impl View {
             return Step::Refuse;
         }
         let (is_starting, is_abandoned) = (!self.is_confirmed(), TAKEOVER_INTERVALS <= self.age);
-        match (self.stored.contains(&self.own), self.is_holder || is_abandoned) {
+        let fills_vacancy = self.is_vacant && !(is_starting && self.has_peer);
+        match (self.stored.contains(&self.own), self.is_holder || fills_vacancy || is_abandoned) {
             // A running original goes first.
             _ if is_starting && self.may_be_copy && !is_abandoned => Step::Wait,
             (false, true) => Step::Store,

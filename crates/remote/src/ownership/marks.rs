@@ -6,9 +6,10 @@
 //!   stored may store the others', so a rolling change of addresses is accepted, and a clone's addresses never are.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vltava_host::task;
+use vltava_host::{fs, task};
 use vltava_metadata::remote::StoreId;
 use vltava_metadata::{BrokerRegistration, ClusterImage};
 use vltava_types::BrokerId;
@@ -20,33 +21,52 @@ use crate::{catalog, layout};
 const DISK: &str = "disk-";
 const ADDRESS: &str = "address-";
 
+/// Keeps [`Marks::previous`] across starts that do not reach the store.
+const PREVIOUS_FILE: &str = "vltava-previous-address";
+
 pub struct Marks {
     broker_id: BrokerId,
     /// The marks of this broker's log directories, except on file systems without creation times.
     disks: Vec<String>,
-    /// The directory and this broker's address mark before this process, until the store is known to have marks.
-    previous: Option<(StoreId, String)>,
+    /// The key of this broker's address mark before this process, and its file, until the store is known to have marks.
+    previous: Option<(String, PathBuf)>,
 }
 
 impl Marks {
     pub async fn read(node: &Node) -> Self {
-        let replicas = Arc::clone(&node.replicas);
-        let read = move || {
-            let online = replicas.log_dirs().into_iter().filter(|it| it.online);
-            online.filter_map(|it| Some(format!("{DISK}{}.{}", it.directory_id, created_at(&it.path)?))).collect()
-        };
-        let disks = if cfg!(vltava_sim) { vec![] } else { task::blocking(read).await };
-        let previous = node.previous_run.as_ref().map(|(store_id, registration)| (*store_id, address(registration)));
-        Self { broker_id: node.config.node_id, disks, previous }
+        let (broker_id, replicas) = (node.config.node_id, Arc::clone(&node.replicas));
+        if cfg!(vltava_sim) {
+            return Self { broker_id, disks: vec![], previous: None };
+        }
+        let previous = node.previous_run.as_ref().map(|(store_id, broker)| key(*store_id, &address(broker)));
+        task::blocking(move || {
+            let online = Vec::from_iter(replicas.log_dirs().into_iter().filter(|it| it.online));
+            let disks =
+                online.iter().filter_map(|it| Some(format!("{DISK}{}.{}", it.directory_id, created_at(&it.path)?)));
+            let previous = previous.zip(online.first().map(|it| it.path.join(PREVIOUS_FILE)));
+            Self {
+                broker_id,
+                disks: disks.collect(),
+                previous: previous.map(|(key, file)| (remember(&file, key), file)),
+            }
+        })
+        .await
     }
 
     /// A directory from release 0.1.2 has no marks, and must not accept a clone's address as its first.
     pub async fn seed(&mut self, store: &dyn Store, store_id: StoreId, has_rival: bool, stored: &mut Vec<String>) {
-        self.previous.take_if(|(previous, _)| *previous != store_id || has_rival || has_addresses(stored));
-        if let Some((_, name)) = &self.previous {
-            // The next check repeats it.
-            let _ = store.put(&key(store_id, name), vec![]).await;
-            stored.push(name.clone());
+        let Some((previous, file)) = self.previous.clone() else { return };
+        match previous.strip_prefix(&key(store_id, "")).filter(|_| !has_rival && !has_addresses(stored)) {
+            Some(name) => {
+                stored.push(name.to_owned());
+                // The next check repeats it.
+                let _ = store.put(&previous, vec![]).await;
+            }
+            None => {
+                self.previous = None;
+                // A leftover has no effect on a directory with marks.
+                let _ = task::blocking(move || fs::remove_if_present(&file)).await;
+            }
         }
     }
 
@@ -89,6 +109,16 @@ pub async fn forget(store: &dyn Store, store_id: StoreId, stored: &[String]) -> 
     catalog::discard(store, marks.map(|name| key(store_id, name)).collect()).await
 }
 
+/// What the file holds. Without one, it gets `key`.
+fn remember(file: &Path, key: String) -> String {
+    fs::read(file).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_else(|| {
+        if let Err(error) = fs::write_atomically(file, key.as_bytes()) {
+            tracing::warn!(%error, file = %file.display(), "cannot save this broker's previous address");
+        }
+        key
+    })
+}
+
 fn has_addresses(stored: &[String]) -> bool {
     stored.iter().any(|name| name.starts_with(ADDRESS))
 }
@@ -104,12 +134,12 @@ fn address(broker: &BrokerRegistration) -> String {
 
 /// In nanoseconds since 1970.
 #[cfg(not(vltava_sim))]
-fn created_at(path: &std::path::Path) -> Option<u128> {
-    let created = vltava_host::fs::metadata(path).and_then(|metadata| metadata.created()).ok()?;
+fn created_at(path: &Path) -> Option<u128> {
+    let created = fs::metadata(path).and_then(|metadata| metadata.created()).ok()?;
     created.duration_since(std::time::UNIX_EPOCH).ok().map(|age| age.as_nanos())
 }
 
 #[cfg(vltava_sim)]
-const fn created_at(_: &std::path::Path) -> Option<u128> {
+const fn created_at(_: &Path) -> Option<u128> {
     None
 }

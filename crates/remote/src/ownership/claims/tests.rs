@@ -32,6 +32,7 @@ fn a_starting_broker_is_confirmed_only_in_the_store_that_its_peer_writes_to() {
     assert_eq!((start.step(), start.is_confirmed()), (Step::Request, false));
     let requested = View { own: claim(6, 1), ..start };
     assert_eq!((requested.step(), requested.is_confirmed()), (Step::Wait, false));
+    assert_eq!(View { is_vacant: true, ..requested.clone() }.step(), Step::Wait);
     assert_eq!(View { earlier: claim(7, 1), own: claim(7, 1), ..requested.clone() }.step(), Step::Refuse);
     let stored = View { stored: vec![claim(5, 1), claim(6, 1)], ..requested };
     assert_eq!((stored.step(), stored.is_confirmed()), (Step::Wait, true));
