@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import Producer
 
 from harness.connect import Worker
-from harness.history import EAGER
+from harness.history import EAGER, read_all
 from harness.processes import Cluster, binary, wait_for
 from harness.startup import command, rows
 from schemas.rest import SETTINGS
@@ -26,9 +26,14 @@ def releases_with(part):
     return pytest.mark.parametrize("release", [name for name, stored in RELEASES.items() if part in stored])
 
 
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("usage"), 1, **SETTINGS)
+def sends_to(server, release):
+    return any(step.get("request", "").startswith(server) for step in RELEASES[release].get("step", []))
+
+
+@pytest.fixture
+def broker(release, tmp_path_factory):
+    """It has only settings that the release knows, so that the tests also run on that release's binary."""
+    cluster = Cluster(tmp_path_factory.mktemp("usage"), 1, **(SETTINGS if sends_to("registry", release) else {}))
     try:
         yield cluster.start().brokers[0]
     finally:
@@ -84,9 +89,11 @@ def test_topic_configs_keep_their_defaults(release, broker):
 @releases_with("step")
 def test_commands_and_requests_give_the_same_results(release, broker, tmp_path):
     steps, worker = RELEASES[release]["step"], Worker(tmp_path, broker.address, {"vltava.rest.file.directory": "."})
-    urls = {"node": f"http://{broker.home.host}:{broker.http_port}", "registry": broker.registry_url}
+    urls = {"node": f"http://{broker.home.host}:{broker.http_port}"}
+    if sends_to("registry", release):
+        urls["registry"] = broker.registry_url
     try:
-        if any(step.get("request", "").startswith("connect") for step in steps):
+        if sends_to("connect", release):
             urls["connect"] = worker.start().url
         for step in steps:
             code, output = run(step, urls, tmp_path, broker)
@@ -125,11 +132,15 @@ def test_connectors_copy_the_same_records(release, broker, tmp_path):
             for name, case in cases.items():
                 def is_done(worker=worker, name=name, case=case):
                     task = worker.task(name)
-                    return task["state"] == "FAILED" or task["records"] + task["skipped_records"] >= len(case["input"])
+                    # 0.1.1 does not count the records that it skips.
+                    handled = task["records"] + task.get("skipped_records", len(case["input"]) - len(case["output"]))
+                    return task["state"] == "FAILED" or handled >= len(case["input"])
 
                 wait_for(name, is_done, 60)
-                file = worker.directory / name
-                copied = file.read_text() if "sink" in case else command(broker, "consume", name, "--values")
-                assert copied.splitlines() == case["output"], (case, worker.task(name))
+                if "sink" in case:
+                    copied = (worker.directory / name).read_text().splitlines()
+                else:
+                    copied = [value.decode() for value in read_all(broker.address, name, 1).values()]
+                assert copied == case["output"], (case, worker.task(name))
         finally:
             worker.kill()
