@@ -367,10 +367,15 @@ class Jobs(Application):
     def redriven(self, site: Site) -> Counter[int]:
         return Counter(job.serial for job in site.read(["jobs"])["jobs"] if self.is_redriven(job))
 
-    def dead(self, contents: Contents) -> set[int]:
-        """The jobs with a dead letter. Kafka's dead letters lack the headers of their records."""
+    def failures(self, contents: Contents) -> Counter[int]:
+        """In how many clusters each job got a dead letter. Kafka's dead letters lack the headers of their records."""
         by_offset = {job.offset: job.serial for job in contents["jobs"]}
-        return {letter.serial or by_offset[letter.source_offset or 0] for letter in contents["dlq.workers"]}
+        letters = {(letter.serial or by_offset[letter.source_offset or 0], letter.source_topic_id)
+                   for letter in contents["dlq.workers"]}
+        return Counter(serial for serial, _ in letters)
+
+    def dead(self, contents: Contents) -> set[int]:
+        return set(self.failures(contents))
 
     def serve(self, site: Site) -> Generator[list[int], None, None]:
         """Polls once for each step, and yields the serials of the jobs that it got."""
@@ -449,8 +454,10 @@ class Jobs(Application):
             wait_for("a dead letter for each failure", lambda: self.dead(drain()) == failing, TIMEOUT)
             site.run("queues redrive workers")
             wait_for("a result for each job", lambda: set(serials(drain()["results"])) == jobs, TIMEOUT)
-        redriven, expected = self.redriven(site), Counter(failing) + self.returned
-        assert redriven == expected, f"redriven too often: {redriven - expected}; too seldom: {expected - redriven}"
+        # A job that a move delivers again fails again, and the second dead letter may still be on its way.
+        redriven = self.redriven(site)
+        least, most = Counter(failing) + self.returned, self.failures(site.read(self.topics)) + self.returned
+        assert least <= redriven <= most, f"redriven too often: {redriven - most}; too seldom: {least - redriven}"
 
 
 class Importer(Application):

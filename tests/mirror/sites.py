@@ -53,6 +53,7 @@ class Record(NamedTuple):
     serial: int
     #: Where a dead letter's record is.
     source_offset: int | None
+    source_topic_id: bytes | None
 
 
 #: The committed records of each topic, by partition and offset.
@@ -63,7 +64,8 @@ def record_of(message: Any) -> Record:
     headers = dict(message.headers() or [])
     source = headers.get("__dlq.errors.offset")
     return Record(message.partition(), message.offset(), message.timestamp()[1], message.key(), message.value(),
-                  int(headers.get("serial", 0)), None if source is None else int(source))
+                  int(headers.get("serial", 0)), None if source is None else int(source),
+                  headers.get("__dlq.errors.vltava.topic.id"))
 
 
 class Site:
