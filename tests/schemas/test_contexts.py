@@ -3,14 +3,16 @@
 import base64
 import json
 
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from console.pages import create_topic, produce, read_pages
+from console.pages import create_topic, produce, read_pages, request
 from schemas.rest import Registry, framed, record, referring
 from schemas.test_validation import VALUES, accepts
-from schemas.tools import vltava, write
+from schemas.tools import failure, vltava, write
 
 
 def test_a_context_has_its_own_subjects_references_and_settings(registry):
@@ -81,8 +83,8 @@ def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
     assert registry.get("/schemas/ids/1/schema?subject=t-value")["name"] == "Default"
 
     vltava(cluster, "features", "downgrade", "schema.version=1")
-    for request in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:
-        assert "schema.version 2" in registry.refusal(*request).message
+    for change in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:
+        assert "schema.version 2" in registry.refusal(*change).message
     assert registry.register("s", record("C")) == 4
 
 
@@ -107,3 +109,41 @@ def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(m
         assert [base64.b64decode(each["value"]["schema"]["json"]["base64"]).decode() for each in shown] == lines
     # Such an alias selects only the context of an id.
     assert registry.refusal("GET", "/subjects/aliased-value/versions/latest").code == 40401
+
+
+def test_tools_write_no_id_that_the_topics_readers_would_misread(cluster, broker, registry):
+    order = record("Order", order="long")
+    schema_id = registry.register("shop.Order", order)
+    for topic, body in [("clashing", record("Other", other="long")), ("agreeing", order)]:
+        create_topic(cluster, topic)
+        registry.import_id(f":.{topic}:{topic}-value", schema_id, body)
+    arguments, cause = ('{"order":9}', "--schema", "shop.Order"), "another context to the readers of clashing-value"
+    assert cause in failure(cluster, "produce", "clashing", *arguments)
+    status, text = request(broker, "/api/produce", {"topic": "clashing", "value": base64.b64encode(b"{}").decode(),
+                                                    "headers": [], "value_schema": {"subject": "shop.Order"}})
+    assert status == 400 and cause in text, text
+    vltava(cluster, "produce", "agreeing", *arguments)
+    assert vltava(cluster, "consume", "clashing", "agreeing", "--values", "--decode").split() == ['{"order":9}']
+
+
+def test_binary_keys_leave_the_other_keys_of_many_topics_decoded(make_cluster):
+    cluster = make_cluster().start()
+    registry = Registry(cluster.brokers[0])
+    keys = [framed(registry.register(name, record(name, decoded="long")), b"\2") for name in "AB"]
+    names, admin = [f"t{number}" for number in range(105)], AdminClient({"bootstrap.servers": cluster.bootstrap})
+    for created in admin.create_topics([NewTopic(name, 1) for name in names]).values():
+        created.result(60)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+
+    def decoded(start, keys_of):
+        for number, name in enumerate(names):
+            for each in keys_of(number):
+                producer.produce(name, b"x", each, partition=0)
+        assert producer.flush(60) == 0
+        return vltava(cluster, "consume", *names, "--from", start, "--output", "json").count('"decoded"')
+
+    # One unknown id counts once, in however many topics it is.
+    timestamp = (1_700_000_000_000).to_bytes(8, "big")
+    assert decoded(0, lambda number: [timestamp, keys[number == len(names) - 1]]) == len(names)
+    # After too many unknown ids, one that had a schema is still looked up for further topics.
+    assert decoded(2, lambda number: [framed(1000 + number), keys[0]]) == len(names)

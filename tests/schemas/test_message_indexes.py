@@ -251,6 +251,16 @@ def test_an_id_that_needs_the_setting_is_reported_by_the_broker_and_the_tools(cl
     assert consume("disputed") == (['{"refunded":5}'] * 2, 0)
 
 
+def test_a_message_that_only_unknown_fields_select_is_reported(cluster, registry):
+    text = EVENT.replace("labels", "guessed").replace("refunded = 1;", "refunded = 1; string why = 2;")
+    schema_id = registry.register("guessed-value", {"schemaType": "PROTOBUF", "schema": text})
+    write(cluster, "guessed", [framed(schema_id, bytes([4, 0, 2, 8, 5, 18, 1, 65]))] * 2)
+    done = attempt(cluster, "consume", "guessed", "--values", "--decode")
+    assert done.stdout.split() == ['{"refunded":5,"why":"A"}'] * 2
+    assert done.stderr.count("are read as Outer.Refunded, but are Outer.Paid if their serializer counted") == 1
+    assert "COMPILED for Outer.Paid or DECLARED for Outer.Refunded" in done.stderr
+
+
 def test_a_stored_text_that_hides_entries_is_superseded_or_settled(cluster, registry, tmp_path):
     bodies = forms(EVENT, tmp_path)[1]
     old = registry.register("hidden", bodies["source"])

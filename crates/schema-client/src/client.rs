@@ -7,11 +7,12 @@ use parking_lot::Mutex;
 use vltava_schema::wire::SchemaId;
 use vltava_schema::{Reference, Resolution, Schema};
 
-use crate::cache::{Cache, Key};
+use crate::cache::{Cache, Key, Source};
 use crate::transport::Transport;
 use crate::{Config, Definition, Error, Version};
 
 /// Clones share their connections, and one cache of at most 16,384 schemas with 8 MiB of text.
+/// Ids and subjects with the same schema share its entry.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -58,14 +59,28 @@ impl Client {
 
     /// Parses a schema, with its references from the registry.
     pub async fn parse(&self, definition: &Definition) -> Result<Schema, Error> {
-        Ok(self.resolve(definition).await?.0)
+        parse(self.resolve(definition).await?).await
     }
 
     pub(crate) async fn load(&self, id: SchemaId, definition: &Definition) -> Result<Arc<Schema>, Error> {
-        let (schema, text_bytes) = self.resolve(definition).await?;
-        let schema = Arc::new(schema);
-        self.shared.cache.lock().insert(self.key(id), Arc::clone(&schema), text_bytes);
+        let schema = self.parsed(self.resolve(definition).await?).await?;
+        self.shared.cache.lock().insert_id(self.key(id), &schema);
         Ok(schema)
+    }
+
+    /// Whether the registry now serves another schema than `definition` for this id. An unknown id has none.
+    pub(crate) async fn reads_differently(&self, id: SchemaId, definition: &Definition) -> Result<bool, Error> {
+        let served = match self.definition(id).await {
+            Ok(served) if served != *definition => served,
+            Ok(_) | Err(Error::UnknownId(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        let (served, given) = (self.resolve(&served).await?, self.resolve(definition).await?);
+        if served.format != given.format || served.dependencies != given.dependencies {
+            return Ok(true);
+        }
+        let (served, given) = (self.parsed(served).await?, self.parsed(given).await?);
+        Ok(served.canonical() != given.canonical())
     }
 
     pub(crate) fn transport(&self) -> &Transport {
@@ -76,21 +91,31 @@ impl Client {
         (self.subject.clone(), id)
     }
 
-    /// The schema, and the size of its text with that of its references.
-    async fn resolve(&self, definition: &Definition) -> Result<(Schema, usize), Error> {
+    async fn parsed(&self, source: Source) -> Result<Arc<Schema>, Error> {
+        if let Some(schema) = self.shared.cache.lock().parsed(&source) {
+            return Ok(schema);
+        }
+        let schema = parse(source.clone()).await?;
+        Ok(self.shared.cache.lock().insert_parsed(source, schema))
+    }
+
+    /// Fetches the references.
+    async fn resolve(&self, definition: &Definition) -> Result<Source, Error> {
         let Definition { format, text, references } = definition.clone();
-        let (mut resolution, mut bytes) = (Resolution::new(&references), text.len());
+        let mut resolution = Resolution::new(&references);
         while let Some(reference) = resolution.next_reference().map_err(|_| Error::TooManyReferences)? {
             let Reference { name, subject, version } = reference;
             let version = if version == -1 { Version::Latest } else { Version::Number(version) };
             let Definition { text, references, .. } = self.any_version(&subject, version).await?.definition;
-            bytes += text.len();
             resolution.add(name, text, &references);
         }
-        let dependencies = resolution.finish();
-        let parsed = vltava_host::task::blocking(move || Schema::parse(format, &text, &dependencies)).await;
-        Ok((parsed.map_err(Error::Schema)?, bytes))
+        Ok(Source { format, text, dependencies: resolution.finish() })
     }
+}
+
+async fn parse(source: Source) -> Result<Schema, Error> {
+    let Source { format, text, dependencies } = source;
+    vltava_host::task::blocking(move || Schema::parse(format, &text, &dependencies)).await.map_err(Error::Schema)
 }
 
 impl fmt::Debug for Client {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use vltava_schema::protobuf::Readings;
 use vltava_schema::wire::{self, SchemaId};
 use vltava_schema::{Format, Json, Model, Schema};
 
@@ -23,8 +24,7 @@ pub struct Decoded {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ambiguity {
     id: SchemaId,
-    /// The message that is decoded, and the other one.
-    messages: [String; 2],
+    readings: Readings,
 }
 
 /// Encodes values with one registered schema.
@@ -45,9 +45,19 @@ impl Client {
         Ok(Some(Decoded { id, format: schema.format(), json, ambiguity: Ambiguity::of(id, &schema, &payload) }))
     }
 
+    /// After [`Client::for_subject`], this refuses a version whose id means another schema to that subject's readers.
     pub async fn serializer(&self, subject: &str, version: Version) -> Result<Serializer, Error> {
         let found = self.version(subject, version).await?;
-        let schema = self.for_subject(&found.subject).load(SchemaId::Id(found.id), &found.definition).await?;
+        let id = SchemaId::Id(found.id);
+        if let Some(readers) = self.subject.as_deref().filter(|readers| *readers != subject)
+            && Box::pin(self.reads_differently(id, &found.definition)).await?
+        {
+            return Err(Error::Config(format!(
+                "{subject} has the id {id}, which means a schema of another context to the readers of {readers}, so they \
+                 would misread the records; use a schema with another id"
+            )));
+        }
+        let schema = self.for_subject(&found.subject).load(id, &found.definition).await?;
         Ok(Serializer::new(found.id, schema))
     }
 
@@ -61,18 +71,22 @@ impl Ambiguity {
     #[must_use]
     pub fn of(id: SchemaId, schema: &Schema, payload: &[u8]) -> Option<Self> {
         let Model::Protobuf(file) = schema.model() else { return None };
-        Some(Self { id, messages: file.ambiguity(payload)? })
+        Some(Self { id, readings: file.ambiguity(payload)? })
     }
 }
 
 impl fmt::Display for Ambiguity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, messages: [compiled, declared] } = self;
+        let Self { id, readings: Readings { compiled, declared, is_read_as_declared, .. } } = self;
+        let (read, other, condition) = if *is_read_as_declared {
+            (declared, compiled, "their serializer counted map entries")
+        } else {
+            (compiled, declared, "Java wrote them without counting map entries")
+        };
         write!(
             formatter,
-            "records of schema {id} are read as {compiled}, but are {declared} if Java wrote them without counting map \
-             entries; set messageIndexes in the config of the schema's subject to COMPILED for the first or DECLARED for \
-             the second, and restart its clients"
+            "records of schema {id} are read as {read}, but are {other} if {condition}; set messageIndexes in the config \
+             of the schema's subject to COMPILED for {compiled} or DECLARED for {declared}, and restart its clients"
         )
     }
 }

@@ -59,6 +59,12 @@ fn long(_: &str) -> (u16, String) {
     (200, r#"{"subject":"s","version":3,"id":1,"schema":"\"long\""}"#.to_owned())
 }
 
+/// Another text of 1 MB for each id.
+fn large(path: &str) -> (u16, String) {
+    let id: usize = path.split(['/', '?']).nth(3).unwrap().parse().unwrap();
+    (200, format!(r#"{{"schema":"\"long\"{}"}}"#, " ".repeat(1_000_000 + id)))
+}
+
 #[tokio::test]
 async fn schemas_come_once_from_the_server_that_answers() {
     let ((bad, refused), (good, served)) = (serve(|_| (503, String::new())).await, serve(long).await);
@@ -90,13 +96,23 @@ async fn an_id_is_read_and_cached_for_each_subject() {
 
 #[tokio::test]
 async fn the_cache_is_bounded() {
-    let large = |_: &str| (200, format!(r#"{{"schema":"\"long\"{}"}}"#, " ".repeat(1_000_000)));
     let client = client(&serve(large).await.0).unwrap();
     for id in 1..=9 {
         client.schema(SchemaId::Id(id)).await.unwrap();
     }
     let cached: Vec<_> = (1..=9).filter(|id| client.cached(SchemaId::Id(*id)).is_some()).collect();
     assert_eq!((cached.len(), cached.last()), (8, Some(&9)));
+}
+
+#[tokio::test]
+async fn subjects_share_a_parsed_schema_and_its_room_in_the_cache() {
+    let client = client(&serve(large).await.0).unwrap();
+    let readers: Vec<_> = (0..10).map(|topic| client.for_subject(&format!("t{topic}-value"))).collect();
+    for reader in &readers {
+        reader.schema(SchemaId::Id(1)).await.unwrap();
+    }
+    let cached: Vec<_> = readers.iter().map(|reader| reader.cached(SchemaId::Id(1)).unwrap().unwrap()).collect();
+    assert!(cached.iter().all(|schema| Arc::ptr_eq(schema, &cached[0])));
 }
 
 #[tokio::test]

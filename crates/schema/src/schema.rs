@@ -46,7 +46,7 @@ pub struct Reference {
 }
 
 /// A resolved [`Reference`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Dependency {
     pub name: String,
     pub text: String,

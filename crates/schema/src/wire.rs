@@ -12,7 +12,7 @@ use crate::DataError;
 const ID_MAGIC: u8 = 0;
 const GUID_MAGIC: u8 = 1;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     Id(i32),
     Guid(Guid),

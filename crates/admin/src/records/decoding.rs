@@ -2,6 +2,7 @@
 //! those of `__consumer_offsets`.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,15 +19,19 @@ pub use super::group_log::TOPIC as GROUP_TOPIC;
 /// After the registry has failed, it is not asked for this long. Each attempt would wait for the timeout.
 pub const PAUSE: Duration = Duration::from_secs(15);
 
-/// Other binary data looks framed whenever it begins with a zero, so only this many new ids may fail.
-pub(super) const MAX_FAILED_IDS: usize = 100;
+/// Other binary data looks framed whenever it begins with a zero, so only this many distinct ids may fail.
+const MAX_FAILED_IDS: usize = 100;
 
 /// The decoder of one read.
 pub struct Decoder {
     /// Without it, nothing with a schema id is decoded.
     pub registry: Option<Client>,
-    /// How many more new ids may fail, of keys and of values.
-    pub(super) allowed_failures: [usize; 2],
+    /// Whether the lookups of values are limited, as those of keys always are.
+    pub(super) limits_values: bool,
+    /// Of keys and of values, in any topic.
+    failed_ids: [BTreeSet<SchemaId>; 2],
+    /// The ids that have had a schema. Each topic needs its own lookup of them, which the limit does not prevent.
+    found_ids: BTreeSet<SchemaId>,
     /// The end of the pause, and its cause.
     outage: Option<(Instant, String)>,
     /// Of the last record that fitted two messages. The caller takes it, and warns.
@@ -54,7 +59,14 @@ impl Decoder {
     /// Binary keys are common, so their lookups are limited.
     #[must_use]
     pub const fn new(registry: Option<Client>) -> Self {
-        Self { registry, allowed_failures: [MAX_FAILED_IDS, usize::MAX], outage: None, ambiguity: None }
+        Self {
+            registry,
+            limits_values: false,
+            failed_ids: [BTreeSet::new(), BTreeSet::new()],
+            found_ids: BTreeSet::new(),
+            outage: None,
+            ambiguity: None,
+        }
     }
 
     /// `None` for plain bytes. A part that `is_needed` is never skipped.
@@ -74,13 +86,14 @@ impl Decoder {
             return Ok(None);
         };
         let registry = registry.for_subject(&part.subject(&record.topic));
-        let allowed_failures = &mut self.allowed_failures[usize::from(part == Part::Value)];
+        let failed_ids = &mut self.failed_ids[usize::from(part == Part::Value)];
+        let (is_limited, is_at_limit) = (part == Part::Key || self.limits_values, failed_ids.len() >= MAX_FAILED_IDS);
         let is_new = registry.cached(id).is_none();
         if is_new && !is_needed {
             if let Some((_, cause)) = self.outage.as_ref().filter(|(end, _)| Instant::now() < *end) {
                 return Err(DecodeError::Skipped(cause.clone()));
             }
-            if *allowed_failures == 0 {
+            if is_at_limit && !self.found_ids.contains(&id) {
                 return Err(DecodeError::Skipped(format!(
                     "not looked up, because {MAX_FAILED_IDS} other ids have failed"
                 )));
@@ -89,7 +102,12 @@ impl Decoder {
         let decoded = registry.decode(data, id_header(record, part)).await;
         match &decoded {
             Err(error) if error.is_retriable() => self.outage = Some((Instant::now() + PAUSE, error.to_string())),
-            Err(_) if is_new => *allowed_failures = allowed_failures.saturating_sub(1),
+            Ok(_) | Err(Error::Data { .. }) => {
+                self.found_ids.insert(id);
+            }
+            Err(_) if is_new && is_limited && !is_at_limit => {
+                failed_ids.insert(id);
+            }
             _ => {}
         }
         let Some(decoded) = decoded? else { return Ok(None) };

@@ -5,7 +5,7 @@ use vltava_client::ConsumerRecord;
 use vltava_schema::wire::Part;
 use vltava_schema_client::{Client, Error};
 
-use super::decoding::{DecodeError, Decoder, MAX_FAILED_IDS};
+use super::decoding::{DecodeError, Decoder};
 use super::scan::{Decodings, Scan};
 
 /// JSON can be many times larger than its record, so one step stops after this much.
@@ -21,7 +21,7 @@ impl Feeder {
     #[must_use]
     pub fn new(registry: Option<Client>) -> Self {
         let mut decoder = Decoder::new(registry);
-        decoder.allowed_failures = [MAX_FAILED_IDS; 2];
+        decoder.limits_values = true;
         Self { decoder, warning: None }
     }
 

@@ -14,6 +14,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::ProduceRequest;
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use vltava_protocol::messages::produce_response::PartitionProduceResponse;
+use vltava_schema::wire::Part;
 use vltava_schema_client::Version;
 use vltava_types::ErrorCode;
 
@@ -49,8 +50,8 @@ struct SchemaChoice {
 }
 
 pub async fn produce(user: User, Json(record): Json<NewRecord>) -> Reply {
-    let key = serialize(&user, "key", decode(record.key)?, record.key_schema).await?;
-    let value = serialize(&user, "value", decode(record.value)?, record.value_schema).await?;
+    let key = serialize(&user, &record.topic, Part::Key, decode(record.key)?, record.key_schema).await?;
+    let value = serialize(&user, &record.topic, Part::Value, decode(record.value)?, record.value_schema).await?;
     let cluster = user.cluster;
     let layout = cluster.layout_of(&record.topic).await?;
     let count = layout.topics[&record.topic].partitions.len().max(1) as i32;
@@ -79,16 +80,19 @@ pub async fn produce(user: User, Json(record): Json<NewRecord>) -> Reply {
 
 async fn serialize(
     user: &User,
-    part: &str,
+    topic: &str,
+    part: Part,
     data: Option<Vec<u8>>,
     schema: Option<SchemaChoice>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let (Some(text), Some(schema)) = (&data, schema) else { return Ok(data) };
-    let invalid = |cause: &dyn std::error::Error| Error::invalid(format!("the {part} cannot be encoded: {cause}"));
+    let invalid =
+        |cause: &dyn std::error::Error| Error::invalid(format!("the {} cannot be encoded: {cause}", part.name()));
     let text = str::from_utf8(text).map_err(|error| invalid(&error))?;
     let json = vltava_schema::Json::parse(text).map_err(|error| invalid(&error))?;
     let version = schema.version.map_or(Version::Latest, Version::Number);
-    let mut serializer = user.schemas()?.serializer(&schema.subject, version).await?;
+    let registry = user.schemas()?.for_subject(&part.subject(topic));
+    let mut serializer = registry.serializer(&schema.subject, version).await?;
     if let Some(message) = &schema.message {
         serializer = serializer.with_message(message)?;
     }

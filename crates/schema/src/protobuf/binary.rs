@@ -10,20 +10,29 @@ use crate::{DataError, varint};
 /// The memory of the smallest table of fields in a `DynamicMessage`.
 pub(super) const MESSAGE_BYTES: usize = 640;
 
+/// The full names of two messages that a record's indexes may name, and as which it parses.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Readings {
+    /// The message if the indexes count map entries.
+    pub compiled: String,
+    pub declared: String,
+    /// Which of them [`Schema::decode`] returns.
+    pub is_read_as_declared: bool,
+}
+
 impl Schema {
     pub fn decode(&self, payload: &[u8]) -> Result<DynamicMessage, DataError> {
         self.read(payload).map(|(message, _)| message)
     }
 
-    /// The full names of the message that [`Schema::decode`] returns, and of another one that the record may be as well.
+    /// `None` if the record can be only one message.
     #[must_use]
-    pub fn ambiguity(&self, payload: &[u8]) -> Option<[String; 2]> {
-        let (message, rival) = self.map_fields.precede_a_message.then(|| self.read(payload))?.ok()?;
-        Some([message.descriptor(), rival?].map(|each| each.full_name().to_owned()))
+    pub fn ambiguity(&self, payload: &[u8]) -> Option<Readings> {
+        self.map_fields.precede_a_message.then(|| self.read(payload))?.ok()?.1
     }
 
-    /// The message, and another type that its indexes may name and that its fields fit equally well.
-    fn read(&self, mut payload: &[u8]) -> Result<(DynamicMessage, Option<MessageDescriptor>), DataError> {
+    fn read(&self, mut payload: &[u8]) -> Result<(DynamicMessage, Option<Readings>), DataError> {
         let count = varint::read_size(&mut payload)?;
         if count > MAX_DEPTH {
             return Err(DataError::new(format!("the record has more than {MAX_DEPTH} message indexes")));
@@ -41,11 +50,13 @@ impl Schema {
         match (compiled, declared) {
             (compiled, None) => Ok((compiled?, None)),
             (Err(_), Some(declared)) => Ok((declared, None)),
-            (Ok(compiled), Some(declared)) => Ok(match [&compiled, &declared].map(has_unknown_fields) {
-                [false, true] => (compiled, None),
-                [true, false] => (declared, None),
-                _ => (compiled, Some(declared.descriptor())),
-            }),
+            (Ok(compiled), Some(declared)) => {
+                // This is only a guess, because a record may have fields that its schema lacks.
+                let is_read_as_declared = has_unknown_fields(&compiled) && !has_unknown_fields(&declared);
+                let name = |message: &DynamicMessage| message.descriptor().full_name().to_owned();
+                let readings = Readings { compiled: name(&compiled), declared: name(&declared), is_read_as_declared };
+                Ok((if is_read_as_declared { declared } else { compiled }, Some(readings)))
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ pub use prost_reflect as reflect;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, OneofDescriptor};
 
 use crate::DataError;
-pub use binary::encode;
+pub use binary::{Readings, encode};
 pub(crate) use compare::compare;
 pub(crate) use from_json::from_json;
 pub(crate) use numbering::Entries;

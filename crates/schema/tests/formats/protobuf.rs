@@ -290,7 +290,7 @@ fn the_fields_decide_between_two_readings_of_an_index() {
 }
 
 #[test]
-fn a_record_is_ambiguous_only_if_it_fits_two_messages_equally() {
+fn a_record_is_ambiguous_if_it_parses_as_two_messages() {
     let hiding = message(
         "map<bool, bool> m = 1; message A { int32 a = 1; A inner = 2; } message B { int32 b = 1; C inner = 2; } \
          message C { int32 c = 3; }",
@@ -298,14 +298,14 @@ fn a_record_is_ambiguous_only_if_it_fits_two_messages_equally() {
     let spelling = parse(Protobuf, &hiding.serialized().unwrap());
     let rivals = |schema: &Schema, record: &[u8]| {
         let vltava_schema::Model::Protobuf(file) = schema.model() else { unreachable!() };
-        file.ambiguity(record).map(|names| names.join(" or "))
+        file.ambiguity(record).map(|both| format!("{} or {}", both.compiled, both.declared))
     };
     for (record, read, expected) in [
         (&[0][..], r#"{"m":{}}"#, None),
         (&[4, 0, 0, 8, 5], r#"{"a":5}"#, None),
         (&[4, 0, 6, 24, 5], r#"{"c":5}"#, None),
         (&[4, 0, 2, 8, 5], r#"{"a":5}"#, Some("M.A or M.B")),
-        (&[4, 0, 2, 18, 2, 24, 5], r#"{"b":0,"inner":{"c":5}}"#, None),
+        (&[4, 0, 2, 18, 2, 24, 5], r#"{"b":0,"inner":{"c":5}}"#, Some("M.A or M.B")),
         (&[4, 0, 2, 72, 5], r#"{"a":0,"@unknown":"SAU="}"#, Some("M.A or M.B")),
     ] {
         assert_eq!(hiding.decode(record).unwrap().to_string(), read);

@@ -86,8 +86,9 @@ async fn serializer(
 ) -> anyhow::Result<Option<Serializer>> {
     let Some(schema) = schema else { return Ok(None) };
     let (subject, version) = subject_and_version(if schema.is_empty() { &default_subject } else { schema });
+    let client = client.for_subject(&default_subject);
     let found = match schema.parse() {
-        Ok(id) => client.for_subject(&default_subject).serializer_by_id(id).await,
+        Ok(id) => client.serializer_by_id(id).await,
         Err(_) => client.serializer(subject, version).await,
     };
     if found.as_ref().is_err_and(|error| error.code() == Some(Error::SUBJECT_NOT_FOUND)) {
