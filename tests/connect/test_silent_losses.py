@@ -155,14 +155,13 @@ def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
 
 
 @pytest.mark.long
-def test_a_field_that_its_envelope_does_not_declare_stops_a_sink(make_worker, cluster, tmp_path, name):
+def test_a_field_that_its_envelope_does_not_declare_is_dropped_with_a_warning(make_worker, cluster, tmp_path, name):
     schema = {"type": "struct", "fields": [{"field": "a", "type": "int8"}]}
-    produce(cluster, name, encoded([(None, {"schema": schema, "payload": {"a": 1, "b": 2}})]))
-    strict = file_sink(name, tmp_path / "strict") | {"value.converter.decimal.format": "NUMERIC"}
-    lossy = {"name": "lossy", "value.converter": "Json", "value.converter.vltava.allow.lossy.conversion": True}
-    worker = make_worker().start(strict, file_sink(name, tmp_path / "lossy") | lossy)
-    task = worker.wait_for_failure(f"{name}-sink")
-    assert 'does not declare the field "b"' in task["trace"]
-    (warning,) = task["warnings"]
+    produce(cluster, name, encoded((None, {"schema": schema, "payload": {"a": a, "b": 2}}) for a in (1, 2)))
+    settings = {"errors.tolerance": "all", "value.converter.decimal.format": "NUMERIC"}
+    worker = make_worker().start(file_sink(name, tmp_path / "out") | settings)
+    expect_text(tmp_path / "out", "Struct{a=1}\nStruct{a=2}\n")
+    (warning,) = worker.task(f"{name}-sink")["warnings"]
     assert "decimal.format has no effect" in warning
-    expect_text(tmp_path / "lossy", "Struct{a=1}\n")
+    worker.stop()
+    assert worker.log_text().count('drops the field "b"') == 1

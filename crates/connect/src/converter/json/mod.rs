@@ -4,10 +4,12 @@ mod decimal;
 mod read;
 mod write;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -26,16 +28,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "true",
         "Whether a schema's default replaces null.",
     ),
-    Setting::with_default(
-        LOSSY,
-        Kind::Boolean,
-        "false",
-        "Whether a sink drops the fields of a payload that its envelope's schema lacks, instead of refusing the record.",
-    ),
     Setting::superseded("schemas.cache.size", "the cache has a fixed size"),
 ];
 
-const LOSSY: &str = "vltava.allow.lossy.conversion";
+/// The limits on the warnings about undeclared fields.
+const MAX_REPORTED_FIELDS: usize = 100;
+const MAX_REPORTED_NAME_BYTES: usize = 200;
 
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -52,13 +50,14 @@ pub(super) struct JsonConverter {
     encoded: SchemaCache<BytesMut>,
     /// The same for the schema last decoded.
     decoded: Option<(String, Option<Arc<Schema>>)>,
+    /// The undeclared fields that were dropped with a warning.
+    reported_fields: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy)]
 struct Options {
     numeric_decimals: bool,
     replace_null_with_default: bool,
-    drops_undeclared_fields: bool,
 }
 
 #[derive(Deserialize)]
@@ -76,8 +75,6 @@ impl JsonConverter {
         let options = Options {
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             replace_null_with_default: config.flag("replace.null.with.default")?,
-            // A schema in the settings chooses the fields.
-            drops_undeclared_fields: config.flag(LOSSY)? || config.get("schema.content").is_some(),
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -91,6 +88,7 @@ impl JsonConverter {
             buffer: BytesMut::new(),
             encoded: SchemaCache::default(),
             decoded: None,
+            reported_fields: Mutex::default(),
         })
     }
 
@@ -131,14 +129,14 @@ impl JsonConverter {
         let text = str::from_utf8(bytes).with_context(not_json)?;
         if let Some((prefix, schema)) = &self.decoded
             && let Some(payload) = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix('}'))
-            && let Ok(value) = read::value(payload, schema.as_deref(), self.options, 0)
+            && let Ok(value) = self.payload(payload, schema.as_deref())
         {
             return Ok(Data { schema: schema.clone(), value });
         }
         let text = serde_json::from_str::<&RawValue>(text).with_context(not_json)?.get();
         if !self.has_envelope || self.fixed_schema.is_some() {
             let schema = self.fixed_schema.clone();
-            return Ok(Data { value: read::value(text, schema.as_deref(), self.options, 0)?, schema });
+            return Ok(Data { value: read::value(text, schema.as_deref(), self.options, &|_| {}, 0)?, schema });
         }
         let Some(envelope) = serde_json::from_str::<Envelope<'_>>(text).ok().filter(|_| text.starts_with('{')) else {
             bail!(
@@ -152,7 +150,19 @@ impl JsonConverter {
             (_, text) => Some(read::schema(text, self.options, 0).context("invalid schema")?),
         };
         self.decoded = Some((prefix, schema.clone()));
-        Ok(Data { value: read::value(envelope.payload.get(), schema.as_deref(), self.options, 0)?, schema })
+        Ok(Data { value: self.payload(envelope.payload.get(), schema.as_deref())?, schema })
+    }
+
+    /// As in Kafka, a field that the envelope's schema does not declare is dropped.
+    fn payload(&self, text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
+        let report = |name: &str| {
+            let name = &name[..name.floor_char_boundary(MAX_REPORTED_NAME_BYTES)];
+            let mut reported = self.reported_fields.lock();
+            if reported.len() < MAX_REPORTED_FIELDS && reported.insert(name.to_owned()) {
+                tracing::warn!("JsonConverter drops the field {name:?}, which its envelope's schema does not declare");
+            }
+        };
+        read::value(text, schema, self.options, &report, 0)
     }
 }
 
@@ -165,7 +175,7 @@ pub(super) fn is_envelope(bytes: &[u8]) -> bool {
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();
-    let options = Options { numeric_decimals: true, replace_null_with_default: false, drops_undeclared_fields: false };
+    let options = Options { numeric_decimals: true, replace_null_with_default: false };
     write::value(&mut out, value, schema, options)?;
     Ok(out)
 }
@@ -255,13 +265,20 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_the_envelope_does_not_declare_is_dropped_only_on_request() {
+    fn a_field_that_the_envelope_does_not_declare_is_dropped_and_reported() {
         let schema = r#"{"type":"struct","fields":[{"type":"int8","optional":false,"field":"a"}],"optional":false}"#;
         let (wide, narrow) = (r#"{"a":1,"b":2}"#, Ok(envelope(schema, r#"{"a":1}"#)));
-        assert!(copy("", &envelope(schema, wide)).unwrap_err().contains(r#"does not declare the field "b""#));
-        assert_eq!(copy("", &envelope(schema, r#"{"a":1,"b":null}"#)), narrow);
-        assert_eq!(copy(&format!("{LOSSY}=true"), &envelope(schema, wide)), narrow);
+        assert_eq!(copy("", &envelope(schema, wide)), narrow);
         assert_eq!(copy(&format!("schema.content={schema}"), wide), narrow);
+
+        let mut converter = converter("");
+        let mut reported = |payload: &str| {
+            converter.decode(envelope(schema, payload).as_bytes(), "v").unwrap();
+            converter.reported_fields.lock().len()
+        };
+        assert_eq!([r#"{"a":1,"b":null}"#, wide, wide].map(&mut reported), [0, 1, 1]);
+        let most = (0..2 * MAX_REPORTED_FIELDS).map(|name| reported(&format!(r#"{{"a":1,"{name}":2}}"#))).max();
+        assert_eq!(most, Some(MAX_REPORTED_FIELDS));
     }
 
     #[test]

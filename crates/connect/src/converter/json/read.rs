@@ -9,9 +9,9 @@ use indexmap::IndexMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::Options;
 use super::decimal::{self, Decimal};
 use super::write::{holds, type_name};
-use super::{LOSSY, Options};
 use crate::{Field, Fields, Schema, Type, Value};
 
 const MAX_DEPTH: usize = 64;
@@ -40,9 +40,16 @@ pub(super) fn schema(text: &str, options: Options, depth: usize) -> anyhow::Resu
 }
 
 /// Fails unless `text` is one JSON value that fits the schema. Errors do not quote it.
-pub(super) fn value(text: &str, schema: Option<&Schema>, options: Options, depth: usize) -> anyhow::Result<Value> {
+/// `on_drop` receives the name of each field that has a value and that its struct does not declare.
+pub(super) fn value(
+    text: &str,
+    schema: Option<&Schema>,
+    options: Options,
+    on_drop: &dyn Fn(&str),
+    depth: usize,
+) -> anyhow::Result<Value> {
     ensure!(depth < MAX_DEPTH, "the value is nested more than {MAX_DEPTH} levels deep");
-    let member = |text: &RawValue, schema: Option<&Schema>| value(text.get(), schema, options, depth + 1);
+    let member = |text: &RawValue, schema: Option<&Schema>| value(text.get(), schema, options, on_drop, depth + 1);
     let kind = schema.map(|schema| &schema.kind);
     let decimal = schema.filter(|schema| schema.kind == Type::Bytes && schema.is_named(Schema::DECIMAL));
     let mismatch = || format!("expected {}", kind.map_or("a JSON value", type_name));
@@ -90,11 +97,10 @@ pub(super) fn value(text: &str, schema: Option<&Schema>, options: Options, depth
                 let text = members.get(&**name).copied().unwrap_or(RawValue::NULL);
                 values.insert(Arc::clone(name), member(text, Some(schema)).with_context(|| format!("field {name:?}"))?);
             }
-            if !options.drops_undeclared_fields
-                && let Some((name, _)) =
-                    members.iter().find(|(name, text)| !values.contains_key(name.as_str()) && text.get() != "null")
-            {
-                bail!("the schema does not declare the field {name:?}; to drop it, set the converter's {LOSSY}=true");
+            for (name, text) in &members {
+                if !values.contains_key(name.as_str()) && text.get() != "null" {
+                    on_drop(name);
+                }
             }
             Value::Object(Box::new(values))
         }
@@ -164,6 +170,7 @@ fn named_schema(text: &str, options: Options, depth: usize) -> anyhow::Result<(O
     let SchemaText { optional, name, version, doc, parameters, .. } = read;
     let mut schema =
         Schema { kind, optional, name, version, doc, parameters: parameters.unwrap_or_default(), default: None };
-    schema.default = read.default.map(|text| value(text.get(), Some(&schema), options, depth + 1)).transpose()?;
+    schema.default =
+        read.default.map(|text| value(text.get(), Some(&schema), options, &|_| {}, depth + 1)).transpose()?;
     Ok((read.field, Arc::new(schema)))
 }
