@@ -133,3 +133,45 @@ def test_an_update_without_a_row_is_a_gap(make_worker, cluster, database, name):
     gap = wait_for("the gap", lambda: worker.task(f"{name}-sink").get("last_gap"), TIMEOUT)
     assert f"no row for 2 records, the first at topic {name}, partition 0, offset 1" in gap["message"]
     assert database.sql(f"SELECT * FROM {name}_copy") == "1|new"
+
+
+def test_members_of_composites_are_not_rounded(make_worker, cluster, database, name):
+    columns = "id serial, one item, many item[], named item_domain, lists item_list[], nested parcel, span seg, s seg[]"
+    database.sql(f"""CREATE EXTENSION seg; CREATE TYPE size AS ENUM ('big');
+        CREATE TYPE item AS (note text, gone int, price numeric(5, 2), at timestamp(0), zoned timestamptz);
+        ALTER TYPE item DROP ATTRIBUTE gone; CREATE DOMAIN item_domain AS item; CREATE DOMAIN item_list AS item[];
+        CREATE TYPE parcel AS (items item[], size size, weights real[], body bytea);
+        CREATE TABLE {name}_copy ({columns}); CREATE TABLE {name}_lenient ({columns})""")
+
+    def quoted(text):
+        return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+    def places(item):
+        array = f"{{{quoted(item)},NULL}}"
+        nested = f'({quoted(array)},big,{{0.5}},"\\\\x00")'
+        arrays = [{"many": array}, {"many": [item]}, {"lists": [array]}]
+        return [{"one": item}, {"named": item}, *arrays, {"nested": nested}]
+
+    exact = [*places('(" a,""b\\\\)",1.50,"2026-01-01 12:00:01",2026-01-01T00:00Z)'), *places('("",,,)')]
+    rounded = [*places("(a,1.005,,)"), *places("(a,1,2026-01-01 12:00:00.5,)"), {"nested": "(,,{16777217},)"}]
+    refused = [(value, "would round") for value in rounded] + [
+        ({"one": "(,,,2026-03-29 02:30)"}, "db.timezone"),
+        ({"one": "(,,2026-01-01T00:00Z,)"}, "db.timezone"),
+        ({"one": "(,,,,1)"}, "more members"),
+        ({"one": "(a,1"}, "parenthesis"),
+    ]
+    send(cluster, name, *exact, *(value for value, _ in refused))
+    zone = {"db_timezone": "Europe/Prague"}
+    lenient = sink(database, name, table_name_format=f"{name}_lenient", vltava_coercion_enable=True, **zone)
+    worker = make_worker(PLAIN_JSON).start(with_dead_letters(database, name, **zone))
+    for cause, (value, problem) in zip(causes(cluster, name, len(refused)), refused, strict=True):
+        assert problem in cause, value
+    warnings = [line for line in worker.log_text().splitlines() if "cannot check whether" in line]
+    assert ['"seg"' in line for line in warnings] == [True]
+
+    # With coercion, the server reads the literals as they were sent.
+    worker.create(lenient | {"name": "lenient", "errors.tolerance": "all"})
+    expect_rows(database, f"SELECT count(*) FROM {name}_lenient WHERE (one).price = 1.01", "1")
+    rows = "SELECT one, many, named, lists, nested FROM {} ORDER BY id LIMIT {}"
+    expected = database.sql(rows.format(f"{name}_lenient", len(exact)))
+    assert database.sql(rows.format(f"{name}_copy", "ALL")) == expected

@@ -1,25 +1,32 @@
 //! The columns of a sink's table, as the catalog describes them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
+use anyhow::Context as _;
 use tokio_postgres::types::Type as Sql;
-use tokio_postgres::{Client, Row, Statement};
+use tokio_postgres::{Client, Statement};
 
 use super::names::quote;
 
-/// Follows domains and arrays down to the type that parses a value. A table without columns has one row of nulls.
+/// Follows domains and arrays down to the type that parses a value. The row of a composite is followed by those of its
+/// members, whose `path` is longer. A table without columns has one row of nulls.
 /// `OFFSET 0` makes the server look each type up instead of scanning all.
-const DESCRIBE: &str = "WITH RECURSIVE step(name, declared, type, modifier, is_array, depth) AS ( \
-        SELECT attname::text, atttypid, atttypid, atttypmod, false, 0 FROM pg_attribute \
+const DESCRIBE: &str = "WITH RECURSIVE step(name, path, declared, type, modifier, arrays, depth) AS ( \
+        SELECT attname::text, '{}'::int2[], atttypid, atttypid, atttypmod, 0, 0 FROM pg_attribute \
         WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped \
       UNION ALL \
-        SELECT name, declared, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
-            CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, is_array OR typtype <> 'd', depth + 1 \
-        FROM step, LATERAL (SELECT * FROM pg_type WHERE oid = step.type OFFSET 0) t \
-        WHERE typtype = 'd' OR (typelem <> 0 AND typlen = -1 AND typarray = 0)) \
-    SELECT DISTINCT ON (name) name, declared, type, \
-        CASE type WHEN 'money'::regtype::oid THEN scale(0::money::numeric) ELSE modifier END, is_array \
-    FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true ORDER BY name, depth DESC";
+        SELECT name, part.*, depth + 1 \
+        FROM step, LATERAL (SELECT * FROM pg_type WHERE oid = step.type OFFSET 0) t, LATERAL ( \
+            SELECT path, declared, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, \
+                CASE typtype WHEN 'd' THEN typtypmod ELSE modifier END, arrays + (typtype <> 'd')::int \
+            WHERE typtype = 'd' OR (typelem <> 0 AND typlen = -1 AND typarray = 0) \
+          UNION ALL \
+            SELECT path || attnum, atttypid, atttypid, atttypmod, 0 FROM pg_attribute \
+            WHERE typtype = 'c' AND attrelid = typrelid AND attnum > 0 AND NOT attisdropped) part) \
+    SELECT DISTINCT ON (name, path) name, declared, type, \
+        CASE type WHEN 'money'::regtype::oid THEN scale(0::money::numeric) ELSE modifier END, arrays, \
+        cardinality(path), (SELECT typname::text FROM pg_type WHERE oid = step.type AND typtype NOT IN ('c', 'e')) \
+    FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true ORDER BY name, path, depth DESC";
 
 const MAX_FRACTION_DIGITS: u32 = 6;
 
@@ -27,15 +34,22 @@ const MAX_FRACTION_DIGITS: u32 = 6;
 pub(super) struct Destination {
     /// By quoted name.
     pub(super) columns: HashMap<String, Column>,
+    /// The names of the types whose parsers may round in unknown ways, such as those of extensions.
+    pub(super) unchecked_types: BTreeSet<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A column, or a member of a composite type.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Column {
     /// A prepared statement depends on it.
     declared_type: u32,
     pub(super) shape: Shape,
+    /// More than one for an array of a domain over an array.
+    pub(super) array_levels: i32,
     /// The type of the column, of its elements or of its bounds.
     pub(super) scalar: Scalar,
+    /// In order, if that type is a composite.
+    pub(super) members: Vec<Self>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,23 +104,37 @@ pub(super) struct Catalog(Statement);
 
 impl Catalog {
     pub(super) async fn new(client: &Client) -> anyhow::Result<Self> {
+        // In a large catalog, the estimated cost of the query would have the server compile it for every transaction.
+        client.batch_execute("SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'jit'").await?;
         Ok(Self(client.prepare(DESCRIBE).await?))
     }
 
     /// `None` if there is no such table.
     pub(super) async fn describe(&self, client: &Client, table: &str) -> anyhow::Result<Option<Destination>> {
         let rows = client.query(&self.0, &[&table]).await?;
-        let column = |row: &Row, name: &str| {
-            anyhow::Ok((quote(name)?, Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?)))
-        };
-        let columns = rows.iter().filter_map(|row| Some(column(row, row.get::<_, Option<&str>>(0)?)));
-        let columns = columns.collect::<anyhow::Result<_>>()?;
-        Ok((!rows.is_empty()).then_some(Destination { columns }))
+        let (mut columns, mut unchecked_types) = (HashMap::<String, Column>::new(), BTreeSet::new());
+        for row in &rows {
+            let Some(name) = row.try_get::<_, Option<&str>>(0)? else { continue };
+            let column = Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?);
+            if column.scalar == Scalar::UserDefined {
+                unchecked_types.extend(row.try_get::<_, Option<String>>(6)?);
+            }
+            let (name, nesting) = (quote(name)?, row.try_get::<_, i32>(5)?);
+            if nesting == 0 {
+                columns.insert(name, column);
+            } else {
+                let outermost = columns.get_mut(&name);
+                let parent = outermost
+                    .and_then(|outermost| (1..nesting).try_fold(outermost, |outer, _| outer.members.last_mut()));
+                parent.context("the catalog lists a member without its composite type")?.members.push(column);
+            }
+        }
+        Ok((!rows.is_empty()).then_some(Destination { columns, unchecked_types }))
     }
 }
 
 impl Column {
-    fn new(declared_type: u32, base_type: u32, modifier: i32, is_array: bool) -> Self {
+    fn new(declared_type: u32, base_type: u32, modifier: i32, array_levels: i32) -> Self {
         let digits = u32::try_from(modifier).map_or(MAX_FRACTION_DIGITS, |digits| digits.min(MAX_FRACTION_DIGITS));
         let base_type = Sql::from_oid(base_type);
         let bound_type = match base_type {
@@ -115,7 +143,7 @@ impl Column {
             Some(Sql::TSTZ_RANGE | Sql::TSTZMULTI_RANGE) => Some(Sql::TIMESTAMPTZ),
             _ => None,
         };
-        let shape = match (is_array, bound_type.is_some()) {
+        let shape = match (array_levels > 0, bound_type.is_some()) {
             (false, false) => Shape::Single,
             (true, false) => Shape::Array,
             (false, true) => Shape::Range,
@@ -142,7 +170,7 @@ impl Column {
             Sql::INTERVAL => Scalar::Interval { modifier },
             _ => Scalar::BuiltIn,
         });
-        Self { declared_type, shape, scalar }
+        Self { declared_type, shape, array_levels, scalar, members: Vec::new() }
     }
 }
 

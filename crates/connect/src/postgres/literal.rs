@@ -1,4 +1,4 @@
-//! Looks into PostgreSQL's literals of arrays, ranges and intervals, whose parts a column could round.
+//! Looks into PostgreSQL's literals of arrays, ranges, composites and intervals, whose parts a column could round.
 
 /// The fields of an interval, from the coarsest, as bits of the upper half of a type modifier.
 const INTERVAL_FIELDS: [i32; 6] = [1 << 2, 1 << 1, 1 << 3, 1 << 10, 1 << 11, 1 << 12];
@@ -16,6 +16,36 @@ pub(super) fn map_array(text: &str, convert: Convert<'_>) -> anyhow::Result<Stri
 /// Converts each bound of a range or a multirange.
 pub(super) fn map_range(text: &str, convert: Convert<'_>) -> anyhow::Result<String> {
     map_elements(text, "{}[](),", "empty", convert)
+}
+
+/// Converts each member of a composite literal that is not null, given its index. The server checks its structure.
+pub(super) fn map_row(text: &str, convert: &dyn Fn(usize, &str) -> anyhow::Result<String>) -> anyhow::Result<String> {
+    // The server also skips a vertical tab, which `trim_ascii_start` would not.
+    let Some(members) = text.trim_start().strip_prefix('(') else { return Ok(text.to_owned()) };
+    let (mut mapped, mut characters, mut index) = (String::from("("), members.chars().peekable(), 0);
+    let (mut member, mut is_in_quotes) = (None::<String>, false);
+    while let Some(character) = characters.next() {
+        if !is_in_quotes && matches!(character, ',' | ')') {
+            if let Some(member) = member.take() {
+                mapped.push_str(&quote_element(&convert(index, &member)?));
+            }
+            mapped.push(character);
+            if character == ')' {
+                mapped.extend(characters);
+                return Ok(mapped);
+            }
+            index += 1;
+            continue;
+        }
+        let member = member.get_or_insert_default();
+        match character {
+            '\\' => member.extend(characters.next()),
+            '"' if is_in_quotes && characters.next_if_eq(&'"').is_some() => member.push('"'),
+            '"' => is_in_quotes = !is_in_quotes,
+            _ => member.push(character),
+        }
+    }
+    anyhow::bail!("a closing quote or parenthesis is missing")
 }
 
 pub(super) fn quote_element(text: &str) -> String {
@@ -100,6 +130,13 @@ mod tests {
             r#"[0:1][1:2]={{"<a b>",null},{"<NULL>","<c,\" >"}}"#
         );
         assert_eq!(map_range(r#"{["a b",),empty}"#, &mark).unwrap(), r#"{["<a b>",),empty}"#);
+    }
+
+    #[test]
+    fn members_keep_their_spaces_and_nulls() {
+        let map = |text| map_row(text, &|index, text| Ok(format!("{index}<{text}>")));
+        assert_eq!(map(r#" ( a ,,"","b,"")\\",NULL) "#).unwrap(), r#"("0< a >",,"2<>","3<b,\")\\>","4<NULL>") "#);
+        assert!(map(r#"(1,"2)"#).is_err());
     }
 
     #[test]

@@ -82,35 +82,42 @@ impl Rules {
         })
     }
 
-    pub(super) fn parameter(&self, cell: &Cell<'_>, column: Column) -> anyhow::Result<Parameter> {
-        let Column { shape, scalar, .. } = column;
+    pub(super) fn parameter(&self, cell: &Cell<'_>, column: &Column) -> anyhow::Result<Parameter> {
+        let Column { shape, scalar, .. } = *column;
         let count = match &*cell.value {
             Value::Int(count) if cell.is_epoch_time && Temporal::of(cell.schema).is_none() => Some(*count),
             Value::String(text) if cell.is_epoch_time => text.parse().ok(),
             _ => None,
         };
-        match count {
+        let parameter = match count {
             Some(count) => {
                 let configured = Meaning::Instant.counted_in(self.nanos_per_epoch_unit);
                 self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
             }
             None => self.value(&cell.value, cell.schema, shape, scalar),
+        }?;
+        match &parameter.text {
+            Some(text) if !column.members.is_empty() && !self.coerces => {
+                Ok(map_members(text, column, &|text, member| self.literal(text, member.shape, member.scalar))?.into())
+            }
+            _ => Ok(parameter),
         }
     }
 
     /// The times in a parameter that the server converts between an instant and a local time of `db.timezone`.
-    pub(super) fn converted_times(&self, parameter: &Parameter, column: Column) -> anyhow::Result<Vec<Moment>> {
-        let (Scalar::Timestamp { has_zone, .. }, Some(text), false) =
-            (column.scalar, &parameter.text, self.is_utc || self.coerces)
-        else {
+    pub(super) fn converted_times(&self, parameter: &Parameter, column: &Column) -> anyhow::Result<Vec<Moment>> {
+        let has_times = matches!(column.scalar, Scalar::Timestamp { .. }) || !column.members.is_empty();
+        let Some(text) = parameter.text.as_ref().filter(|_| has_times && !self.is_utc && !self.coerces) else {
             return Ok(Vec::new());
         };
         let times = RefCell::new(Vec::new());
-        let collect = |text: &str| {
-            times.borrow_mut().extend(Moment::parse(text).filter(|time| time.is_instant() != has_zone));
-            Ok(String::new())
-        };
-        map_elements(text, column.shape, &collect)?;
+        map_members(text, column, &|text, member| {
+            let Scalar::Timestamp { has_zone, .. } = member.scalar else { return Ok(String::new()) };
+            map_elements(text, member.shape, &|text| {
+                times.borrow_mut().extend(Moment::parse(text).filter(|time| time.is_instant() != has_zone));
+                Ok(String::new())
+            })
+        })?;
         Ok(times.into_inner())
     }
 
@@ -345,7 +352,7 @@ impl Parameter {
     }
 
     fn into_element(self) -> anyhow::Result<Option<String>> {
-        ensure!(!self.needs_zone, "db.timezone does not apply within arrays and ranges; use timestamptz");
+        ensure!(!self.needs_zone, "db.timezone does not apply within arrays, ranges and composites; use timestamptz");
         Ok(self.text)
     }
 }
@@ -387,6 +394,25 @@ fn map_elements(text: &str, shape: Shape, convert: literal::Convert<'_>) -> anyh
         Shape::Range => literal::map_range(text, convert),
         Shape::ArrayOfRanges => literal::map_array(text, &|range| literal::map_range(range, convert)),
     }
+}
+
+type ConvertMember<'a> = &'a dyn Fn(&str, &Column) -> anyhow::Result<String>;
+
+/// Converts the innermost members of the composites in a literal, or the whole literal if its type has none.
+fn map_members(text: &str, column: &Column, convert: ConvertMember<'_>) -> anyhow::Result<String> {
+    if column.members.is_empty() {
+        return convert(text, column);
+    }
+    map_arrays(text, column.array_levels, &|row| {
+        literal::map_row(row, &|index, text| {
+            map_members(text, column.members.get(index).context("the value has more members than its type")?, convert)
+        })
+    })
+}
+
+/// Converts the elements within this many levels of array literals.
+fn map_arrays(text: &str, levels: i32, convert: literal::Convert<'_>) -> anyhow::Result<String> {
+    if levels == 0 { convert(text) } else { literal::map_array(text, &|text| map_arrays(text, levels - 1, convert)) }
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -71,6 +71,8 @@ struct Session {
     last_change: Option<String>,
     /// The names in `fields.whitelist` that were not reported as misspelt.
     unreported_fields: Vec<String>,
+    /// The unchecked types that a warning has named.
+    reported_types: HashSet<String>,
     gaps: Vec<String>,
 }
 
@@ -178,6 +180,7 @@ impl Sink for PostgresSink {
             statements,
             last_change: None,
             unreported_fields,
+            reported_types: HashSet::new(),
             gaps,
         });
         Ok(())
@@ -313,7 +316,7 @@ impl Session {
         let rejected = |cause| SinkError::Rejected { index, cause };
         let table = self.table(options, &record.topic).await?;
         let plan = options.planner.plan(record, &table).map_err(rejected)?;
-        let Some(Destination { columns }) = self.tables.get(&*table) else {
+        let Some(Destination { columns, .. }) = self.tables.get(&*table) else {
             return match (options.creates_tables, plan.is_delete) {
                 (true, true) => Ok(Step::Nothing),
                 (true, false) => Ok(Step::Alter(plan.create_table())),
@@ -328,7 +331,7 @@ impl Session {
         for cell in &plan.cells {
             let name = &cell.column;
             let column = match columns.get(name) {
-                Some(column) => *column,
+                Some(column) => column,
                 None if options.adds_columns && !plan.is_delete => {
                     return Ok(Step::Alter(plan.add_columns(|name| !columns.contains_key(name))));
                 }
@@ -361,6 +364,11 @@ impl Session {
         if !self.tables.contains_key(&table) {
             let described = self.catalog.describe(&self.client, &table).await;
             let described = described.with_context(|| format!("cannot find table {table}{}", advice(topic)))?;
+            for name in described.iter().flat_map(|destination| &destination.unchecked_types) {
+                if self.reported_types.insert(name.clone()) {
+                    tracing::warn!("the sink cannot check whether the type {name:?} in table {table} rounds a value");
+                }
+            }
             self.tables.extend(described.map(|destination| (table.clone(), destination)));
         }
         Ok(Arc::clone(self.used.entry(Arc::clone(topic)).or_insert(table.into())))
