@@ -1,6 +1,7 @@
 """The file connectors against the real logrotate."""
 
 import gzip
+import socket
 import subprocess
 import time
 
@@ -68,6 +69,60 @@ def test_rotations_while_the_worker_is_down_lose_nothing_in_silence(make_worker,
             assert worker.task(f"{name}-{style}-source")["gaps"] == 0, style
     gap = wait_for("the gap", lambda: worker.task(f"{name}-deleted-source")["last_gap"], TIMEOUT)
     assert f"{logs['deleted']} was truncated, replaced or deleted" in gap["message"]
+
+
+@pytest.mark.long
+def test_a_rotation_and_a_crash_before_the_first_record_lose_nothing(make_worker, cluster, tmp_path, name):
+    logs = {style: tmp_path / style / "app.log" for style in STYLES}
+    settings = {"value.converter": "StringConverter", "vltava.rotated.directory": "old"}
+    sources = [file_source(f"{name}-{style}", log) | settings for style, log in logs.items() if style != "extension"]
+    for log in logs.values():
+        log.parent.mkdir(mode=0o700)
+        write_lines(log, 0)
+    offsets = tmp_path / "offsets"
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        broker = f"127.0.0.1:{silent.getsockname()[1]}"
+        worker = make_worker({"offset.storage.file.filename": offsets, "producer.bootstrap.servers": broker})
+        worker.launch(*sources)
+        count = len(sources)
+        wait_for("the offsets", lambda: offsets.exists() and offsets.read_text().count("filename") == count, TIMEOUT)
+        worker.kill()
+    rotate(tmp_path, logs)
+    for log in logs.values():
+        write_lines(log, 1)
+    worker = make_worker({"offset.storage.file.filename": offsets}).start(*sources)
+    expected = [f"line {number}".encode() for number in range(2 * LINES)]
+    for source in sources:
+        assert [record.value() for record in consume(cluster, source["topic"], len(expected))] == expected, source
+    assert worker.task(f"{name}-create-source")["gaps"] == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("method", ["copytruncate", "create", "renamecopy"])
+def test_a_backdated_copy_is_found(make_worker, cluster, tmp_path, name, method):
+    """logrotate gives the compressed file the time that the log had before `prerotate`."""
+    log, config = tmp_path / "logs" / "app.log", tmp_path / "logrotate.conf"
+    log.parent.mkdir(mode=0o700)
+    config.write_text(f'"{log}" {{\nrotate 9\n{method}\ncompress\nprerotate\necho waiting; read line\nendscript\n}}\n')
+    config.chmod(0o644)
+    write_lines(log, 0)
+    source = file_source(name, log) | {"value.converter": "StringConverter"}
+    worker = make_worker().start(source)
+    command = ["logrotate", "--force", "--state", tmp_path / "state", config]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as rotation:
+        assert rotation.stdout.readline() == b"waiting\n"
+        write_lines(log, 1)
+        consume(cluster, name, 2 * LINES)
+        worker.stop()
+        write_lines(log, 2)
+        rotation.communicate(b"\n", TIMEOUT)
+    assert rotation.returncode == 0
+    write_lines(log, 3)
+    worker.start(source)
+    expected = [f"line {number}".encode() for number in range(4 * LINES)]
+    wait_for("the last line", lambda: consume(cluster, name)[-1].value() == expected[-1], TIMEOUT)
+    assert [record.value() for record in consume(cluster, name)] == expected
+    assert worker.task(f"{name}-source")["gaps"] == 0
 
 
 @pytest.mark.long

@@ -30,6 +30,8 @@ pub struct SourceBatch {
     pub(crate) rejections: Vec<Rejection>,
     pub(crate) gaps: Vec<String>,
     pub(crate) positions: Positions,
+    /// The worker commits the offsets before it polls again.
+    pub(crate) needs_commit: bool,
 }
 
 /// Where a record is in the external system.

@@ -80,7 +80,8 @@ impl Scope {
         Ok(None)
     }
 
-    /// The oldest archive that holds the position, with its index. It may be a copy, compressed or not.
+    /// The oldest archive that holds the position, with its index. It may be a copy, compressed or not. One that
+    /// is older than the position counts only if it may be [`backdated`] and no other holds the position.
     pub(super) fn find_copy(
         &self,
         archives: &[Archive],
@@ -88,10 +89,11 @@ impl Scope {
     ) -> anyhow::Result<Option<(usize, Reader)>> {
         // The time of a file that was opened empty is one above that of the newest archive.
         let oldest = position.modified.map_or(i64::MIN, |modified| modified - 1);
-        for (index, archive) in archives.iter().enumerate() {
+        let newer = archives.partition_point(|archive| archive.modified < oldest)..archives.len();
+        for index in newer.chain(backdated(archives, oldest)) {
+            let archive = &archives[index];
             if position.position > 0
                 && position.checksum.is_some()
-                && archive.modified >= oldest
                 && archive.compression != Compression::Other
                 && let mut reader = self.open(archive)?
                 && reader.holds(position)?
@@ -140,6 +142,20 @@ impl Scope {
         let rotated = self.rotated_directory.as_ref().map(|directory| resolve(own.join(directory)));
         rotated.into_iter().chain([own.to_owned()]).collect()
     }
+}
+
+/// The indexes of the archives that seem older than `time`, but may have been written until then or later. Newest first.
+///
+/// logrotate gives a compressed file the time that the log had when logrotate started, although it has later lines. That keeps
+/// the archives in order. Two can fall before `time`: the file that had this time, and its successor if that was created while
+/// the writer still used the old file.
+pub(super) fn backdated(archives: &[Archive], time: i64) -> impl Iterator<Item = usize> {
+    let older = archives.partition_point(|archive| archive.modified < time);
+    (older.saturating_sub(2)..older).rev().filter(move |index| {
+        let Archive { compression, created, .. } = archives[*index];
+        matches!(compression, Compression::Gzip | Compression::Zstd)
+            && created.is_none_or(|created| created.cast_signed() >= time)
+    })
 }
 
 /// An archive was renamed after it was listed. The next poll tries again.

@@ -53,9 +53,7 @@ impl Copies {
     pub(super) fn hold(&self, end: Position) -> bool {
         let search = || {
             let archives = self.scope.list(&self.name)?;
-            // logrotate gives a compressed copy the time that the file had before the rotation, so the newest always counts.
-            let modified = end.modified.min(archives.last().map(|newest| newest.modified));
-            anyhow::Ok(self.scope.find_copy(&archives, Position { modified, ..end })?.is_some())
+            anyhow::Ok(self.scope.find_copy(&archives, end)?.is_some())
         };
         (0..MAX_SEARCHES).any(|_| search().unwrap_or(false))
     }

@@ -75,6 +75,10 @@ impl Follower {
         if self.scanned_at.is_none_or(|at| now >= at + SCAN_INTERVAL) && !self.scan(now, &mut batch.offsets)? {
             return Ok(batch);
         }
+        self.begin_new_logs(now, &mut batch)?;
+        if batch.needs_commit {
+            return Ok(batch);
+        }
         for _ in 0..self.logs.len() {
             let log = &mut self.logs[0];
             let (offset, file) = (log.offset, log.identity());
@@ -117,6 +121,29 @@ impl Follower {
             break;
         }
         Ok(batch)
+    }
+
+    /// Opens the new files, and asks for a commit of their identities before any line is read. Without an offset, a restart
+    /// would not look for a file that was rotated meanwhile.
+    fn begin_new_logs(&mut self, now: Instant, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        let mut index = 0;
+        while let Some(log) = self.logs.get_mut(index) {
+            if log.is_new() {
+                let (scope, buffer, followed) = (&self.scope, &mut self.buffer, &self.followed);
+                if !log.begin(&mut Turn { scope, now, buffer, limit: 0, followed, gaps: &mut batch.gaps })? {
+                    batch.offsets.insert(partition(&log.name), Value::Null);
+                    self.logs.remove(index);
+                    continue;
+                }
+                if let Some(file) = log.identity() {
+                    self.followed.insert(file);
+                    batch.offsets.insert(partition(&log.name), json!(log.offset));
+                    batch.needs_commit = true;
+                }
+            }
+            index += 1;
+        }
+        Ok(())
     }
 
     fn end_turn(&mut self) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::archives::{Archive, Rotating, Scope};
+use super::archives::{Archive, Rotating, Scope, backdated};
 use super::content::Compression;
 use super::offset::{Offset, Position, created, modified};
 use super::reader::{Identity, Lines, Read, Reader};
@@ -84,6 +84,19 @@ impl Log {
 
     pub(super) fn identity(&self) -> Option<Identity> {
         self.current().map(|reader| reader.identity)
+    }
+
+    /// Whether the offset identifies no file yet.
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self.state, State::Unopened | State::Gone) && self.offset.current.is_unset()
+    }
+
+    /// Opens the file of a new log without reading it. Returns false if the name needs no offset.
+    pub(super) fn begin(&mut self, turn: &mut Turn<'_>) -> anyhow::Result<bool> {
+        match self.advance(turn) {
+            Err(error) if error.is::<Rotating>() => Ok(true),
+            outcome => outcome,
+        }
     }
 
     /// Another name's offset is for the same file, so that log reads it.
@@ -314,14 +327,21 @@ impl Log {
 
         let (name, was_closed) = (&self.name, self.offset.closed);
         let is_lost = finished_at.is_none() && position.position > 0 && !was_closed;
-        let is_new = position.position == 0 && position.modified.is_none();
+        // The unread file itself is the next archive, so none before it is missing.
+        let is_renamed = position.position == 0
+            && archive.is_some_and(|archive| {
+                Some(archive.identity.1) == position.inode
+                    && archive.created.is_some()
+                    && archive.created == self.offset.created
+            });
+        let is_start = position.is_unset() || is_same_file || is_renamed;
         let has_ended = next.is_none() && (was_closed || !turn.scope.is_literal(name));
         if is_lost {
             turn.gaps.push(format!(
                 "{name} was truncated, replaced or deleted, and no rotated file holds it: lines after byte {} may be lost",
                 position.position
             ));
-        } else if !(is_complete || is_new || is_same_file || has_ended || self.is_watched(turn.now)) {
+        } else if !(is_complete || is_start || has_ended || self.is_watched(turn.now)) {
             turn.gaps.push(format!(
                 "{name} was rotated while the source was not reading it, and older rotated files are gone: whole files may be lost"
             ));
@@ -402,8 +422,16 @@ fn successors(
     let anchor = current.or_else(adjacent);
     let known = anchor.or(previous).map(|index| &archives[index]);
     let is_unread = |(index, archive): &(usize, &Archive)| {
-        let follows = current.is_some_and(|current| *index > current) || is_unopened;
-        (archive.modified > time || (archive.modified == time && follows))
+        let follows = match current {
+            Some(current) => *index > current,
+            None if archive.modified == time => is_unopened,
+            None => {
+                is_unopened
+                    && previous.is_some_and(|previous| *index > previous)
+                    && backdated(archives, time).any(|backdated| backdated == *index)
+            }
+        };
+        (archive.modified > time || follows)
             && ![current, previous].contains(&Some(*index))
             && archive.is_rotated_like(known)
     };
@@ -435,7 +463,7 @@ fn index_of(
     }
 }
 
-/// Compression keeps a file's modification time, which identifies it without decompressing it if no other archive has it.
+/// Compression usually keeps a file's modification time, which identifies it without decompressing it if no other archive has it.
 fn unchanged_compressed(archives: &[Archive], time: Option<i64>) -> Option<usize> {
     let mut same = archives.iter().enumerate().filter(|(_, archive)| Some(archive.modified) == time);
     let (index, archive) = same.next()?;

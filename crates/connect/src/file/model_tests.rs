@@ -240,8 +240,16 @@ impl Model {
         }
         self.rotations += 1;
         self.pinned.push(create(&self.log()));
+        let time_at_start = fs::metadata(self.log()).unwrap().modified().unwrap();
+        // Nothing shows that an empty file was filled and removed between two scans.
+        let leaves_trace =
+            fs::metadata(self.log()).unwrap().len() > 0 || (keep > 0 && self.style.old_dir != OldDir::Unknown);
+        if pick(&mut self.random, &[false, false, true]) && leaves_trace {
+            self.write();
+            self.interleave();
+        }
         if self.style.delay_compress {
-            self.compress_newest();
+            self.compress_newest(None);
         }
         for index in (0..self.archives.len()).rev() {
             let (from, rotation) = self.archives[index].clone();
@@ -284,7 +292,7 @@ impl Model {
         self.archives.insert(0, (newest, self.rotations));
         self.interleave();
         if !self.style.delay_compress {
-            self.compress_newest();
+            self.compress_newest(Some(time_at_start));
         }
         for (path, _) in self.archives.split_off(keep.min(self.archives.len())) {
             fs::remove_file(path).unwrap();
@@ -308,7 +316,8 @@ impl Model {
         self.pinned.push(file);
     }
 
-    fn compress_newest(&mut self) {
+    /// Without a `time`, the file keeps its own.
+    fn compress_newest(&mut self, time: Option<SystemTime>) {
         let (Some(extension), Some((plain, _))) = (self.style.compress, self.archives.first().cloned()) else { return };
         let (bytes, path) = (fs::read(&plain).unwrap(), plain.with_added_extension(extension));
         let mut file = create(&path);
@@ -320,7 +329,7 @@ impl Model {
         } else {
             zstd::stream::copy_encode(&bytes[..], &mut file, 1).unwrap();
         }
-        file.set_modified(fs::metadata(&plain).unwrap().modified().unwrap()).unwrap();
+        file.set_modified(time.unwrap_or_else(|| fs::metadata(&plain).unwrap().modified().unwrap())).unwrap();
         fs::remove_file(plain).unwrap();
         self.pinned.push(file);
         self.archives[0].0 = path;

@@ -47,6 +47,11 @@ pub(super) struct Position {
 }
 
 impl Position {
+    /// Whether this is the start of whichever file has the name.
+    pub(super) const fn is_unset(&self) -> bool {
+        self.position == 0 && self.modified.is_none()
+    }
+
     /// The start and the length of the bytes that the checksum covers.
     pub(super) fn checked_range(&self) -> (u64, usize) {
         let length = self.position.min(CHECKED_BYTES as u64);

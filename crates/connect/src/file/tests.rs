@@ -188,6 +188,7 @@ fn the_position_of_a_line_resumes_at_that_line() {
     let mut story = Story::new("a");
     story.append("a", "\u{feff}one\r\ntwo\nthree\n");
     let mut follower = Follower::new(story.path("a").to_str().unwrap(), None, FileAccess::default(), 3).unwrap();
+    poll(&mut follower, story.now).unwrap();
     let (_, batch) = poll(&mut follower, story.now).unwrap();
     for (index, (byte, rest)) in [(0, "one|two|three"), (8, "two|three"), (12, "three")].into_iter().enumerate() {
         let position = batch.positions.get(index).unwrap();
@@ -195,6 +196,21 @@ fn the_position_of_a_line_resumes_at_that_line() {
         story.offsets = position.resume.unwrap();
         story.expect(rest, true);
     }
+}
+
+#[test]
+fn every_new_file_is_committed_before_any_line_is_read() {
+    let mut story = Story::new("?.log");
+    story.append("a.log", "1\n");
+    story.append("b.log", "2\n");
+    let mut follower = Follower::new(story.path("?.log").to_str().unwrap(), None, FileAccess::default(), 3).unwrap();
+    let (lines, batch) = poll(&mut follower, story.now).unwrap();
+    assert!(lines.is_empty() && batch.needs_commit);
+    story.offsets = batch.offsets;
+    story.rename("b.log", "b.log.1");
+    story.append("b.log", "3\n");
+    story.expect("1|2|3", true);
+    assert_eq!(story.gaps, [""; 0]);
 }
 
 #[test]

@@ -95,7 +95,7 @@ pub(super) async fn run(
 
 impl SourceTask<'_> {
     /// A new connector commits its first offsets at once. Until then, a restart would begin with the input of that later
-    /// time, such as a log without its rotated files.
+    /// time.
     async fn copy(&mut self, source: &mut dyn AnySource, mut is_new: bool) -> anyhow::Result<()> {
         let mut committed_at = Instant::now();
         loop {
@@ -110,8 +110,9 @@ impl SourceTask<'_> {
                 tokio::task::yield_now().await;
             }
             let is_first = !batch.offsets.is_empty() && std::mem::take(&mut is_new);
+            let needs_commit = is_first || batch.needs_commit;
             self.deliver(batch).await?;
-            if is_first || committed_at.elapsed() >= interval {
+            if needs_commit || committed_at.elapsed() >= interval {
                 self.commit().await?;
                 committed_at = Instant::now();
             }
@@ -119,7 +120,7 @@ impl SourceTask<'_> {
     }
 
     async fn deliver(&mut self, batch: SourceBatch) -> anyhow::Result<()> {
-        let SourceBatch { records, offsets, rejections, gaps, positions } = batch;
+        let SourceBatch { records, offsets, rejections, gaps, positions, .. } = batch;
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         let (count, now, mut last_topic) = (records.len(), clock::now(), None);
         let pending = Vec::with_capacity(count);
