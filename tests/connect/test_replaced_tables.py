@@ -1,4 +1,4 @@
-"""With mode=incrementing, an offset is kept only for the rows that it has counted."""
+"""With mode=incrementing, replaced rows are read again, and routine changes repeat none."""
 
 import json
 from dataclasses import dataclass, field
@@ -19,8 +19,13 @@ PARTITIONED = """CREATE TABLE @t (id int NOT NULL, note text) PARTITION BY RANGE
     CREATE TABLE @c PARTITION OF @t FOR VALUES FROM (7) TO (100);"""
 VIEW = "CREATE VIEW @ AS SELECT * FROM @t;"
 GRANT, COLUMN_GRANT = "GRANT SELECT ON @ TO reader;", "GRANT SELECT (id, note) ON @ TO reader;"
-#: After this, no checksum can show that the rows were read.
-EDIT = "UPDATE @t SET note = 'x' WHERE id = 3; DELETE FROM @t WHERE id = 2;"
+LISTED = """CREATE TABLE @t (id int NOT NULL, note text) PARTITION BY LIST (note);
+    CREATE TABLE @a PARTITION OF @t FOR VALUES IN ('a', 'b'); CREATE TABLE @b PARTITION OF @t DEFAULT;"""
+LOOKUP = "CREATE TABLE @l (label text); INSERT INTO @l VALUES ('old'); CREATE VIEW @ AS SELECT * FROM @t, @l;"
+RELOAD = "TRUNCATE @l; INSERT INTO @l VALUES ('new');"
+EXCLUDING = "CREATE TABLE @l (id int); CREATE VIEW @ AS SELECT * FROM @t WHERE id NOT IN (SELECT id FROM @l);"
+UPDATE, BIGINT = "UPDATE @t SET note = 'x' WHERE id = 3;", "ALTER TABLE @t ALTER id TYPE bigint;"
+EDIT = UPDATE + "DELETE FROM @t WHERE id = 2;"
 ROLL = "DROP TABLE @a; CREATE TABLE @d PARTITION OF @t FOR VALUES FROM (100) TO (200);"
 
 
@@ -40,25 +45,33 @@ class Case:
     settings: dict = field(default_factory=dict)
 
     def sql(self, name, text):
-        return text.replace("@t", "@t" if VIEW in self.create else "@").replace("@", name)
+        return text.replace("@t", "@t" if "CREATE VIEW" in self.create else "@").replace("@", name)
 
 
-REFILL = "TRUNCATE @t;" + fill(1, 5, "b")
+REFILL, NEXT = "TRUNCATE @t;" + fill(1, 5, "b"), fill(5, 5, "b")
 CASES = {
     "refilled": Case(TABLE, REFILL, "bbbbb", True),
-    "refilled_alike": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "b") + fill(2, 5, "a"), "baaaa", True),
+    "refilled_alike": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "b") + fill(2, 5, "a"), "a", True),
     "refilled_unread": Case(TABLE, REFILL, "b", True, settings={"vltava.recreated.table.reread": False}),
-    "continued": Case(TABLE, "TRUNCATE @t;" + fill(5, 5, "b"), "b"),
-    "restored": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(1, 4, "a") + fill(5, 5, "b"), "b"),
-    "restored_edited": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(2, 4, "a") + fill(5, 5, "b"), "aaab", True),
-    "altered": Case(TABLE, "ALTER TABLE @t ALTER id TYPE bigint;" + fill(5, 5, "b"), "b"),
-    "vacuumed": Case(TABLE, EDIT + "VACUUM FULL @t;" + fill(5, 5, "b"), "b"),
-    "columns_vacuumed": Case(TABLE, "VACUUM FULL @t;" + fill(5, 5, "b"), "b", grant=COLUMN_GRANT),
+    "continued": Case(TABLE, "TRUNCATE @t;" + NEXT, "b"),
+    "restored": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(1, 4, "a") + NEXT, "b"),
+    "restored_edited": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(2, 4, "a") + NEXT, "b"),
+    "altered": Case(TABLE, BIGINT + NEXT, "b"),
+    "updated_altered": Case(TABLE, UPDATE + BIGINT + NEXT, "b", True),
+    "column_added": Case(TABLE, "ALTER TABLE @t ADD extra float8 DEFAULT random();" + NEXT, "b", True),
+    "row_moved": Case(LISTED, UPDATE + NEXT, "b"),
+    "row_moved_visibly": Case(LISTED, UPDATE + NEXT, "b", True, grant=GRANT + "GRANT SELECT ON @b TO reader;"),
+    "lookup_reloaded": Case(TABLE + LOOKUP, UPDATE + RELOAD + NEXT, "b"),
+    "joined_refilled": Case(TABLE + LOOKUP, REFILL, "bbbbb", True),
+    "first_exclusion": Case(TABLE + EXCLUDING, "INSERT INTO @l VALUES (2);" + NEXT, "b"),
+    "view_deleted_vacuumed": Case(TABLE + VIEW, "DELETE FROM @t WHERE id = 2; VACUUM FULL @t;" + NEXT, "b"),
+    "vacuumed": Case(TABLE, EDIT + "VACUUM FULL @t;" + NEXT, "b"),
+    "columns_vacuumed": Case(TABLE, "VACUUM FULL @t;" + NEXT, "b", grant=COLUMN_GRANT),
     "columns_refilled": Case(TABLE, REFILL, "bbbbb", True, grant=COLUMN_GRANT),
     "parent_refilled": Case(PARTITIONED, REFILL, "bbbbb", True),
-    "parent_vacuumed": Case(PARTITIONED, EDIT + "VACUUM FULL @t;" + fill(5, 5, "b"), "b"),
+    "parent_vacuumed": Case(PARTITIONED, EDIT + "VACUUM FULL @t;" + NEXT, "b"),
     "partition_refilled": Case(PARTITIONED, "TRUNCATE @b;" + fill(3, 5, "b"), "aabbb", True),
-    "partition_emptied": Case(PARTITIONED, "TRUNCATE @b;" + fill(5, 5, "b"), "b"),
+    "partition_emptied": Case(PARTITIONED, "TRUNCATE @b;" + NEXT, "b"),
     "partition_swapped": Case(
         PARTITIONED,
         "DROP TABLE @b; CREATE TABLE @e PARTITION OF @t FOR VALUES FROM (3) TO (7);" + fill(3, 5, "b"),
@@ -68,7 +81,7 @@ CASES = {
     "partitions_rolled": Case(PARTITIONED, EDIT + ROLL + fill(99, 100, "b"), "bb"),
     "view_refilled": Case(TABLE + VIEW, REFILL, "bbbbb", True),
     "view_recreated": Case(TABLE + VIEW, "DROP TABLE @t CASCADE;" + TABLE + VIEW + fill(1, 5, "b"), "bbbbb", True),
-    "view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + fill(5, 5, "b"), "b"),
+    "view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + NEXT, "b"),
     "view_partition_refilled": Case(PARTITIONED + VIEW, "TRUNCATE @b;" + fill(3, 5, "b"), "aabbb", True),
     "view_partitions_rolled": Case(PARTITIONED + VIEW, EDIT + ROLL + fill(99, 100, "b"), "bb"),
     "query_refilled": Case(TABLE, REFILL, "bbbbb", True, settings={"table.whitelist": "", "query": "SELECT * FROM @"}),
@@ -85,7 +98,7 @@ def notes(cluster, topic, count):
     return "".join(json.loads(record.value())["note"] for record in consume(cluster, topic, count))
 
 
-QUICK = ["refilled", "vacuumed", "columns_vacuumed", "partition_refilled", "partitions_rolled", "view_recreated"]
+QUICK = ["refilled", "vacuumed", "columns_vacuumed", "partition_refilled", "lookup_reloaded", "view_recreated"]
 RUNS = [
     pytest.param("down", QUICK, id="quick"),
     pytest.param("down", [name for name in CASES if name not in QUICK], id="down", marks=pytest.mark.long),
@@ -130,7 +143,7 @@ def test_a_released_offset_belongs_to_the_rows_that_it_finds(make_worker, cluste
     (worker.directory / "offsets").write_text(json.dumps({f"{name}-source": [offset]}))
     worker.start(connector)
     assert notes(cluster, name, 1) == "a"
-    # Only the checksum, which also covers the rows before the released offset, shows that these are the same rows.
+    # Only the samples show that these are the same rows.
     database.sql(f"ALTER TABLE {name} ALTER id TYPE bigint;" + fill(4, 4, "b", name))
     assert notes(cluster, name, 2) == "ab"
 
@@ -159,3 +172,42 @@ def test_deleted_rows_whose_ids_start_again_are_read(make_worker, cluster, datab
     wait_for_polls(database)
     database.sql(fill(2, 2, "c", name))
     assert notes(cluster, name, 6) == "aaaabc"
+
+
+@pytest.mark.long
+def test_ids_that_return_to_the_offset_repeat_no_row(make_worker, cluster, database, name):
+    """A standby that catches up looks the same."""
+    database.sql((TABLE + fill(1, 4, "a")).replace("@t", name))
+    worker = make_worker(PLAIN_JSON).start(source(database, name, **BY_ID))
+    assert notes(cluster, name, 4) == "aaaa"
+    database.sql(f"DELETE FROM {name} WHERE id = 4")
+    wait_for_polls(database)
+    database.sql(fill(4, 4, "x", name))
+    gap = wait_for("the gap", lambda: worker.task(f"{name}-source")["last_gap"], TIMEOUT)
+    assert "may have unread rows up to the offset 4" in gap["message"]
+    database.sql(fill(5, 5, "b", name))
+    assert notes(cluster, name, 5) == "aaaab"
+
+
+@pytest.mark.long
+def test_a_check_that_times_out_does_not_stop_delivery(make_worker, cluster, database, name):
+    """After the first read, the policy makes each old row slow, as if there were millions."""
+    database.sql(
+        f"""{PARTITIONED} {fill(1, 4, "a")} CREATE INDEX ON @t (id); CREATE TABLE @slow (seconds int);
+        CREATE FUNCTION @f(id int) RETURNS bool LANGUAGE sql
+            AS 'SELECT count(pg_sleep(seconds)) >= 0 FROM @slow WHERE id < 4';
+        ALTER TABLE @t ENABLE ROW LEVEL SECURITY; CREATE POLICY slow ON @t USING (@f(id));
+        CREATE ROLE @ LOGIN PASSWORD 'x'; ALTER ROLE @ SET statement_timeout = '1s';
+        ALTER ROLE @ SET enable_seqscan = off;
+        GRANT SELECT ON @t, @slow TO @""".replace("@t", name).replace("@", name)
+    )
+    login = {"connection_user": name, "connection_password": "x"}
+    worker = make_worker(PLAIN_JSON).start(source(database, name, **BY_ID, **login))
+    assert notes(cluster, name, 4) == "aaaa"
+    database.sql(f"INSERT INTO {name}slow VALUES (60);" + fill(7, 7, "b", name))
+    assert notes(cluster, name, 5) == "aaaab"
+    assert (worker.task(f"{name}-source")["gaps"], "statement timeout" in worker.log_text()) == (0, True)
+    database.sql(f"VACUUM FULL {name};" + fill(8, 8, "c", name))
+    assert notes(cluster, name, 6) == "aaaabc"
+    task = worker.task(f"{name}-source")
+    assert (task["gaps"], task["last_error"]) == (1, None)

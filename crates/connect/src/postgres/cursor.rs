@@ -12,7 +12,7 @@ use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStre
 
 use super::columns::Column;
 use super::horizon;
-use super::identity::{self, Identity};
+use super::identity::Identity;
 use super::select::{Order, Place, cut};
 use super::tables::Table;
 use crate::{Data, Fields, Offsets, Position, Record, Schema, SourceBatch, Type, Value};
@@ -23,8 +23,6 @@ const FIELD_OVERHEAD_BYTES: usize = 64;
 pub(super) struct Cursor {
     pub(super) table: Arc<Table>,
     identity: Option<Arc<Identity>>,
-    /// [`Identity::checksum`] after the earlier batches.
-    checksum: Option<i32>,
     pub(super) columns: Vec<Column>,
     schema: Arc<Schema>,
     limits: Limits,
@@ -50,7 +48,6 @@ struct Row {
     fields: anyhow::Result<Fields>,
     /// An estimate of its memory.
     bytes: usize,
-    checksum: i32,
 }
 
 /// Where the rows of a batch are, for errors.
@@ -60,8 +57,6 @@ struct Origins {
     /// How many rows precede the batch.
     emitted: usize,
     places: Vec<Place>,
-    /// [`Identity::checksum`] after each row.
-    checksums: Vec<Option<i32>>,
     /// The rows that did not become records, in ascending order.
     rejected: Vec<usize>,
 }
@@ -83,26 +78,13 @@ impl Cursor {
         ensure!(repeated.is_none(), "two columns are named {:?}", repeated.map_or("", |name| name));
         let list = columns.iter().map(Column::expression).collect::<Result<Vec<_>, _>>()?.join(", ");
         let list = if list.is_empty() { "s.*" } else { &list };
-        let list = format!("{list}, {}", if identity.is_some() { identity::ROW_CHECKSUM } else { "0" });
-        let select = order.select(&table.relation, &list, after, limits.horizon);
+        let select = order.select(&table.relation, list, after, limits.horizon);
         client.execute_typed(&format!("DECLARE rows NO SCROLL CURSOR FOR {select}"), &[]).await?;
         let mut schema = Schema::new(Type::Struct(columns.iter().map(|column| column.field.clone()).collect()));
         schema.name.clone_from(&table.name);
         let (schema, rows, places) = (Arc::new(schema), Vec::new(), Vec::new());
-        let (checksum, identity) = (identity.as_ref().and_then(|identity| identity.checksum), identity.map(Arc::new));
-        Ok(Self {
-            table,
-            identity,
-            checksum,
-            columns,
-            schema,
-            limits,
-            fetch: None,
-            rows,
-            places,
-            emitted: 0,
-            is_end: false,
-        })
+        let identity = identity.map(Arc::new);
+        Ok(Self { table, identity, columns, schema, limits, fetch: None, rows, places, emitted: 0, is_end: false })
     }
 
     pub(super) async fn next_batch(&mut self, client: &Client) -> anyhow::Result<SourceBatch> {
@@ -113,15 +95,12 @@ impl Cursor {
             identity: self.identity.clone(),
             emitted: self.emitted,
             places: self.places.drain(..count).collect(),
-            checksums: Vec::with_capacity(count),
             rejected: Vec::new(),
         };
         self.emitted += count;
         let mut batch = SourceBatch::default();
         batch.records.reserve(count);
         for (index, row) in self.rows.drain(..count).enumerate() {
-            self.checksum = self.checksum.map(|sum| sum.wrapping_add(row.checksum));
-            origins.checksums.push(self.checksum);
             match row.fields {
                 Ok(fields) => {
                     let value = Data::new(&self.schema, Value::Object(Box::new(fields)));
@@ -134,7 +113,7 @@ impl Cursor {
             }
         }
         if let Some(place) = covered {
-            batch.offsets.insert(self.table.partition.clone(), origins.offset(place, self.checksum));
+            batch.offsets.insert(self.table.partition.clone(), origins.offset(place));
         }
         batch.set_positions(move |index| origins.of_record(index));
         Ok(batch)
@@ -158,8 +137,7 @@ impl Cursor {
                     if place.timestamp_micros.is_some_and(|at| !horizon::is_complete(at, horizon, min_unit_micros)) {
                         break;
                     }
-                    let checksum = row.try_get(row.len() - 3)?.context("a row has no checksum")?.parse()?;
-                    let row = decode(&mut self.columns, &row, checksum);
+                    let row = decode(&mut self.columns, &row);
                     bytes += row.bytes;
                     self.rows.push(row);
                     self.places.push(place);
@@ -194,18 +172,18 @@ impl Origins {
         let previous = self.places[..index].last().filter(|previous| is_bulk || **previous != place);
         let resume = previous.map(|previous| {
             let mut offsets = Offsets::default();
-            offsets.insert(self.table.partition.clone(), self.offset(*previous, self.checksums[index - 1]));
+            offsets.insert(self.table.partition.clone(), self.offset(*previous));
             offsets
         });
         Position::new(description, resume)
     }
 
-    fn offset(&self, place: Place, checksum: Option<i32>) -> serde_json::Value {
-        self.identity.as_ref().map_or_else(|| place.to_offset(), |identity| identity.to_offset(place, checksum))
+    fn offset(&self, place: Place) -> serde_json::Value {
+        self.identity.as_ref().map_or_else(|| place.to_offset(), |identity| identity.to_offset(place))
     }
 }
 
-fn decode(columns: &mut [Column], row: &SimpleQueryRow, checksum: i32) -> Row {
+fn decode(columns: &mut [Column], row: &SimpleQueryRow) -> Row {
     let (mut fields, mut bytes) = (Fields::with_capacity(columns.len()), FIELD_OVERHEAD_BYTES * columns.len());
     for (index, column) in columns.iter_mut().enumerate() {
         let value = match row.try_get(index) {
@@ -219,11 +197,11 @@ fn decode(columns: &mut [Column], row: &SimpleQueryRow, checksum: i32) -> Row {
         match value {
             Ok(value) => fields.insert(Arc::clone(&column.field.name), value),
             Err(error) => {
-                return Row { fields: Err(error.context(format!("column {:?}", column.field.name))), bytes, checksum };
+                return Row { fields: Err(error.context(format!("column {:?}", column.field.name))), bytes };
             }
         };
     }
-    Row { fields: Ok(fields), bytes, checksum }
+    Row { fields: Ok(fields), bytes }
 }
 
 fn place(row: &SimpleQueryRow) -> anyhow::Result<Place> {

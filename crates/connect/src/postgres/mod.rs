@@ -15,6 +15,8 @@ mod identity;
 mod literal;
 mod names;
 mod parameters;
+mod probe;
+mod samples;
 mod select;
 mod settings;
 mod sink;

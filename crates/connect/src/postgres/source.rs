@@ -14,7 +14,8 @@ use super::connection::Database;
 use super::cursor::{Cursor, Limits};
 use super::driver;
 use super::horizon::{self, Horizon, Stall, Transaction, Waits};
-use super::identity::{self, Covered, Identity, Verdict};
+use super::identity::{self, Identity, Verdict};
+use super::samples::Covered;
 use super::select::{Attribute, Mode, Order, Place};
 use super::storage::{File, Storage};
 use super::tables::{Selection, Table};
@@ -28,6 +29,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to look for [`blind_spots`], which can take a scan of the whole query.
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Renewing the samples of a table takes at most one part in this many of the time.
+const SAMPLING_PAUSE_FACTOR: u32 = 20;
 
 /// The day on which daylight saving time ends has 25 hours.
 const LONGEST_DAY_MICROS: i64 = 25 * 3_600_000_000;
@@ -86,6 +90,7 @@ struct TableState {
     /// Files that the offset does not know, and the wait for the transactions that were open when they appeared.
     new_files: Option<(Vec<File>, Horizon)>,
     inspected_at: Option<Instant>,
+    next_sampling: Option<Instant>,
     /// Messages that are not repeated.
     reported: HashSet<String>,
 }
@@ -246,9 +251,9 @@ impl Reader {
         let attributes = attributes(client, &table).await?;
         let order = self.mode.order(&table, &attributes)?;
         // Timestamps do not start again, so they need no identity.
-        let mut identity = None;
+        let (mut identity, columns) = (None, identity::hash_columns(statement.columns()));
         if let Some(id) = order.only_id() {
-            let Some(current) = self.identify(client, &table, id, batch).await? else { return Ok(None) };
+            let Some(current) = self.identify(client, &table, id, columns, batch).await? else { return Ok(None) };
             identity = Some(current);
         }
         let state = self.state(&table);
@@ -263,7 +268,7 @@ impl Reader {
         }
         let after = self.start(client, &table, &order, batch).await?;
         let horizon = self.horizon(client, &table, &order, after, batch).await?;
-        if let (Some(id), Some(identity)) = (order.only_id(), &identity) {
+        if let (Some(id), Some(identity)) = (order.only_id(), &mut identity) {
             let has_reused_ids = std::mem::take(&mut self.state(&table).has_reused_ids);
             if has_reused_ids || horizon.is_some() {
                 let storage = Storage::of(client, &table, id).await?;
@@ -272,15 +277,17 @@ impl Reader {
                     self.recheck_later(&table);
                     return Ok(None);
                 }
-                if has_reused_ids
-                    && self.report_unread(
-                        &table,
-                        after,
-                        "seems to have had its ids started again, and has new rows",
-                        batch,
-                    )
-                {
-                    self.start_again(&table, &storage, batch);
+                let rows = |last_id| Covered { table: &table, id, last_id, columns };
+                if let Some(last_id) = after.incrementing.filter(|_| has_reused_ids) {
+                    let verdict = identity.judge_reused_ids(client, rows(last_id)).await?;
+                    if self.report(&table, last_id, "seems to have had its ids started again", verdict, batch) {
+                        self.start_again(&table, &storage, batch);
+                    }
+                }
+                let (state, start) = (self.state(&table), Instant::now());
+                if let Some(last_id) = horizon.filter(|_| state.next_sampling.is_none_or(|at| at <= start)) {
+                    identity.sample(client, rows(last_id)).await?;
+                    state.next_sampling = Some(start + start.elapsed() * SAMPLING_PAUSE_FACTOR);
                 }
             }
         }
@@ -306,6 +313,7 @@ impl Reader {
         client: &Client,
         table: &Arc<Table>,
         id: &str,
+        columns: u32,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<Option<Identity>> {
         let storage = Storage::of(client, table, id).await?;
@@ -313,9 +321,10 @@ impl Reader {
         let known = offset.and_then(Identity::from_offset);
         let place = offset.map(Place::from_offset).transpose()?.unwrap_or_default();
         let Some(last_id) = place.incrementing else { return Ok(Some(Identity::new(&storage))) };
-        let rows = Covered { table, id, last_id };
+        let rows = Covered { table, id, last_id, columns };
         let Some(known) = known else {
-            let identity = Identity::adopt(client, &storage, rows).await?;
+            let mut identity = Identity::new(&storage);
+            identity.sample(client, rows).await?;
             return Ok(Some(self.store(table, place, identity, batch)));
         };
         let new_files = known.new_files(&storage);
@@ -327,15 +336,8 @@ impl Reader {
         }
         // The rows that waited need a bound, which a recheck does not observe.
         (self.is_recheck, self.state(table).greatest_id) = (false, None);
-        let starts_again = match known.judge(client, &storage, rows).await? {
-            Verdict::Read => false,
-            // This repeats no row, and the ids may still start again.
-            Verdict::NoRows => self.rereads_new_tables,
-            Verdict::PossiblyUnread => {
-                self.report_unread(table, place, "was truncated, created again or rewritten, and has other rows", batch)
-            }
-        };
-        Ok(Some(match starts_again {
+        let Some(verdict) = known.judge_new_files(client, &storage, rows).await? else { return Ok(None) };
+        Ok(Some(match self.report(table, last_id, "was truncated, created again or rewritten", verdict, batch) {
             true => self.start_again(table, &storage, batch),
             false => self.store(table, place, known.moved_to(&storage), batch),
         }))
@@ -362,31 +364,32 @@ impl Reader {
         Ok(false)
     }
 
-    /// Reports rows below the offset that may not have been read. Returns whether to read the table again.
-    fn report_unread(&mut self, table: &Table, place: Place, cause: &str, batch: &mut SourceBatch) -> bool {
-        let (name, last_id) = (table.description(), place.incrementing.unwrap_or_default());
-        let finding = format!("{name} {cause}");
-        if self.rereads_new_tables {
-            batch.report_gap(format!("{finding} up to the offset {last_id}, so the source reads it from its start"));
-        } else {
-            let gap = format!(
-                "{finding} up to the offset {last_id}; they are not read because {} is false, \
-                 unless you reset the connector's offsets",
-                identity::REREAD.name
-            );
-            self.state(table).once(gap, |gap| batch.report_gap(gap));
-        }
-        self.rereads_new_tables
+    /// Reports the rows up to the offset that may not have been read. Returns whether to read the table again.
+    fn report(&mut self, table: &Table, last_id: i64, cause: &str, verdict: Verdict, batch: &mut SourceBatch) -> bool {
+        let (finding, rows) = (format!("{} {cause}", table.description()), format!("rows up to the offset {last_id}"));
+        let gap = match verdict {
+            Verdict::Kept => return false,
+            Verdict::Replaced if self.rereads_new_tables => {
+                batch.report_gap(format!("{finding}, and has other {rows}, so the source reads it from its start"));
+                return true;
+            }
+            Verdict::Replaced => format!("{finding}, and has other {rows}, but {} is false", identity::REREAD.name),
+            Verdict::PossiblyReplaced => format!("{finding}, and may have unread {rows}"),
+        };
+        let gap = format!("{gap}; to read them, reset the connector's offsets");
+        self.state(table).once(gap, |gap| batch.report_gap(gap));
+        false
     }
 
     fn start_again(&mut self, table: &Table, storage: &Storage, batch: &mut SourceBatch) -> Identity {
         // Its bounds were ids of the old rows.
-        self.state(table).horizon = Horizon::default();
+        let state = self.state(table);
+        (state.horizon, state.next_sampling) = (Horizon::default(), None);
         self.store(table, Place::default(), Identity::new(storage), batch)
     }
 
     fn store(&mut self, table: &Table, place: Place, identity: Identity, batch: &mut SourceBatch) -> Identity {
-        let offset = identity.to_offset(place, identity.checksum);
+        let offset = identity.to_offset(place);
         self.offsets.insert(table.partition.clone(), offset.clone());
         batch.offsets.insert(table.partition.clone(), offset);
         identity

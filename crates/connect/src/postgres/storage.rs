@@ -1,4 +1,4 @@
-//! Finds the relations and files that hold the rows of a table, a view or a query: those that its plan scans.
+//! Finds the relations and files that hold the rows of a table, a view or a query: those from which its plan takes the ids.
 
 use std::fmt;
 
@@ -20,8 +20,12 @@ const RELATIONS: &str = "WITH RECURSIVE ancestors AS (\
             AND has_schema_privilege(relnamespace, 'USAGE') AND NOT row_security_active(a.oid)))[1] AS readable \
         FROM ancestors a JOIN pg_class c ON c.oid = a.oid GROUP BY leaf) \
     SELECT root, hashtext(relnamespace::regnamespace::text || '.' || relname::text)::oid, leaf, \
-        CASE relkind WHEN 'm' THEN leaf ELSE relfilenode END, coalesce(pg_relation_size(leaf), 0) = 0, readable, is_in_table \
+        CASE relkind WHEN 'm' THEN leaf ELSE relfilenode END, coalesce(pg_relation_size(leaf), 0) = 0, readable, is_in_table, \
+        (readable = leaf::regclass::text) IS TRUE \
     FROM lines JOIN pg_class c ON c.oid = leaf ORDER BY leaf";
+
+/// Marks a condition on the id. The planner moves it to the scans that yield the id, and not to joined tables.
+const ID_MARK: &str = "'vltava id'";
 
 const XMIN: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
 
@@ -36,9 +40,11 @@ pub(super) struct Relation {
     /// If false, its rows may still be uncommitted or deleted.
     pub(super) is_empty: bool,
     /// Its own name or an ancestor's, as SQL, under which the role may read all its rows with their system columns.
-    readable_name: Option<String>,
+    pub(super) readable_name: Option<String>,
+    /// Whether that name is its own.
+    pub(super) is_readable_alone: bool,
     /// Whether it is the source's table or one of its partitions, and not behind a view or a query.
-    is_in_table: bool,
+    pub(super) is_in_table: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,11 +60,17 @@ pub(super) struct File {
 impl Storage {
     /// Planning locks the relations, so none gets another file until the transaction ends.
     pub(super) async fn of(client: &Client, table: &Table, id: &str) -> anyhow::Result<Self> {
-        let explain = format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) SELECT {id} FROM {} s", table.relation);
+        Self::of_rows(client, table, id, "true").await
+    }
+
+    /// Without the partitions that cannot have a row with this condition.
+    pub(super) async fn of_rows(client: &Client, table: &Table, id: &str, condition: &str) -> anyhow::Result<Self> {
+        let select = format!("SELECT {id} FROM {} s WHERE {id}::text <> {ID_MARK} AND {condition}", table.relation);
+        let explain = format!("EXPLAIN (VERBOSE, COSTS OFF, FORMAT JSON) {select}");
         let (mut schemas, mut names) = (Vec::new(), Vec::new());
         for message in client.simple_query(&explain).await? {
             if let SimpleQueryMessage::Row(row) = message {
-                (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).unzip();
+                (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).into_iter().unzip();
             }
         }
         let xmin = client.query_typed_one(XMIN, &[]).await?.try_get(0)?;
@@ -73,6 +85,7 @@ impl Storage {
                 is_empty: row.try_get(4)?,
                 readable_name: row.try_get(5)?,
                 is_in_table: row.try_get(6)?,
+                is_readable_alone: row.try_get(7)?,
             })
         };
         Ok(Self { relations: rows.iter().map(relation).collect::<Result<_, _>>()?, xmin })
@@ -80,14 +93,6 @@ impl Storage {
 
     pub(super) fn filled(&self) -> impl Iterator<Item = &Relation> {
         self.relations.iter().filter(|relation| !relation.is_empty)
-    }
-
-    pub(super) fn readable_name(&self, file: File) -> Option<&str> {
-        self.relations.iter().find(|relation| relation.file == file)?.readable_name.as_deref()
-    }
-
-    pub(super) fn has_columns_of_table(&self, file: File) -> bool {
-        self.relations.iter().any(|relation| relation.file == file && relation.is_in_table)
     }
 }
 
@@ -116,12 +121,14 @@ impl fmt::Display for File {
     }
 }
 
-/// The schemas and names of the relations in a plan. Each property has its own line, and a plan can nest deeper than a
-/// JSON parser allows.
-fn scanned(plan: &str) -> impl Iterator<Item = (String, String)> {
-    let property = |line: &str, key: &str| -> Option<String> {
-        serde_json::from_str(line.trim().strip_prefix(key)?.trim_end_matches(',')).ok()
+/// The schemas and names of the relations whose scans have [`ID_MARK`], or of all if none has it. Each property has its own
+/// line, and a plan can nest deeper than a JSON parser allows.
+fn scanned(plan: &str) -> Vec<(String, String)> {
+    let property = |node: &str, key: &str| -> Option<String> {
+        serde_json::from_str(node.lines().find_map(|line| line.trim().strip_prefix(key))?.trim_end_matches(',')).ok()
     };
-    let pairs = plan.lines().zip(plan.lines().skip(1));
-    pairs.filter_map(move |(name, schema)| property(schema, "\"Schema\":").zip(property(name, "\"Relation Name\":")))
+    let relation = |node: &str| property(node, "\"Schema\":").zip(property(node, "\"Relation Name\":"));
+    let nodes = plan.split("\"Node Type\":");
+    let marked: Vec<_> = nodes.clone().filter(|node| node.contains(ID_MARK)).filter_map(relation).collect();
+    if marked.is_empty() { nodes.filter_map(relation).collect() } else { marked }
 }

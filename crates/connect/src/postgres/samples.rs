@@ -1,0 +1,111 @@
+//! A few of the rows that were read, by id and hash. An index finds them again, which shows whether they still exist.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use tokio_postgres::Client;
+
+use super::tables::Table;
+
+const MAX_SAMPLES: usize = 16;
+
+/// The hashes of rows by their ids.
+#[derive(Clone, Default)]
+pub(super) struct Samples(BTreeMap<i64, i32>);
+
+/// The rows with ids up to an offset.
+#[derive(Clone, Copy)]
+pub(super) struct Covered<'a> {
+    pub(super) table: &'a Table,
+    /// As SQL.
+    pub(super) id: &'a str,
+    pub(super) last_id: i64,
+    /// A hash of the columns' names and types, on which the hash of a row depends.
+    pub(super) columns: u32,
+}
+
+/// The ids of the samples that still have a row.
+pub(super) struct Comparison {
+    pub(super) unchanged: Vec<i64>,
+    pub(super) changed: Vec<i64>,
+}
+
+impl Samples {
+    /// Reads what `Display` writes.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let sample = |text: &str| {
+            let (id, hash) = text.split_once(':')?;
+            Some((id.parse().ok()?, u32::from_str_radix(hash, 16).ok()?.cast_signed()))
+        };
+        text.split_whitespace().take(MAX_SAMPLES).map(sample).collect::<Option<_>>().map(Self)
+    }
+
+    pub(super) async fn first_row(client: &Client, rows: Covered<'_>) -> anyhow::Result<Self> {
+        let (id, relation) = (rows.id, &rows.table.relation);
+        select(client, rows, &format!("{id} = (SELECT min({id}) FROM {relation} s)")).await
+    }
+
+    /// The same rows as they are now, the last row, and some before it.
+    pub(super) async fn take_again(&self, client: &Client, rows: Covered<'_>) -> anyhow::Result<Self> {
+        let newest = self.0.last_key_value().map_or(0, |(id, _)| *id);
+        let earlier = (0..63).filter_map(|power| rows.last_id.checked_sub(1 << power)).filter(|id| *id > newest);
+        let ids: Vec<_> = self.0.keys().copied().chain(earlier).chain([rows.last_id]).collect();
+        select(client, rows, &rows.among(&ids)).await
+    }
+
+    /// `None` without a sample up to the offset.
+    pub(super) async fn compare(&self, client: &Client, rows: Covered<'_>) -> anyhow::Result<Option<Comparison>> {
+        let ids: Vec<_> = self.0.range(..=rows.last_id).map(|(id, _)| *id).collect();
+        if ids.is_empty() {
+            return Ok(None);
+        }
+        let found = select(client, rows, &rows.among(&ids)).await?.0;
+        let (unchanged, changed) = found.keys().partition(|id| found.get(*id) == self.0.get(*id));
+        Ok(Some(Comparison { unchanged, changed }))
+    }
+
+    /// Keeps the first and the last sample, and more of the recent ones than of the old. The sample of a deleted row can
+    /// stay: it shows when its id is used again.
+    pub(super) fn merge(&mut self, newer: Self) {
+        self.0.extend(newer.0);
+        while self.0.len() > MAX_SAMPLES {
+            let ids: Vec<_> = self.0.keys().copied().collect();
+            let last = ids[ids.len() - 1];
+            let relative_gap =
+                |ids: &&[i64]| (u128::from(ids[2].abs_diff(ids[0])) << 32) / u128::from(last.abs_diff(ids[0]));
+            let closest = ids.windows(3).min_by_key(relative_gap).expect("there are more than two samples");
+            self.0.remove(&closest[1]);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl fmt::Display for Samples {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let samples: Vec<_> = self.0.iter().map(|(id, hash)| format!("{id}:{hash:x}")).collect();
+        formatter.write_str(&samples.join(" "))
+    }
+}
+
+impl Covered<'_> {
+    pub(super) fn condition(self) -> String {
+        format!("{} <= {}", self.id, self.last_id)
+    }
+
+    /// A condition for at least one id.
+    pub(super) fn among(self, ids: &[i64]) -> String {
+        format!("{} IN ({})", self.id, ids.iter().map(i64::to_string).collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// A join can repeat an id, so its rows have one hash.
+async fn select(client: &Client, rows: Covered<'_>, condition: &str) -> anyhow::Result<Samples> {
+    let (id, relation) = (rows.id, &rows.table.relation);
+    let select =
+        format!("SELECT {id}::int8, min(hashtext(ROW(s.*)::text)) FROM {relation} s WHERE {condition} GROUP BY 1");
+    let found = client.query_typed(&select, &[]).await?;
+    found.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect::<anyhow::Result<_>>().map(Samples)
+}
