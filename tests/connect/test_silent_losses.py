@@ -144,6 +144,29 @@ def test_a_file_sink_writes_nothing_between_a_copy_and_its_truncation(make_worke
     assert worker.task(f"{name}-sink")["gaps"] == 0
 
 
+@pytest.mark.long
+def test_backups_pause_a_file_sink_once(make_worker, cluster, tmp_path, name):
+    out = tmp_path / "out.txt"
+    worker = make_worker().start(file_sink(name, out) | TEXT)
+    wait_for("the file", out.exists, TIMEOUT)
+
+    def seconds_to_write(copy, count):
+        shutil.copyfile(out, tmp_path / copy)
+        start = time.monotonic()
+        produce(cluster, name, [(None, b"line")])
+        wait_for("the line", lambda: worker.task(f"{name}-sink")["records"] == count, TIMEOUT)
+        return time.monotonic() - start
+
+    # The first copy is empty, as after logrotate's `ifempty`.
+    assert seconds_to_write("out.txt.1", 1) < 10
+    assert "was not truncated" not in worker.log_text()
+    assert 4 < seconds_to_write("out.txt.20261229", 2) < 10
+    assert seconds_to_write("out.txt.20261229", 3) < 4
+    assert seconds_to_write("out.txt.20261230", 4) < 4
+    assert out.read_text() == "line\n" * 4
+    assert worker.log_text().count(f"was not truncated after its copy {out}.20261229") == 1
+
+
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name}_copy (id int, email text, note text)")
     produce(cluster, name, encoded([(None, {"id": number, "email": "a", "card": "1"}) for number in (1, 2)]))

@@ -133,9 +133,10 @@ impl Output {
         Ok(self.end.position)
     }
 
-    fn is_truncation_due(&self, was_empty: bool) -> io::Result<bool> {
-        let Some(file) = self.regular_file()? else { return Ok(false) };
-        Ok(self.is_current()? && self.copies.is_truncation_due(file, was_empty))
+    fn is_truncation_due(&mut self, was_empty: bool) -> io::Result<bool> {
+        let is_rotatable = self.regular_file()?.is_some() && self.is_current()?;
+        let file = self.file.as_ref().filter(|_| is_rotatable);
+        Ok(file.is_some_and(|file| self.copies.is_truncation_due(file, was_empty)))
     }
 
     /// Whether the file still has its name and the `length` that a write gave it.
@@ -155,6 +156,7 @@ impl Output {
             self.sync()?;
             self.access.check(&self.path)?;
             (self.file, self.end) = (Some(open(&self.path)?), Position::default());
+            self.copies.reset();
         }
         self.measure()?;
         Ok(self.file.as_mut().expect("it was opened"))
@@ -171,7 +173,10 @@ impl Output {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Position::default(),
             end => end?,
         };
-        self.has_lost_lines |= end.position < self.end.position && !self.copies.hold(self.end);
+        if end.position < self.end.position {
+            self.has_lost_lines |= !self.copies.hold(self.end);
+            self.copies.reset();
+        }
         self.end = end;
         Ok(())
     }
