@@ -13,6 +13,7 @@ FINE, MICROS = "2026-07-01 12:00:00.123456", 1782907200123456
 LOCAL, DEBEZIUM = avro("local-timestamp-micros"), {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
 CAST = {"type": "Cast$Value", "spec": "v:string"}
 FRACTIONS = {"vltava.fraction.enable": "true"}
+IN_MICROS = FRACTIONS | {"format": "ss.SSSSSS", "unix.precision": "microseconds"}
 
 
 def transforms(*steps):
@@ -49,6 +50,8 @@ CASES = [
     case("timestamptz", FINE, b'"00.123456"}', granularity=LONG,
          settings=transforms(convert("string", format="ss.SSSSSS", **FRACTIONS))),
     case("text", "01.000123", "more precise", settings=transforms(convert("unix", format="ss.SSSSSS", **FRACTIONS))),
+    case("text", "01.123456", b":1123456}", settings=transforms(convert("unix", **IN_MICROS))),
+    case("text", "01.1234567", "more precise than micro", settings=transforms(convert("unix", **IN_MICROS))),
     case("text", "01.000123", b":1123}", settings=transforms(convert("unix", format="ss.SSSSSS"))),
     case("text", "01.120000", b":1120}", settings=transforms(convert("unix", format="ss.SSSSSS", **FRACTIONS))),
     case("timestamp", "2026-07-01 12:00", avro_long(1782907200000000), "Avro", DEBEZIUM),

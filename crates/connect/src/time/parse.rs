@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use anyhow::{Context as _, bail, ensure};
 use jiff::civil::Date;
 
+use super::NANOS_PER_MILLI;
 use super::format::{DateFormat, MONTHS, Token, WEEKDAYS};
 
 const MISMATCH: &str = "the text does not match the format";
@@ -39,13 +40,14 @@ struct Reader<'a> {
     hour_of_half_day: Option<i16>,
     is_afternoon: bool,
     millis_of_hour: i64,
+    fraction_nanos: i64,
     zone_minutes: Option<i64>,
 }
 
 impl DateFormat {
-    /// Milliseconds since 1970. A year of two digits is at most 20 years after `now_ms`. As in Java, text after the
-    /// last field is ignored, but not a time zone that would change the result.
-    pub(crate) fn parse(&self, text: &str, now_ms: i64) -> anyhow::Result<i64> {
+    /// Nanoseconds since 1970. A fraction finer than a millisecond must fit `unit_ns`. A year of two digits is at most 20
+    /// years after `now_ms`. As in Java, text after the last field is ignored, but not a time zone that would change the result.
+    pub(crate) fn parse(&self, text: &str, now_ms: i64, unit_ns: i64) -> anyhow::Result<i128> {
         let mut reader = Reader { rest: text, ..Reader::default() };
         for (index, token) in self.tokens.iter().enumerate() {
             match *token {
@@ -54,7 +56,7 @@ impl DateFormat {
                     let is_adjacent = self.tokens.get(index + 1).is_some_and(|next| next.is_number());
                     let width = if is_adjacent { count } else { usize::MAX };
                     if self.fraction_digits(index).is_some_and(|digits| digits > 3) {
-                        reader.fraction(width)?;
+                        reader.fraction(width, unit_ns)?;
                     } else {
                         reader.field(letter, count, width, now_ms)?;
                     }
@@ -101,11 +103,16 @@ impl Reader<'_> {
     }
 
     /// The digits of a second after its decimal point.
-    fn fraction(&mut self, width: usize) -> anyhow::Result<()> {
+    fn fraction(&mut self, width: usize, unit_ns: i64) -> anyhow::Result<()> {
         let (digits, rest) = self.rest.split_at(self.rest.bytes().take(width).take_while(u8::is_ascii_digit).count());
         ensure!(!digits.is_empty(), MISMATCH);
-        ensure!(digits.trim_end_matches('0').len() <= 3, "the time is more precise than milliseconds");
-        self.millis_of_hour += format!("{digits:0<3.3}").parse::<i64>()?;
+        let (kept, unit) = match unit_ns {
+            NANOS_PER_MILLI.. => (3, "milliseconds"),
+            1000.. => (6, "microseconds"),
+            _ => (9, "nanoseconds"),
+        };
+        ensure!(digits.trim_end_matches('0').len() <= kept, "the time is more precise than {unit}");
+        self.fraction_nanos += format!("{digits:0<9.9}").parse::<i64>()?;
         self.rest = rest;
         Ok(())
     }
@@ -139,7 +146,7 @@ impl Reader<'_> {
         Ok(sign * i64::from(hours * 60 + minutes))
     }
 
-    fn finish(mut self) -> anyhow::Result<i64> {
+    fn finish(mut self) -> anyhow::Result<i128> {
         let hour = self.hour_of_day.or(self.hour_of_half_day.map(|hour| hour + 12 * i16::from(self.is_afternoon)));
         ensure!(hour.is_none_or(|hour| hour < 24), "the hour is out of range");
         if hour.is_some() && self.zone_minutes.is_none() {
@@ -153,7 +160,8 @@ impl Reader<'_> {
         };
         let days = date.ok().context("the date does not exist")?.duration_since(Date::constant(1970, 1, 1));
         let minutes = days.as_mins() + i64::from(hour.unwrap_or(0)) * 60 - self.zone_minutes.unwrap_or(0);
-        Ok(minutes * 60_000 + self.millis_of_hour)
+        let millis = minutes * 60_000 + self.millis_of_hour;
+        Ok(i128::from(millis) * i128::from(NANOS_PER_MILLI) + i128::from(self.fraction_nanos))
     }
 }
 
@@ -164,9 +172,12 @@ mod tests {
     use super::*;
     use crate::time::Temporal;
 
+    fn parse_millis(format: &DateFormat, text: &str) -> anyhow::Result<i64> {
+        Ok((format.parse(text, 1_767_225_600_000, NANOS_PER_MILLI)? / i128::from(NANOS_PER_MILLI)).try_into()?)
+    }
+
     fn check(pattern: &str, text: &str) -> String {
-        let millis =
-            DateFormat::new(pattern).and_then(|format| format.with_fractions(true).parse(text, 1_767_225_600_000));
+        let millis = DateFormat::new(pattern).and_then(|format| parse_millis(&format.with_fractions(true), text));
         millis.and_then(|millis| Temporal::Timestamp.iso_text(millis)).unwrap_or_else(|error| format!("{error:#}"))
     }
 
@@ -194,7 +205,7 @@ mod tests {
         fn formatted_times_are_read_back(millis in -100_000_000_000_000_i64..250_000_000_000_000) {
             for pattern in ["GyyyyMMddHHmmssSSSX", "GyyyyMMddHHmmss.SSSSSS", "EEEE, d MMM yyyy G h:m:s.S a z", "G yyyy D k 'o''clock' m s S Z"] {
                 let format = DateFormat::new(pattern).unwrap().with_fractions(true);
-                prop_assert_eq!(format.parse(&format.format(millis).unwrap(), 0).unwrap(), millis);
+                prop_assert_eq!(parse_millis(&format, &format.format(millis).unwrap()).unwrap(), millis);
             }
             prop_assert_eq!(crate::time::parse_iso(&Temporal::Timestamp.iso_text(millis).unwrap()), Some(millis));
         }

@@ -146,12 +146,10 @@ impl Conversion {
             }
             // Kafka rounds toward 1970 here.
             (Value::Int(number), None) => i128::from(*number) * unix_unit / milli * milli,
-            (Value::String(text), _) => {
-                let millis = self
-                    .parse(text)
-                    .or_else(|error| time::parse_iso(text).filter(|_| schema.is_none()).ok_or(error))?;
-                i128::from(millis) * milli
-            }
+            (Value::String(text), _) => self.parse(text).or_else(|error| {
+                let millis = time::parse_iso(text).filter(|_| schema.is_none());
+                millis.map(|millis| i128::from(millis) * milli).ok_or(error)
+            })?,
             (other, _) => bail!("expected a time, an integer or a string, not {}", other.type_name()),
         };
         let narrow = |count: i128| i64::try_from(count).ok().context("the time is out of range; check unix.precision");
@@ -176,8 +174,9 @@ impl Conversion {
         Ok(())
     }
 
-    fn parse(&self, text: &str) -> anyhow::Result<i64> {
-        self.format()?.parse(text, clock::now().0)
+    fn parse(&self, text: &str) -> anyhow::Result<i128> {
+        let unit_ns = if self.to == Form::Unix { self.unix_unit_ns } else { NANOS_PER_MILLI };
+        self.format()?.parse(text, clock::now().0, unit_ns)
     }
 
     fn format(&self) -> anyhow::Result<&DateFormat> {
