@@ -166,7 +166,7 @@ def test_binary_keys_cause_few_lookups_and_no_failure(make_cluster):
     vltava(cluster, "schemas", "register", "s", "-", lines='"double"')
     produce(cluster, "longs", [{"key": (number << 24).to_bytes(8), "value": "v"} for number in range(1, 301)])
     assert len(consumed(cluster, "longs", "--decode")) == 300
-    assert 'registry_request_duration_seconds_count{status="404"} 99\n' in cluster.brokers[0].get("/metrics", 60)[1]
+    assert 'registry_request_duration_seconds_count{status="404"} 100\n' in cluster.brokers[0].get("/metrics", 60)[1]
 
 
 @pytest.mark.parametrize("mode", ["READONLY", "IMPORT"])
