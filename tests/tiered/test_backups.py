@@ -196,7 +196,7 @@ def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start,
     "snapshot", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("files", "move", "unmarked")),
 ])
 def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, files, kind):
-    """The grace period is over long before the original returns. Copied files keep the address, and a snapshot does not."""
+    """The grace period ends before the original returns. Copied files keep the address, and a snapshot does not."""
     original = offloaded(start(files))
     start_clone, uploaded = back_up(original, start, resumes=False), original.objects(files)
     original.cluster.destroy()
