@@ -13,6 +13,7 @@ from harness.processes import wait_for
 
 # In SQL, `@` stands for the name of the case. The source reads `@`.
 TABLE = "CREATE TABLE @t (id int NOT NULL, note text);"
+WIDER = "CREATE TABLE @t (id int NOT NULL, note text, extra int);"
 PARTITIONED = """CREATE TABLE @t (id int NOT NULL, note text) PARTITION BY RANGE (id);
     CREATE TABLE @a PARTITION OF @t FOR VALUES FROM (1) TO (3);
     CREATE TABLE @b PARTITION OF @t FOR VALUES FROM (3) TO (7);
@@ -53,6 +54,11 @@ CASES = {
     "refilled": Case(TABLE, REFILL, "bbbbb", True),
     "refilled_alike": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "b") + fill(2, 5, "a"), "a", True),
     "refilled_unread": Case(TABLE, REFILL, "b", True, settings={"vltava.recreated.table.reread": False}),
+    "refilled_after_seed": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "a") + fill(2, 5, "b"), "abbbb", True),
+    "only_seed_is_back": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "a"), "a", True),
+    "migrated": Case(TABLE, "DROP TABLE @t;" + WIDER + fill(1, 4, "a") + NEXT, "b", True),
+    "recreated_wider": Case(TABLE, "DROP TABLE @t;" + WIDER + fill(1, 2, "b"), "bb", True),
+    "clock_view_vacuumed": Case(TABLE + VIEW.replace("*", "*, now()::text"), "VACUUM FULL @t;" + NEXT, "b", True),
     "continued": Case(TABLE, "TRUNCATE @t;" + NEXT, "b"),
     "restored": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(1, 4, "a") + NEXT, "b"),
     "restored_edited": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(2, 4, "a") + NEXT, "b"),

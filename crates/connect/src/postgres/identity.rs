@@ -102,7 +102,7 @@ impl Identity {
     /// After the greatest id has grown without passing the offset, which a lagging standby also shows.
     pub(super) async fn judge_reused_ids(&self, client: &Client, rows: Covered<'_>) -> anyhow::Result<Verdict> {
         let samples = Probe::new(client, rows.table).run(self.samples.compare(client, rows)).await?.flatten();
-        let is_replaced = self.columns == rows.columns && samples.is_some_and(|samples| samples.unchanged.is_empty());
+        let is_replaced = self.columns == rows.columns && samples.is_some_and(|samples| samples.shows_replacement());
         Ok(if is_replaced { Verdict::Replaced } else { Verdict::PossiblyReplaced })
     }
 
@@ -140,8 +140,7 @@ impl Identity {
             Some(None) => return Ok(None),
             None => return Ok(Some(Verdict::PossiblyReplaced)),
         }
-        if !is_partial && samples.as_ref().is_some_and(|found| !found.unchanged.is_empty() && found.changed.is_empty())
-        {
+        if !is_partial && samples.as_ref().is_some_and(Comparison::shows_survival) {
             return Ok(Some(Verdict::Kept));
         }
         for relation in rewritten {
@@ -150,12 +149,15 @@ impl Identity {
             {
                 continue;
             }
-            let is_altered = self.columns != rows.columns && self.has_relation(relation.file);
             let is_replaced = match &samples {
-                Some(samples) if is_partial && !is_altered => {
+                // Hashes of other columns show nothing, but a migration into a new table would have kept the ids.
+                Some(samples) if self.columns != rows.columns => {
+                    !self.has_relation(relation.file) && !samples.has_newest()
+                }
+                Some(samples) if is_partial => {
                     probe.run(has_only_changed_samples(client, relation.file, samples, rows)).await? == Some(true)
                 }
-                Some(samples) => !is_altered && samples.unchanged.is_empty(),
+                Some(samples) => samples.shows_replacement(),
                 None => false,
             };
             verdict = verdict.max(if is_replaced { Verdict::Replaced } else { Verdict::PossiblyReplaced });
@@ -215,7 +217,8 @@ async fn has_only_changed_samples(
     samples: &Comparison,
     rows: Covered<'_>,
 ) -> anyhow::Result<bool> {
-    if samples.changed.len() < MIN_CHANGED_SAMPLES
+    if samples.has_expressions
+        || samples.changed.len() < MIN_CHANGED_SAMPLES
         || (!samples.unchanged.is_empty() && can_hold(client, file, &samples.unchanged, rows).await?)
     {
         return Ok(false);

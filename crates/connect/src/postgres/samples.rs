@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tokio_postgres::Client;
+use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::tables::Table;
 
@@ -28,6 +28,26 @@ pub(super) struct Covered<'a> {
 pub(super) struct Comparison {
     pub(super) unchanged: Vec<i64>,
     pub(super) changed: Vec<i64>,
+    /// An expression such as `now()` changes every row, so a changed sample then shows nothing.
+    pub(super) has_expressions: bool,
+    /// The ids of all samples, in ascending order.
+    ids: Vec<i64>,
+}
+
+impl Comparison {
+    /// The first row alone does not count against it, because a reload often begins with the same seed row.
+    pub(super) fn shows_replacement(&self) -> bool {
+        let seed = self.ids.first().filter(|_| self.ids.len() > 1);
+        !self.has_expressions && self.unchanged.iter().all(|id| Some(id) == seed)
+    }
+
+    pub(super) fn shows_survival(&self) -> bool {
+        self.changed.is_empty() && self.unchanged.last() == self.ids.last()
+    }
+
+    pub(super) fn has_newest(&self) -> bool {
+        self.unchanged.last().max(self.changed.last()) == self.ids.last()
+    }
 }
 
 impl Samples {
@@ -61,7 +81,8 @@ impl Samples {
         }
         let found = select(client, rows, &rows.among(&ids)).await?.0;
         let (unchanged, changed) = found.keys().partition(|id| found.get(*id) == self.0.get(*id));
-        Ok(Some(Comparison { unchanged, changed }))
+        let has_expressions = rows.table.is_computed && has_expressions(client, rows.table).await?;
+        Ok(Some(Comparison { unchanged, changed, has_expressions, ids }))
     }
 
     /// Keeps the first and the last sample, and more of the recent ones than of the old. The sample of a deleted row can
@@ -99,6 +120,16 @@ impl Covered<'_> {
     pub(super) fn among(self, ids: &[i64]) -> String {
         format!("{} IN ({})", self.id, ids.iter().map(i64::to_string).collect::<Vec<_>>().join(", "))
     }
+}
+
+/// Whether a node of the plan yields anything but columns and constants.
+async fn has_expressions(client: &Client, table: &Table) -> anyhow::Result<bool> {
+    let plan = client.simple_query(&format!("EXPLAIN (VERBOSE, COSTS OFF) SELECT * FROM {} s", table.relation)).await?;
+    let mut outputs = plan.iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => row.get(0)?.trim_start().strip_prefix("Output:"),
+        _ => None,
+    });
+    Ok(outputs.any(|output| ["(", "CURRENT_", "LOCALTIME"].iter().any(|sign| output.contains(sign))))
 }
 
 /// A join can repeat an id, so its rows have one hash.
