@@ -102,7 +102,12 @@ def test_limit_lowered_under_a_source(make_worker, cluster, admin, tmp_path, nam
     append(tmp_path / "in", f"{long}\n")
     worker = make_worker({"exactly.once.source.support": exactly_once})
     worker.start(file_source(name, tmp_path / "in") | TEXT | ALL)
-    wait_for("a commit", lambda: worker.call("GET", f"/connectors/{name}-source/offsets")[1]["offsets"], TIMEOUT)
+
+    def is_committed():
+        offsets = worker.call("GET", f"/connectors/{name}-source/offsets")[1]["offsets"]
+        return any(it["offset"]["position"] > 0 for it in offsets)
+
+    wait_for("the line's commit", is_committed, TIMEOUT)
     limit = ConfigEntry("max.message.bytes", "1000", incremental_operation=AlterConfigOpType.SET)
     for done in admin.incremental_alter_configs([ConfigResource("topic", name, incremental_configs=[limit])]).values():
         done.result(TIMEOUT)

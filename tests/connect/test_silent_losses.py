@@ -116,6 +116,8 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
         rotate()
         produce(cluster, name, [(None, b"%d" % number)])
         expect_text(out, f"{number}\n")
+        # A rotation during the write would repeat the line.
+        wait_for_task(worker, f"{name}-sink", records=number + 1)
     assert (tmp_path / "out.1").read_text() == "0\n"
     assert "was truncated" in wait_for_task(worker, f"{name}-sink", gaps=1)["last_gap"]["message"]
 

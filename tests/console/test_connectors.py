@@ -44,7 +44,7 @@ def test_a_connectors_life(page, make_cluster, tmp_path):
         form.get_by_label("Configuration").fill(json.dumps({"name": NAME, "config": config | {"tasks.max": 1}}))
         click(form, "Create")
         expect(row(page, "Task 0").nth(1)).to_have_text("RUNNING")
-        wait_for("the offsets", lambda: worker_get(port, f"{path}/offsets")["offsets"], 60)
+        wait_for("the offsets", lambda: '"position": 4' in json.dumps(worker_get(port, f"{path}/offsets")), 60)
 
         act("Pause", state="PAUSED")
         act("Resume", state="RUNNING")
