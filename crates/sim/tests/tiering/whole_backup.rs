@@ -48,6 +48,8 @@ fn a_backup_point_has_whole_transactions() {
             create(world, "tiered", &[]).await;
             create(world, "plain", &[untiered]).await;
             create(world, "table", &[untiered, ("cleanup.policy", "compact"), ("delete.retention.ms", "3000")]).await;
+            // Faults may prevent every later point, and an earlier one lacks the topics.
+            next_points(world).await;
             let life = async {
                 let writers =
                     async { join!(written.write(world, "a"), written.write(world, "b"), written.write(world, "c")) };
@@ -55,9 +57,6 @@ fn a_backup_point_has_whole_transactions() {
             };
             timeout(15 * SECOND + up_to(60 * SECOND), life).await.expect_err("it is interrupted");
         });
-        if lost.image().remote.backup.is_none() {
-            return;
-        }
         let world = Rc::new(World::default());
         world.bucket.lock().objects = lost.bucket.lock().objects.clone();
         run(!seed, &world, async move |world| {
@@ -96,17 +95,10 @@ impl History {
         }
     }
 
-    /// The next point may have begun already, but not the one after it.
     async fn follow_points(&self, world: &World) {
         loop {
             let committed = self.committed.borrow().clone();
-            for _ in 0..2 {
-                let last = world.image().remote.backup;
-                while world.image().remote.backup == last {
-                    sleep(SECOND / 10).await;
-                }
-                world.count("points", 1);
-            }
+            next_points(world).await;
             self.saved.replace(committed);
         }
     }
@@ -119,6 +111,17 @@ impl History {
         assert!(values(&plain).is_subset(&self.requested.borrow()), "an aborted record is shown");
         assert!(self.saved.borrow().is_subset(&values(&plain)), "a committed record is missing");
         assert_eq!(BTreeMap::from_iter(table), BTreeMap::from_iter(plain), "a transaction is restored in part");
+    }
+}
+
+/// Waits for a point that begins after the call. The next one may have begun already, but not the one after it.
+async fn next_points(world: &World) {
+    for _ in 0..2 {
+        let last = world.image().remote.backup;
+        while world.image().remote.backup == last {
+            sleep(SECOND / 10).await;
+        }
+        world.count("points", 1);
     }
 }
 
