@@ -26,11 +26,11 @@ async fn a_new_leader_waits_until_the_leader_between_follows_it() {
     cluster.broker(3).link.reconnect();
     let leader = cluster.leader(id).await;
     until("broker 1 follows", || !leader.may_former_leader_serve(|id| id == BrokerId(1))).await;
-    assert!(between.is_serving());
+    assert!(between.is_serving() && between.leadership().leader == Some(BrokerId(2)));
     assert!(leader.may_former_leader_serve(|_| true));
     cluster.broker(2).link.reconnect();
     until("broker 2 follows", || !leader.may_former_leader_serve(|_| true)).await;
-    assert!(!between.is_serving());
+    assert_eq!(between.leadership().leader, Some(BrokerId(3)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
