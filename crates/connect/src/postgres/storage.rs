@@ -125,7 +125,7 @@ impl fmt::Display for File {
 /// line, and a plan can nest deeper than a JSON parser allows.
 fn scanned(plan: &str) -> Vec<(String, String)> {
     let property = |node: &str, key: &str| -> Option<String> {
-        serde_json::from_str(node.lines().find_map(|line| line.trim().strip_prefix(key))?.trim_end_matches(',')).ok()
+        vltava_json::from_str(node.lines().find_map(|line| line.trim().strip_prefix(key))?.trim_end_matches(',')).ok()
     };
     let relation = |node: &str| property(node, "\"Schema\":").zip(property(node, "\"Relation Name\":"));
     let nodes = plan.split("\"Node Type\":");
