@@ -178,6 +178,22 @@ def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_reco
     assert worker.log_text().count("are read as Outer.Paid, but are Outer.Refunded") == 1
 
 
+def test_a_source_writes_no_id_that_its_topics_readers_would_misread(cluster, broker, registry, worker, tmp_path):
+    schema_id = registry.register("Line", record("Line", line="string"))
+    registry.import_id(":.eu:shadowed-value", schema_id, record("Other", other="string"))
+    route = f"/schemas/ids/{schema_id}?subject=shadowed-value"
+    wait_for("the import", lambda: "Other" in registry.get(route)["schema"], TIMEOUT)
+    (tmp_path / "in").write_text("a\n")
+    options = converter(broker.registry_url, auto_register_schemas="false", use_schema_id=schema_id,
+                        value_subject_name_strategy="io.confluent.kafka.serializers.subject.RecordNameStrategy")
+    options |= {"transforms": "wrap,name", "transforms.wrap.type": "HoistField$Value", "transforms.wrap.field": "line",
+                "transforms.name.type": "SetSchemaMetadata$Value", "transforms.name.schema.name": "Line"}
+    worker.create({"name": "shadowed", "connector.class": "FileStreamSource", "topic": "shadowed",
+                   "file": str(tmp_path / "in")} | options)
+    task = wait_for("an outcome", lambda: (it := worker.task("shadowed"))["records"] or it["last_error"] and it, 60)
+    assert "another context to the readers of shadowed-value" in str(task)
+
+
 def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker, broker):
     body = {"name": "nested", "config": nested_in_strings()}
     for method, path in [("POST", "/connectors"), ("PATCH", "/connectors/c/config"), ("PUT", "/admin/loggers/root")]:

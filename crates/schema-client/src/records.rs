@@ -45,6 +45,24 @@ impl Client {
         Ok(Some(Decoded { id, format: schema.format(), json, ambiguity: Ambiguity::of(id, &schema, &payload) }))
     }
 
+    /// Refuses an id of `subject` that means another schema to the readers of the subject `readers`. A writer that may not
+    /// read ids is not checked.
+    pub async fn check_readers(&self, id: i32, subject: &str, readers: &str) -> Result<(), Error> {
+        if subject == readers {
+            return Ok(());
+        }
+        let id = SchemaId::Id(id);
+        let differs = Box::pin(async {
+            let definition = self.for_subject(subject).definition(id).await?;
+            self.for_subject(readers).reads_differently(id, &definition).await
+        });
+        match differs.await {
+            Ok(true) => Err(misread(subject, id, readers)),
+            Err(error) if error.is_retriable() => Err(error),
+            Ok(false) | Err(_) => Ok(()),
+        }
+    }
+
     /// After [`Client::for_subject`], this refuses a version whose id means another schema to that subject's readers.
     pub async fn serializer(&self, subject: &str, version: Version) -> Result<Serializer, Error> {
         let found = self.version(subject, version).await?;
@@ -52,10 +70,7 @@ impl Client {
         if let Some(readers) = self.subject.as_deref().filter(|readers| *readers != subject)
             && Box::pin(self.reads_differently(id, &found.definition)).await?
         {
-            return Err(Error::Config(format!(
-                "{subject} has the id {id}, which means a schema of another context to the readers of {readers}, so they \
-                 would misread the records; use a schema with another id"
-            )));
+            return Err(misread(subject, id, readers));
         }
         let schema = self.for_subject(&found.subject).load(id, &found.definition).await?;
         Ok(Serializer::new(found.id, schema))
@@ -64,6 +79,13 @@ impl Client {
     pub async fn serializer_by_id(&self, id: i32) -> Result<Serializer, Error> {
         Ok(Serializer::new(id, self.schema(SchemaId::Id(id)).await?))
     }
+}
+
+fn misread(subject: &str, id: SchemaId, readers: &str) -> Error {
+    Error::Config(format!(
+        "{subject} has the id {id}, which means a schema of another context to the readers of {readers}, so they would \
+         misread the records; use a schema with another id"
+    ))
 }
 
 impl Ambiguity {

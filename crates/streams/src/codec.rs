@@ -1,10 +1,12 @@
 //! How keys and values become bytes, in topics and in state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use vltava_schema::wire::Part;
 
 use crate::{CodecError, Error, Result};
 
@@ -26,6 +28,12 @@ pub trait Codec: Clone + Send + 'static {
     #[doc(hidden)]
     fn decode_for_subject(bytes: &[u8], _subject: &str) -> Result<Self, CodecError> {
         Self::decode(bytes)
+    }
+
+    /// Fails if the readers of this subject would take the encoding's schema id for another schema.
+    #[doc(hidden)]
+    fn check_readers(_subject: &str) -> Result<(), CodecError> {
+        Ok(())
     }
 
     /// What null decodes to. By default null is an error.
@@ -135,12 +143,36 @@ impl<T: Codec> Codec for Option<T> {
         T::decode_for_subject(bytes, subject).map(Some)
     }
 
+    fn check_readers(subject: &str) -> Result<(), CodecError> {
+        T::check_readers(subject)
+    }
+
     fn null() -> Option<Self> {
         Some(None)
     }
 
     fn is_null(&self) -> bool {
         self.as_ref().is_none_or(T::is_null)
+    }
+}
+
+/// Calls [`Codec::check_readers`] for the first key or value of an output topic that has a schema id.
+pub(crate) struct ReaderCheck {
+    subject: String,
+    has_passed: AtomicBool,
+}
+
+impl ReaderCheck {
+    pub(crate) fn new(topic: &str, part: Part) -> Self {
+        Self { subject: part.subject(topic), has_passed: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn run<T: Codec>(&self, field: &T) -> Result<()> {
+        if T::NAMES_SCHEMA && !field.is_null() && !self.has_passed.load(Ordering::Relaxed) {
+            T::check_readers(&self.subject).map_err(Error::Encode)?;
+            self.has_passed.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 }
 

@@ -61,6 +61,10 @@ impl<T: Registered> Codec for Framed<T> {
         let json = registry::current()?.decode(subject, id, &payload)?;
         Ok(Self(vltava_json::from_str(&json.to_string())?))
     }
+
+    fn check_readers(subject: &str) -> Result<(), CodecError> {
+        Ok(registry::current()?.check_readers::<T>(subject)?)
+    }
 }
 
 impl<T> Deref for Framed<T> {

@@ -7,6 +7,9 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use vltava_schema::wire::Part;
+
+use crate::codec::ReaderCheck;
 use crate::task::Task;
 use crate::topology::{SourceId, Topic, Topology};
 use crate::{Codec, GroupedStream, Result};
@@ -165,8 +168,13 @@ impl<K: Codec, V: Clone + 'static> Stream<K, V> {
 impl<K: Codec, V: Codec> Stream<K, V> {
     /// Writes the records to a topic, partitioned by key, with their event times as timestamps.
     pub fn to(&self, topic: &str) {
+        let (keys, values) = (ReaderCheck::new(topic, Part::Key), ReaderCheck::new(topic, Part::Value));
         let topic = self.topology.edit(|graph| graph.add_sink(self.source, Topic::External(topic.to_owned())));
-        self.attach(move |task, key, value, time| task.emit(topic, false, (&key, &value, time)));
+        self.attach(move |task, key, value, time| {
+            keys.run(&key)?;
+            values.run(&value)?;
+            task.emit(topic, false, (&key, &value, time))
+        });
     }
 
     /// Sends the records through the topic `<application.id>-<name>-repartition`. That brings equal keys together, and

@@ -107,6 +107,11 @@ impl Registry {
         Ok(serializer)
     }
 
+    pub(super) fn check_readers<T: Registered>(&self, readers: &str) -> Result<(), Error> {
+        let Some(client) = &self.client else { return Ok(()) };
+        wait(client.check_readers(self.serializer::<T>()?.id(), T::SUBJECT, readers))
+    }
+
     async fn fetch<T: Registered>(&self, client: &Client) -> Result<Serializer, Error> {
         let Some((format, text)) = T::SCHEMA else { return client.serializer(T::SUBJECT, Version::Latest).await };
         let reference = |&(name, subject, version): &(&str, &str, i32)| Reference {

@@ -182,6 +182,7 @@ impl RegistryConverter {
         let derived = text.map(|text| vltava_schema::Schema::parse(format, text, &[])).transpose()?;
         let name = derived.as_ref().and_then(vltava_schema::Schema::record_name);
         let subject = self.strategy.subject(topic, self.part, name.as_deref())?;
+        let readers = self.part.subject(topic);
         let (chosen, is_strict) = match self.selection {
             Selection::Id { id, is_strict } => (client.for_subject(&subject).serializer_by_id(id).await?, is_strict),
             Selection::Latest { is_strict, .. } => (client.serializer(&subject, Version::Latest).await?, is_strict),
@@ -194,12 +195,14 @@ impl RegistryConverter {
                     let derived = subject.renumbered(derived, schema, &self.mapping).await?;
                     let id =
                         if registers { subject.register(&derived).await? } else { subject.look_up(&derived).await? };
+                    client.check_readers(id, subject.name, &readers).await?;
                     anyhow::Ok((Serializer::new(id, derived.into()), Given::None))
                 };
                 return found.await.with_context(|| format!("subject {}", subject.name));
             }
         };
         let (id, registered) = (chosen.id(), chosen.schema());
+        client.check_readers(id, &subject, &readers).await?;
         ensure!(
             registered.format() == format,
             "schema {id} is {}, and the converter writes {format}",
