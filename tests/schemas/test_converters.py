@@ -181,8 +181,7 @@ def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_reco
 def test_a_source_writes_no_id_that_its_topics_readers_would_misread(cluster, broker, registry, worker, tmp_path):
     schema_id = registry.register("Line", record("Line", line="string"))
     registry.import_id(":.eu:shadowed-value", schema_id, record("Other", other="string"))
-    route = f"/schemas/ids/{schema_id}?subject=shadowed-value"
-    wait_for("the import", lambda: "Other" in registry.get(route)["schema"], TIMEOUT)
+    assert "Other" in registry.get(f"/schemas/ids/{schema_id}?subject=shadowed-value")["schema"]
     (tmp_path / "in").write_text("a\n")
     options = converter(broker.registry_url, auto_register_schemas="false", use_schema_id=schema_id,
                         value_subject_name_strategy="io.confluent.kafka.serializers.subject.RecordNameStrategy")

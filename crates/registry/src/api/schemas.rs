@@ -137,7 +137,14 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
         let found = all.into_iter().find(|stored| is_readable(call, state, stored));
         found.cloned().ok_or_else(|| Code::Forbidden.error(""))
     };
-    let found = call.reader().find(readable).await;
+    let mut found = call.reader().find(readable).await;
+    // If the subject lacks the id, a recent import may have given it to a subject of that name in another context.
+    if let (SchemaId::Id(id), Ok((snapshot, stored))) = (id, &found)
+        && !contexts::split(&subject).1.is_empty()
+        && !snapshot.state.uses(&stored.context, id).any(|version| *version.subject == *subject)
+    {
+        found = call.reader().find_latest(readable).await;
+    }
     if found.as_ref().is_err_and(|error| error.code == Code::Forbidden) {
         call.deny(Operation::Describe, &format!("every subject of schema {id}"))?;
     }
