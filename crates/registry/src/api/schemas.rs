@@ -139,9 +139,9 @@ async fn find(call: &Call, id: SchemaId) -> Result<(Arc<Snapshot>, Arc<Stored>)>
     };
     let mut found = call.reader().find(readable).await;
     // If the subject lacks the id, a recent import may have given it to a subject of that name in another context.
-    if let (SchemaId::Id(id), Ok((snapshot, stored))) = (id, &found)
-        && !contexts::split(&subject).1.is_empty()
-        && !snapshot.state.uses(&stored.context, id).any(|version| *version.subject == *subject)
+    if let (SchemaId::Id(id), Ok((snapshot, _))) = (id, &found)
+        && !contexts::is_context(&subject)
+        && snapshot.state.uses_in(id, &subject).next().is_none()
     {
         found = call.reader().find_latest(readable).await;
     }
