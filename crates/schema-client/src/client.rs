@@ -68,19 +68,15 @@ impl Client {
         Ok(schema)
     }
 
-    /// Whether the registry now serves another schema than `definition` for this id. An unknown id has none.
-    pub(crate) async fn reads_differently(&self, id: SchemaId, definition: &Definition) -> Result<bool, Error> {
-        let served = match self.definition(id).await {
-            Ok(served) if served != *definition => served,
-            Ok(_) | Err(Error::UnknownId(_)) => return Ok(false),
-            Err(error) => return Err(error),
-        };
-        let (served, given) = (self.resolve(&served).await?, self.resolve(definition).await?);
-        if served.format != given.format || served.dependencies != given.dependencies {
+    pub(crate) async fn are_equivalent(&self, one: &Definition, other: &Definition) -> Result<bool, Error> {
+        if one == other {
             return Ok(true);
         }
-        let (served, given) = (self.parsed(served).await?, self.parsed(given).await?);
-        Ok(served.canonical() != given.canonical())
+        let (one, other) = (self.resolve(one).await?, self.resolve(other).await?);
+        if one.format != other.format || one.dependencies != other.dependencies {
+            return Ok(false);
+        }
+        Ok(self.parsed(one).await?.canonical() == self.parsed(other).await?.canonical())
     }
 
     pub(crate) fn transport(&self) -> &Transport {

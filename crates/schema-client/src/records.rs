@@ -9,6 +9,9 @@ use vltava_schema::{Format, Json, Model, Schema};
 
 use crate::{Client, Error, Version};
 
+const FORBIDDEN: u16 = 403;
+const NOT_FOUND: u16 = 404;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Decoded {
@@ -46,46 +49,44 @@ impl Client {
     }
 
     /// Refuses an id of `subject` that means another schema to the readers of the subject `readers`. A writer that may not
-    /// read ids is not checked.
+    /// read its own id is not checked. A registry without contexts serves one schema to both, or none to the readers.
     pub async fn check_readers(&self, id: i32, subject: &str, readers: &str) -> Result<(), Error> {
         if subject == readers {
             return Ok(());
         }
         let id = SchemaId::Id(id);
-        let differs = Box::pin(async {
-            let definition = self.for_subject(subject).definition(id).await?;
-            self.for_subject(readers).reads_differently(id, &definition).await
-        });
-        match differs.await {
-            Ok(true) => Err(misread(subject, id, readers)),
-            Err(error) if error.is_retriable() => Err(error),
-            Ok(false) | Err(_) => Ok(()),
+        let read = Box::pin(self.for_subject(readers).definition(id)).await;
+        if read.as_ref().is_err_and(|error| error.status() == Some(NOT_FOUND)) {
+            return Ok(());
         }
+        let written = match Box::pin(self.for_subject(subject).definition(id)).await {
+            Err(error) if error.status() == Some(FORBIDDEN) => return Ok(()),
+            written => written?,
+        };
+        // Whoever may read a schema under one subject may under all, so a denial means that the readers get another.
+        let is_denied = read.as_ref().is_err_and(|error| error.status() == Some(FORBIDDEN));
+        if !is_denied && Box::pin(self.are_equivalent(&read?, &written)).await? {
+            return Ok(());
+        }
+        Err(Error::Config(format!(
+            "{subject} has the id {id}, which means a schema of another context to the readers of {readers}, so they \
+             would misread the records; use a schema with another id"
+        )))
     }
 
     /// After [`Client::for_subject`], this refuses a version whose id means another schema to that subject's readers.
     pub async fn serializer(&self, subject: &str, version: Version) -> Result<Serializer, Error> {
         let found = self.version(subject, version).await?;
-        let id = SchemaId::Id(found.id);
-        if let Some(readers) = self.subject.as_deref().filter(|readers| *readers != subject)
-            && Box::pin(self.reads_differently(id, &found.definition)).await?
-        {
-            return Err(misread(subject, id, readers));
+        if let Some(readers) = &self.subject {
+            self.check_readers(found.id, subject, readers).await?;
         }
-        let schema = self.for_subject(&found.subject).load(id, &found.definition).await?;
+        let schema = self.for_subject(&found.subject).load(SchemaId::Id(found.id), &found.definition).await?;
         Ok(Serializer::new(found.id, schema))
     }
 
     pub async fn serializer_by_id(&self, id: i32) -> Result<Serializer, Error> {
         Ok(Serializer::new(id, self.schema(SchemaId::Id(id)).await?))
     }
-}
-
-fn misread(subject: &str, id: SchemaId, readers: &str) -> Error {
-    Error::Config(format!(
-        "{subject} has the id {id}, which means a schema of another context to the readers of {readers}, so they would \
-         misread the records; use a schema with another id"
-    ))
 }
 
 impl Ambiguity {

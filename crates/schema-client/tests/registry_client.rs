@@ -95,6 +95,28 @@ async fn an_id_is_read_and_cached_for_each_subject() {
 }
 
 #[tokio::test]
+async fn the_check_of_readers_passes_no_error_but_a_denied_or_unknown_id() {
+    let respond = |path: &str| match path.split_once("?subject=").map_or("", |(_, subject)| subject) {
+        "other" => (200, r#"{"schema":"\"boolean\""}"#.to_owned()),
+        "spaced" => (200, r#"{"schema":" \"long\""}"#.to_owned()),
+        "invalid" => (200, r#"{"schema":"{"}"#.to_owned()),
+        code if code.starts_with('4') => {
+            (code[..3].parse().unwrap(), format!(r#"{{"error_code":{code},"message":""}}"#))
+        }
+        _ => long(path),
+    };
+    let client = client(&serve(respond).await.0).unwrap();
+    let passing = ["same", "spaced", "40401", "40403"];
+    for readers in passing.into_iter().chain(["other", "invalid", "40101", "40301", "42205"]) {
+        let checked = client.check_readers(1, "s", readers).await;
+        let chosen = client.for_subject(readers).serializer("s", Version::Latest).await;
+        assert_eq!([checked.is_ok(), chosen.is_ok()], [passing.contains(&readers); 2], "{readers}");
+    }
+    assert!(client.check_readers(1, "40301", "40301").await.is_ok());
+    assert!(client.check_readers(1, "40403", "other").await.is_err());
+}
+
+#[tokio::test]
 async fn the_cache_is_bounded() {
     let client = client(&serve(large).await.0).unwrap();
     for id in 1..=9 {
