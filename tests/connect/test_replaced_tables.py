@@ -1,10 +1,12 @@
-"""With mode=incrementing, replaced rows are read again, and routine changes repeat none."""
+"""With mode=incrementing, replaced rows are read again or reported, and routine changes repeat none."""
 
 import json
 from dataclasses import dataclass, field
 
 import pytest
+from database import Database
 from records import consume
+from test_errors import wait_for_task
 from test_postgres import PLAIN_JSON, source
 from test_postgres_source import BY_ID, open_transaction, wait_for_polls
 
@@ -50,6 +52,7 @@ class Case:
 
 
 REFILL, NEXT = "TRUNCATE @t;" + fill(1, 5, "b"), fill(5, 5, "b")
+AROUND = fill(0, 0, "x") + fill(1, 4, "a") + NEXT
 CASES = {
     "refilled": Case(TABLE, REFILL, "bbbbb", True),
     "refilled_alike": Case(TABLE, "TRUNCATE @t;" + fill(1, 1, "b") + fill(2, 5, "a"), "a", True),
@@ -59,36 +62,39 @@ CASES = {
     "migrated": Case(TABLE, "DROP TABLE @t;" + WIDER + fill(1, 4, "a") + NEXT, "b", True),
     "recreated_wider": Case(TABLE, "DROP TABLE @t;" + WIDER + fill(1, 2, "b"), "bb", True),
     "clock_view_vacuumed": Case(TABLE + VIEW.replace("*", "*, now()::text"), "VACUUM FULL @t;" + NEXT, "b", True),
+    "reloaded_around_samples": Case(TABLE, "TRUNCATE @t;" + AROUND, "b", True),
+    "recreated_around_samples": Case(TABLE, "DROP TABLE @t;" + TABLE + AROUND, "b", True),
     "continued": Case(TABLE, "TRUNCATE @t;" + NEXT, "b"),
-    "restored": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(1, 4, "a") + NEXT, "b"),
-    "restored_edited": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(2, 4, "a") + NEXT, "b"),
-    "altered": Case(TABLE, BIGINT + NEXT, "b"),
+    "restored": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(1, 4, "a") + NEXT, "b", True),
+    "restored_edited": Case(TABLE, "DROP TABLE @t;" + TABLE + fill(2, 4, "a") + NEXT, "b", True),
+    "altered": Case(TABLE, BIGINT + NEXT, "b", True),
     "updated_altered": Case(TABLE, UPDATE + BIGINT + NEXT, "b", True),
     "column_added": Case(TABLE, "ALTER TABLE @t ADD extra float8 DEFAULT random();" + NEXT, "b", True),
-    "row_moved": Case(LISTED, UPDATE + NEXT, "b"),
-    "row_moved_visibly": Case(LISTED, UPDATE + NEXT, "b", True, grant=GRANT + "GRANT SELECT ON @b TO reader;"),
+    "row_moved": Case(LISTED, UPDATE + NEXT, "b", True),
+    "list_continued": Case(LISTED, fill(5, 5, "c"), "c"),
+    "open_view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + NEXT, "b", grant="GRANT SELECT ON @, @t TO reader;"),
     "lookup_reloaded": Case(TABLE + LOOKUP, UPDATE + RELOAD + NEXT, "b"),
     "joined_refilled": Case(TABLE + LOOKUP, REFILL, "bbbbb", True),
     "first_exclusion": Case(TABLE + EXCLUDING, "INSERT INTO @l VALUES (2);" + NEXT, "b"),
-    "view_deleted_vacuumed": Case(TABLE + VIEW, "DELETE FROM @t WHERE id = 2; VACUUM FULL @t;" + NEXT, "b"),
+    "view_deleted_vacuumed": Case(TABLE + VIEW, "DELETE FROM @t WHERE id = 2; VACUUM FULL @t;" + NEXT, "b", True),
     "vacuumed": Case(TABLE, EDIT + "VACUUM FULL @t;" + NEXT, "b"),
-    "columns_vacuumed": Case(TABLE, "VACUUM FULL @t;" + NEXT, "b", grant=COLUMN_GRANT),
+    "columns_vacuumed": Case(TABLE, "VACUUM FULL @t;" + NEXT, "b", True, grant=COLUMN_GRANT),
     "columns_refilled": Case(TABLE, REFILL, "bbbbb", True, grant=COLUMN_GRANT),
     "parent_refilled": Case(PARTITIONED, REFILL, "bbbbb", True),
     "parent_vacuumed": Case(PARTITIONED, EDIT + "VACUUM FULL @t;" + NEXT, "b"),
-    "partition_refilled": Case(PARTITIONED, "TRUNCATE @b;" + fill(3, 5, "b"), "aabbb", True),
+    "partition_refilled": Case(PARTITIONED, "TRUNCATE @b;" + fill(3, 5, "b"), "b", True),
     "partition_emptied": Case(PARTITIONED, "TRUNCATE @b;" + NEXT, "b"),
     "partition_swapped": Case(
         PARTITIONED,
         "DROP TABLE @b; CREATE TABLE @e PARTITION OF @t FOR VALUES FROM (3) TO (7);" + fill(3, 5, "b"),
-        "aabbb",
+        "b",
         True,
     ),
     "partitions_rolled": Case(PARTITIONED, EDIT + ROLL + fill(99, 100, "b"), "bb"),
     "view_refilled": Case(TABLE + VIEW, REFILL, "bbbbb", True),
     "view_recreated": Case(TABLE + VIEW, "DROP TABLE @t CASCADE;" + TABLE + VIEW + fill(1, 5, "b"), "bbbbb", True),
-    "view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + NEXT, "b"),
-    "view_partition_refilled": Case(PARTITIONED + VIEW, "TRUNCATE @b;" + fill(3, 5, "b"), "aabbb", True),
+    "view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + NEXT, "b", True),
+    "view_partition_refilled": Case(PARTITIONED + VIEW, "TRUNCATE @b;" + fill(3, 5, "b"), "b", True),
     "view_partitions_rolled": Case(PARTITIONED + VIEW, EDIT + ROLL + fill(99, 100, "b"), "bb"),
     "query_refilled": Case(TABLE, REFILL, "bbbbb", True, settings={"table.whitelist": "", "query": "SELECT * FROM @"}),
 }
@@ -104,7 +110,7 @@ def notes(cluster, topic, count):
     return "".join(json.loads(record.value())["note"] for record in consume(cluster, topic, count))
 
 
-QUICK = ["refilled", "vacuumed", "columns_vacuumed", "partition_refilled", "lookup_reloaded", "view_recreated"]
+QUICK = ["refilled", "vacuumed", "reloaded_around_samples", "list_continued", "lookup_reloaded", "view_recreated"]
 RUNS = [
     pytest.param("down", QUICK, id="quick"),
     pytest.param("down", [name for name in CASES if name not in QUICK], id="down", marks=pytest.mark.long),
@@ -149,7 +155,7 @@ def test_a_released_offset_belongs_to_the_rows_that_it_finds(make_worker, cluste
     (worker.directory / "offsets").write_text(json.dumps({f"{name}-source": [offset]}))
     worker.start(connector)
     assert notes(cluster, name, 1) == "a"
-    # Only the samples show that these are the same rows.
+    # Only the samples keep this from a second read.
     database.sql(f"ALTER TABLE {name} ALTER id TYPE bigint;" + fill(4, 4, "b", name))
     assert notes(cluster, name, 2) == "ab"
 
@@ -160,13 +166,34 @@ def test_a_partition_is_judged_after_its_refill_commits(make_worker, cluster, da
     """Polls see the partition empty, and then with uncommitted rows. No id passes the offset."""
     case, name = Case(create, "", ""), f"{name[:20]}_{len(create)}"
     database.sql(case.sql(name, create + fill(1, 4, "a")))
-    make_worker(PLAIN_JSON).start(source(database, name, **BY_ID, table_types="TABLE,VIEW", validate_non_null=False))
+    connector = source(database, name, **BY_ID, table_types="TABLE,VIEW", validate_non_null=False)
+    worker = make_worker(PLAIN_JSON).start(connector)
     assert notes(cluster, name, 4) == "aaaa"
     database.sql(case.sql(name, "TRUNCATE @a;" + fill(7, 7, "b")))
     assert notes(cluster, name, 5) == "aaaab"
     with open_transaction(database, case.sql(name, fill(1, 2, "c"))):
         wait_for_polls(database)
-    assert notes(cluster, name, 10) == "aaaab" + "ccaab"
+        assert worker.task(f"{name}-source")["gaps"] == 0
+    wait_for_task(worker, f"{name}-source", gaps=1)
+    # Another refill at the same offset is another gap.
+    database.sql(case.sql(name, f"BEGIN; TRUNCATE @a; {fill(1, 2, 'd')} COMMIT;"))
+    wait_for_task(worker, f"{name}-source", gaps=2, records=5)
+
+
+@pytest.mark.long
+def test_equal_files_of_another_cluster_are_other_files(make_worker, cluster, name):
+    worker = make_worker(PLAIN_JSON)
+    for last, note, expected in [(2, "a", "aa"), (3, "b", "aabbb")]:
+        database = Database()
+        try:
+            database.start()
+            database.sql((TABLE + fill(1, last, note)).replace("@t", name))
+            worker.start(source(database, name, **BY_ID))
+            wait_for("the rows", lambda: worker.task(f"{name}-source")["records"], TIMEOUT)
+            worker.stop()
+            assert notes(cluster, name, 0) == expected
+        finally:
+            database.destroy()
 
 
 @pytest.mark.long

@@ -26,10 +26,10 @@ pub(super) struct Covered<'a> {
 
 /// The ids of the samples that still have a row.
 pub(super) struct Comparison {
-    pub(super) unchanged: Vec<i64>,
-    pub(super) changed: Vec<i64>,
+    unchanged: Vec<i64>,
+    changed: Vec<i64>,
     /// An expression such as `now()` changes every row, so a changed sample then shows nothing.
-    pub(super) has_expressions: bool,
+    has_expressions: bool,
     /// The ids of all samples, in ascending order.
     ids: Vec<i64>,
 }
@@ -39,10 +39,6 @@ impl Comparison {
     pub(super) fn shows_replacement(&self) -> bool {
         let seed = self.ids.first().filter(|_| self.ids.len() > 1);
         !self.has_expressions && self.unchanged.iter().all(|id| Some(id) == seed)
-    }
-
-    pub(super) fn shows_survival(&self) -> bool {
-        self.changed.is_empty() && self.unchanged.last() == self.ids.last()
     }
 
     pub(super) fn has_newest(&self) -> bool {
@@ -117,7 +113,7 @@ impl Covered<'_> {
     }
 
     /// A condition for at least one id.
-    pub(super) fn among(self, ids: &[i64]) -> String {
+    fn among(self, ids: &[i64]) -> String {
         format!("{} IN ({})", self.id, ids.iter().map(i64::to_string).collect::<Vec<_>>().join(", "))
     }
 }

@@ -337,7 +337,10 @@ impl Reader {
         // The rows that waited need a bound, which a recheck does not observe.
         (self.is_recheck, self.state(table).greatest_id) = (false, None);
         let Some(verdict) = known.judge_new_files(client, &storage, rows).await? else { return Ok(None) };
-        Ok(Some(match self.report(table, last_id, "was truncated, created again or rewritten", verdict, batch) {
+        // Each change of files is judged once, so one at the same offset is another gap.
+        let cause = "was truncated, created again, rewritten or given a partition";
+        self.state(table).reported.retain(|message| !message.contains(cause));
+        Ok(Some(match self.report(table, last_id, cause, verdict, batch) {
             true => self.start_again(table, &storage, batch),
             false => self.store(table, place, known.moved_to(&storage), batch),
         }))

@@ -14,22 +14,26 @@ const RELATIONS: &str = "WITH RECURSIVE ancestors AS (\
             JOIN pg_namespace n ON n.nspname = scanned.nspname::name \
             JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = scanned.relname::name \
         UNION SELECT leaf, inhparent, depth + 1 FROM ancestors JOIN pg_inherits ON inhrelid = ancestors.oid), \
-    lines AS (SELECT leaf, (array_agg(a.oid ORDER BY depth DESC, a.oid))[1] AS root, \
-        bool_or(a.oid = to_regclass($3)) IS TRUE AS is_in_table, \
+    lines AS (SELECT leaf, bool_or(a.oid = to_regclass($3)) IS TRUE AS is_in_table, \
         (array_agg(a.oid::regclass::text ORDER BY depth) FILTER (WHERE has_table_privilege(a.oid, 'SELECT') \
             AND has_schema_privilege(relnamespace, 'USAGE') AND NOT row_security_active(a.oid)))[1] AS readable \
         FROM ancestors a JOIN pg_class c ON c.oid = a.oid GROUP BY leaf) \
-    SELECT root, hashtext(relnamespace::regnamespace::text || '.' || relname::text)::oid, leaf, \
-        CASE relkind WHEN 'm' THEN leaf ELSE relfilenode END, coalesce(pg_relation_size(leaf), 0) = 0, readable, is_in_table, \
-        (readable = leaf::regclass::text) IS TRUE \
+    SELECT leaf, CASE relkind WHEN 'm' THEN leaf ELSE relfilenode END, coalesce(pg_relation_size(leaf), 0) = 0, \
+        readable, is_in_table \
     FROM lines JOIN pg_class c ON c.oid = leaf ORDER BY leaf";
 
 /// Marks a condition on the id. The planner moves it to the scans that yield the id, and not to joined tables.
 const ID_MARK: &str = "'vltava id'";
 
-const XMIN: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
+/// Also whether the role may run [`CLUSTER`].
+const XMIN: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot()), \
+    has_function_privilege(to_regprocedure('pg_control_system()'), 'EXECUTE') IS TRUE";
+
+const CLUSTER: &str = "SELECT system_identifier FROM pg_control_system()";
 
 pub(super) struct Storage {
+    /// The system identifier, which a standby shares with its primary. 0 if the role may not read it.
+    pub(super) cluster: i64,
     pub(super) relations: Vec<Relation>,
     /// All earlier transactions had ended before the relations were listed.
     pub(super) xmin: i64,
@@ -38,20 +42,15 @@ pub(super) struct Storage {
 pub(super) struct Relation {
     pub(super) file: File,
     /// If false, its rows may still be uncommitted or deleted.
-    pub(super) is_empty: bool,
+    is_empty: bool,
     /// Its own name or an ancestor's, as SQL, under which the role may read all its rows with their system columns.
     pub(super) readable_name: Option<String>,
-    /// Whether that name is its own.
-    pub(super) is_readable_alone: bool,
     /// Whether it is the source's table or one of its partitions, and not behind a view or a query.
     pub(super) is_in_table: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct File {
-    /// The topmost table of which the relation is a partition, or else the relation itself.
-    pub(super) root: u32,
-    name_hash: u32,
     pub(super) oid: u32,
     /// Changes with `TRUNCATE`, but also with `VACUUM FULL` and some kinds of `ALTER TABLE`.
     filenode: u32,
@@ -73,22 +72,22 @@ impl Storage {
                 (schemas, names) = scanned(row.try_get(0)?.unwrap_or_default()).into_iter().unzip();
             }
         }
-        let xmin = client.query_typed_one(XMIN, &[]).await?.try_get(0)?;
+        let server = client.query_typed_one(XMIN, &[]).await?;
+        let (xmin, is_identified): (i64, bool) = (server.try_get(0)?, server.try_get(1)?);
+        let cluster = if is_identified { client.query_typed_one(CLUSTER, &[]).await?.try_get(0)? } else { 0 };
         let own = table.name.as_ref().map(|_| &table.relation);
         let rows = client
             .query_typed(RELATIONS, &[(&schemas, Sql::TEXT_ARRAY), (&names, Sql::TEXT_ARRAY), (&own, Sql::TEXT)])
             .await?;
         let relation = |row: &tokio_postgres::Row| {
-            let (root, name_hash) = (row.try_get(0)?, row.try_get(1)?);
             anyhow::Ok(Relation {
-                file: File { root, name_hash, oid: row.try_get(2)?, filenode: row.try_get(3)? },
-                is_empty: row.try_get(4)?,
-                readable_name: row.try_get(5)?,
-                is_in_table: row.try_get(6)?,
-                is_readable_alone: row.try_get(7)?,
+                file: File { oid: row.try_get(0)?, filenode: row.try_get(1)? },
+                is_empty: row.try_get(2)?,
+                readable_name: row.try_get(3)?,
+                is_in_table: row.try_get(4)?,
             })
         };
-        Ok(Self { relations: rows.iter().map(relation).collect::<Result<_, _>>()?, xmin })
+        Ok(Self { cluster, relations: rows.iter().map(relation).collect::<Result<_, _>>()?, xmin })
     }
 
     pub(super) fn filled(&self) -> impl Iterator<Item = &Relation> {
@@ -99,25 +98,14 @@ impl Storage {
 impl File {
     /// Reads what `Display` writes.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let numbers = text.split(':').map(|number| u32::from_str_radix(number, 16).ok()).collect::<Option<Vec<_>>>()?;
-        let [root, name_hash, oid, filenode] = numbers.try_into().ok()?;
-        Some(Self { root, name_hash, oid, filenode })
-    }
-
-    /// A rename changes no file.
-    pub(super) const fn is_same(self, other: Self) -> bool {
-        self.oid == other.oid && self.filenode == other.filenode
-    }
-
-    /// Whether `later` belongs to the same relation, or to one that has taken its name.
-    pub(super) const fn is_predecessor_of(self, later: Self) -> bool {
-        self.oid == later.oid || self.name_hash == later.name_hash
+        let (oid, filenode) = text.split_once(':')?;
+        Some(Self { oid: u32::from_str_radix(oid, 16).ok()?, filenode: u32::from_str_radix(filenode, 16).ok()? })
     }
 }
 
 impl fmt::Display for File {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:x}:{:x}:{:x}:{:x}", self.root, self.name_hash, self.oid, self.filenode)
+        write!(formatter, "{:x}:{:x}", self.oid, self.filenode)
     }
 }
 
