@@ -5,7 +5,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
-from harness.connect import TIMEOUT
+from harness.connect import TIMEOUT, Worker
 from harness.history import EAGER
 from harness.processes import Cluster, wait_for
 
@@ -58,6 +58,16 @@ def file_source(topic: str, file: Path) -> dict[str, object]:
 
 def file_sink(topic: str, file: Path) -> dict[str, object]:
     return {"name": f"{topic}-sink", "connector.class": "FileStreamSink", "file": str(file), "topics": topic}
+
+
+def wait_for_commit(worker: Worker, sink: str, offset: int) -> None:
+    """For a sink of one partition."""
+
+    def is_committed() -> bool:
+        offsets = worker.call("GET", f"/connectors/{sink}/offsets")[1].get("offsets", [])
+        return [each["offset"] for each in offsets] == [{"kafka_offset": offset}]
+
+    wait_for(f"{sink} to commit {offset}", is_committed, TIMEOUT)
 
 
 def append(file: Path, text: str) -> None:

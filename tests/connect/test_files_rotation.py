@@ -7,7 +7,7 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from records import append, consume, file_sink, file_source
+from records import append, consume, file_sink, file_source, wait_for_commit
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
@@ -142,7 +142,7 @@ def test_a_busy_sink_loses_no_line_to_copytruncate(make_worker, cluster, tmp_pat
 
     def wait_for_all():
         assert producer.flush(TIMEOUT) == 0
-        wait_for("the lines", lambda: worker.task(f"{name}-sink")["records"] >= count, TIMEOUT)
+        wait_for_commit(worker, f"{name}-sink", count)
 
     send()
     wait_for_all()

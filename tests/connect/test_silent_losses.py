@@ -1,10 +1,7 @@
 """Records that nothing refuses, and that a task could still leave out without a word."""
 
-import os
-import shutil
 import signal
 import subprocess
-import time
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -106,7 +103,7 @@ def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, 
 
 def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
     out = tmp_path / "out"
-    worker = make_worker().start(file_sink(name, out) | TEXT)
+    worker = make_worker().start(file_sink(name, out) | TEXT | {"vltava.truncation.repeat.ms": 0})
 
     def rename_and_create():
         out.rename(tmp_path / "out.1")
@@ -120,53 +117,6 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
         wait_for_task(worker, f"{name}-sink", records=number + 1)
     assert (tmp_path / "out.1").read_text() == "0\n"
     assert "was truncated" in wait_for_task(worker, f"{name}-sink", gaps=1)["last_gap"]["message"]
-
-
-@pytest.mark.parametrize("directory", ["", pytest.param("old", marks=pytest.mark.long)])
-def test_a_file_sink_writes_nothing_between_a_copy_and_its_truncation(make_worker, cluster, tmp_path, name, directory):
-    """With a `directory`, the worker is also killed, so only the committed offset can bring the line back."""
-    name, out, copy = f"{name[:30]}-{directory}", tmp_path / "out", tmp_path / directory / "out.1"
-    connector = file_sink(name, out) | TEXT | {"vltava.rotated.directory": directory}
-    worker = make_worker({"consumer.session.timeout.ms": 1000, "consumer.heartbeat.interval.ms": 200}).start(connector)
-    produce(cluster, name, [(None, b"copied")])
-    expect_text(out, "copied\n")
-    wait_for_task(worker, f"{name}-sink", records=1)
-    copy.parent.mkdir(exist_ok=True)
-    shutil.copyfile(out, copy)
-    produce(cluster, name, [(None, b"between")])
-    # Long enough for a write and an idle commit.
-    time.sleep(1.5)
-    if directory:
-        worker.kill()
-    os.truncate(out, 0)
-    if directory:
-        worker.start(connector)
-    wait_for("the line", lambda: out.read_text().endswith("between\n"), TIMEOUT)
-    worker.call("PUT", f"/connectors/{name}-sink/pause")
-    assert worker.task(f"{name}-sink")["gaps"] == 0
-
-
-@pytest.mark.long
-def test_backups_pause_a_file_sink_once(make_worker, cluster, tmp_path, name):
-    out = tmp_path / "out.txt"
-    worker = make_worker().start(file_sink(name, out) | TEXT)
-    wait_for("the file", out.exists, TIMEOUT)
-
-    def seconds_to_write(copy, count):
-        shutil.copyfile(out, tmp_path / copy)
-        start = time.monotonic()
-        produce(cluster, name, [(None, b"line")])
-        wait_for("the line", lambda: worker.task(f"{name}-sink")["records"] == count, TIMEOUT)
-        return time.monotonic() - start
-
-    # The first copy is empty, as after logrotate's `ifempty`.
-    assert seconds_to_write("out.txt.1", 1) < 10
-    assert "was not truncated" not in worker.log_text()
-    assert 4 < seconds_to_write("out.txt.20261229", 2) < 10
-    assert seconds_to_write("out.txt.20261229", 3) < 4
-    assert seconds_to_write("out.txt.20261230", 4) < 4
-    assert out.read_text() == "line\n" * 4
-    assert worker.log_text().count(f"was not truncated after its copy {out}.20261229") == 1
 
 
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use crate::redelivery::Recoverable;
 use crate::{Config, ConfigError, Offsets, Record, Setting};
 
 /// Reads an external system. After an error or a pause, the worker drops the source and creates another one.
@@ -125,6 +126,12 @@ pub trait Sink: Send + Sized + 'static {
     /// Describes data that was lost since the last call, as [`SourceBatch::report_gap`] does. Called after each flush.
     fn take_gaps(&mut self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Only for the built-in sinks.
+    #[doc(hidden)]
+    fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable> {
+        None
     }
 }
 

@@ -38,6 +38,7 @@ mod number;
 mod offsets;
 mod plugins;
 mod postgres;
+mod redelivery;
 pub mod rest;
 mod secrets;
 mod spelling;

@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 
+use crate::redelivery::Recoverable;
 use crate::{
     Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres,
 };
@@ -110,6 +111,7 @@ pub(crate) trait AnySink: Send {
     fn put<'a>(&'a mut self, records: &'a [Record]) -> BoxFuture<'a, Result<(), SinkError>>;
     fn flush(&mut self) -> BoxFuture<'_, anyhow::Result<()>>;
     fn take_gaps(&mut self) -> Vec<String>;
+    fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable>;
 }
 
 impl<S: Sink> AnySink for S {
@@ -127,5 +129,9 @@ impl<S: Sink> AnySink for S {
 
     fn take_gaps(&mut self) -> Vec<String> {
         Sink::take_gaps(self)
+    }
+
+    fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable> {
+        Sink::as_recoverable(self)
     }
 }

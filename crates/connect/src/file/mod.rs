@@ -11,6 +11,7 @@ mod offset;
 mod reader;
 mod sink;
 mod source;
+mod spans;
 mod stdin;
 #[cfg(test)]
 mod tests;

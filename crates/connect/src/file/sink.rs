@@ -1,32 +1,39 @@
 //! Appends each record's value to a file, as one line. After a rotation, it continues in the new file of that name.
 //!
-//! A rotated file may be compressed and deleted at any time, and `copytruncate` deletes what follows its copy. A put
-//! therefore ends only with a write that no rotation has overlapped. Any later rotation keeps those lines, so their
-//! offsets can be committed. The lines of an overlapped write are written again, and both files may have them.
+//! A renamed file may be compressed and deleted at any time, so a put ends only with a write that no rotation has
+//! overlapped. `copytruncate` deletes what follows its copy, however late, and no lock prevents that. The sink therefore
+//! remembers which records it wrote where, and after a truncation asks for those again that no copy has.
 
 use std::io::{self, Write as _};
+use std::mem;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::Context as _;
-use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use vltava_host::fs::{self, FileExt as _};
 use vltava_host::task;
 
-use super::copies::{self, Copies};
-use super::offset::Position;
+use super::copies::Copies;
+use super::offset::{CHECKED_BYTES, Position, created, modified};
 use super::reader::identity;
+use super::spans::{Spans, Truncation};
+use crate::redelivery::{FirstOffsets, Recoverable};
 use crate::{Config, ConfigError, FileAccess, Kind, Record, Setting, Sink, SinkError, Value};
 
 /// How often a put writes its lines, if a rotation interrupts each attempt.
 const MAX_ATTEMPTS: usize = 3;
 
-const TRUNCATION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
 const ROTATED_DIRECTORY: Setting = Setting::optional(
     super::source::ROTATED_DIRECTORY,
     Kind::String,
     "Where copytruncate puts the file's copies, if not beside it. Absolute, or relative to the file's directory.",
+);
+
+const REPEAT: Setting = Setting::with_default(
+    "vltava.truncation.repeat.ms",
+    Kind::Long,
+    "60000",
+    "If the file is truncated and has no copy, the lines of this last period are written again.",
 );
 
 pub(crate) struct FileSink {
@@ -38,25 +45,52 @@ struct Output {
     path: PathBuf,
     access: FileAccess,
     file: Option<fs::File>,
+    is_synced: bool,
     copies: Copies,
-    /// After the lines that may be committed. Always at 0 for a pipe or a terminal.
-    end: Position,
-    has_lost_lines: bool,
+    repeat_micros: i64,
+    /// `None` for a pipe or a terminal.
+    written: Option<Written>,
+    /// Of the current put.
+    origins: FirstOffsets,
+    lost: FirstOffsets,
+    has_gap: bool,
+}
+
+/// What the sink knows of its file. The worker stores it with each commit.
+#[derive(Serialize, Deserialize)]
+struct Written {
+    /// The inode and the creation time, since a new file can reuse an inode.
+    file: (u64, Option<u64>),
+    spans: Spans,
 }
 
 impl Sink for FileSink {
-    const SETTINGS: &[Setting] =
-        &[Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to."), ROTATED_DIRECTORY];
+    const SETTINGS: &[Setting] = &[
+        Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to."),
+        ROTATED_DIRECTORY,
+        REPEAT,
+    ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
         let (path, access) = (config.path("file")?, config.files().clone());
         let copies = Copies::new(&path, config.get(ROTATED_DIRECTORY.name).map(PathBuf::from), access.clone());
-        let output = Output { path, access, file: None, copies, end: Position::default(), has_lost_lines: false };
+        let output = Output {
+            path,
+            access,
+            file: None,
+            is_synced: true,
+            copies,
+            repeat_micros: config.number(REPEAT.name, 0_i64)?.saturating_mul(1000),
+            written: None,
+            origins: FirstOffsets::default(),
+            lost: FirstOffsets::default(),
+            has_gap: false,
+        };
         Ok(Self { output: Some(output) })
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
-        self.run("open", |output| output.current().map(drop)).await
+        self.run("open", Output::follow).await
     }
 
     async fn put(&mut self, records: &[Record]) -> Result<(), SinkError> {
@@ -72,48 +106,32 @@ impl Sink for FileSink {
             }
             lines.push(b'\n');
         }
-        self.append(lines.into()).await?;
+        self.run("write", move |output| output.append(&lines)).await?;
         let cause = || anyhow::anyhow!("a field has bytes that are not UTF-8, which a line of text cannot hold");
         rejected.map_or(Ok(()), |index| Err(SinkError::Rejected { index, cause: cause() }))
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.run("write", |output| output.measure().and_then(|()| output.sync())).await
+        self.run("write", |output| output.check().and_then(|()| output.sync())).await
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let Some(output) = self.output.as_mut().filter(|output| output.has_lost_lines) else { return Vec::new() };
-        output.has_lost_lines = false;
+        let Some(output) = self.output.as_mut().filter(|output| output.has_gap) else { return Vec::new() };
+        output.has_gap = false;
         vec![format!(
-            "{} was truncated, and no rotated file has its last lines; if its copies are in another directory, set {}",
+            "{} was truncated, and some lines are neither in a rotated file nor written again; if its copies are in \
+             another directory, set {}",
             output.path.display(),
             ROTATED_DIRECTORY.name
         )]
     }
+
+    fn as_recoverable(&mut self) -> Option<&mut dyn Recoverable> {
+        self.output.as_mut().map(|output| output as _)
+    }
 }
 
 impl FileSink {
-    async fn append(&mut self, lines: Bytes) -> anyhow::Result<()> {
-        for _ in 0..MAX_ATTEMPTS {
-            // This wait only avoids repeated lines. The second one prevents their loss.
-            self.await_truncation(false).await?;
-            let (attempt, length) = (lines.clone(), lines.len() as u64);
-            let start = self.run("write", move |output| output.write(&attempt)).await?;
-            self.await_truncation(start == 0 && length > 0).await?;
-            if self.run("write", move |output| output.confirm(start + length)).await? {
-                return Ok(());
-            }
-        }
-        self.run("write", |_| Err(io::Error::other("it was rotated during each write"))).await
-    }
-
-    async fn await_truncation(&mut self, was_empty: bool) -> anyhow::Result<()> {
-        while self.run("write", move |output| output.is_truncation_due(was_empty)).await? {
-            tokio::time::sleep(TRUNCATION_CHECK_INTERVAL).await;
-        }
-        Ok(())
-    }
-
     async fn run<T: Send + 'static>(
         &mut self,
         action: &'static str,
@@ -126,58 +144,103 @@ impl FileSink {
     }
 }
 
+impl Recoverable for Output {
+    fn resume(&mut self, state: serde_json::Value) {
+        self.written = Written::deserialize(state).ok();
+    }
+
+    fn set_origins(&mut self, origins: FirstOffsets) {
+        self.origins = origins;
+    }
+
+    fn take_lost(&mut self) -> FirstOffsets {
+        mem::take(&mut self.lost)
+    }
+
+    fn state(&self) -> serde_json::Value {
+        serde_json::json!(self.written)
+    }
+}
+
 impl Output {
-    /// Returns the length of the file before the write.
-    fn write(&mut self, lines: &[u8]) -> io::Result<u64> {
-        self.current()?.write_all(lines)?;
-        Ok(self.end.position)
-    }
-
-    fn is_truncation_due(&mut self, was_empty: bool) -> io::Result<bool> {
-        let is_rotatable = self.regular_file()?.is_some() && self.is_current()?;
-        let file = self.file.as_ref().filter(|_| is_rotatable);
-        Ok(file.is_some_and(|file| self.copies.is_truncation_due(file, was_empty)))
-    }
-
-    /// Whether the file still has its name and the `length` that a write gave it.
-    fn confirm(&mut self, length: u64) -> io::Result<bool> {
-        let Some(file) = self.regular_file()? else { return Ok(true) };
-        match copies::position(file, length) {
-            Ok(end) => self.end = end,
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
-            Err(error) => return Err(error),
-        }
-        self.is_current()
-    }
-
-    /// The file that has the name now. The next commit also covers the lines of the previous one, so that one is synced.
-    fn current(&mut self) -> io::Result<&mut fs::File> {
-        if !self.is_current()? {
-            self.sync()?;
-            self.access.check(&self.path)?;
-            (self.file, self.end) = (Some(open(&self.path)?), Position::default());
-            self.copies.reset();
-        }
-        self.measure()?;
-        Ok(self.file.as_mut().expect("it was opened"))
-    }
-
-    /// Moves `end` to the end of the file, and notices a truncation that has lost lines.
-    fn measure(&mut self) -> io::Result<()> {
-        let Some(file) = self.regular_file()? else { return Ok(()) };
-        let length = file.metadata()?.len();
-        if length == self.end.position {
+    fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        if lines.is_empty() {
             return Ok(());
         }
-        let end = match copies::position(file, length) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Position::default(),
-            end => end?,
-        };
-        if end.position < self.end.position {
-            self.has_lost_lines |= !self.copies.hold(self.end);
-            self.copies.reset();
+        for _ in 0..MAX_ATTEMPTS {
+            self.follow()?;
+            // These records come again after the lost ones, which keeps their order.
+            if !self.lost.is_empty() {
+                self.lost.merge(mem::take(&mut self.origins));
+                return Ok(());
+            }
+            self.is_synced = false;
+            self.file.as_mut().expect("it was opened").write_all(lines)?;
+            if self.confirm(lines.len() as u64)? {
+                return Ok(());
+            }
         }
-        self.end = end;
+        Err(io::Error::other("it was rotated during each write"))
+    }
+
+    /// Whether the file still has its name, its earlier lines and the `bytes` of the last write.
+    fn confirm(&mut self, bytes: u64) -> io::Result<bool> {
+        let is_current = self.is_current()?;
+        let (Some(file), Some(Written { spans, .. })) = (&self.file, &mut self.written) else { return Ok(true) };
+        let end = position(file, file.metadata()?.len())?.filter(|end| end.position >= spans.end().position + bytes);
+        // In this order, a truncation either shows here or leaves a file that does not hold `end`.
+        match end {
+            Some(end) if is_current && holds(file, spans.end())? => spans.push(end, mem::take(&mut self.origins)),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Changes to the file that has the name now. The next commit also covers the previous one, so that one is synced.
+    fn follow(&mut self) -> io::Result<()> {
+        self.check()?;
+        if self.is_current()? {
+            return Ok(());
+        }
+        self.sync()?;
+        self.access.check(&self.path)?;
+        let is_first = self.file.is_none();
+        let file = &*self.file.insert(open(&self.path)?);
+        let metadata = file.metadata()?;
+        let id = (identity(&metadata).1, created(&metadata));
+        if !metadata.is_file() {
+            self.written = None;
+        } else if self.written.as_ref().is_none_or(|written| written.file != id) {
+            let mut spans = Spans::default();
+            // An earlier run may have written these lines, so their loss is a gap.
+            if let Some(end) = position(file, metadata.len())?.filter(|end| is_first && end.position > 0) {
+                spans.push(end, FirstOffsets::default());
+            }
+            self.written = Some(Written { file: id, spans });
+        }
+        self.check()
+    }
+
+    /// Notices a truncation, also if the file has grown again.
+    fn check(&mut self) -> io::Result<()> {
+        let (Some(file), Some(Written { spans, .. })) = (&self.file, &mut self.written) else { return Ok(()) };
+        if holds(file, spans.end())? {
+            return Ok(());
+        }
+        let truncation =
+            Truncation { time_micros: modified(&file.metadata()?), copied: self.copies.copied_length(spans) };
+        let recovery = mem::take(spans).recover(&truncation, self.repeat_micros);
+        let (path, setting) = (self.path.display(), ROTATED_DIRECTORY.name);
+        match truncation.copied {
+            _ if recovery.records.is_empty() => {}
+            Some(_) => tracing::info!("the copy of {path} lacks its last lines, so the sink writes them again"),
+            None => tracing::warn!(
+                "{path} was emptied and has no copy, so the sink writes its last lines again; if its copies are in \
+                 another directory, set {setting}"
+            ),
+        }
+        self.lost.merge(recovery.records);
+        self.has_gap |= !recovery.is_complete;
         Ok(())
     }
 
@@ -198,9 +261,31 @@ impl Output {
         }
     }
 
-    fn sync(&self) -> io::Result<()> {
-        self.regular_file()?.map_or(Ok(()), fs::File::sync_data)
+    fn sync(&mut self) -> io::Result<()> {
+        if !self.is_synced {
+            self.regular_file()?.map_or(Ok(()), fs::File::sync_data)?;
+        }
+        self.is_synced = true;
+        Ok(())
     }
+}
+
+fn holds(file: &fs::File, end: Position) -> io::Result<bool> {
+    let is_same = |found: Position| (found.checksum, found.head) == (end.checksum, end.head);
+    Ok(end.position == 0 || position(file, end.position)?.is_some_and(is_same))
+}
+
+/// The position after `length` bytes of the file. `None` if it is shorter.
+fn position(file: &fs::File, length: u64) -> io::Result<Option<Position>> {
+    let end = Position { position: length, modified: Some(modified(&file.metadata()?)), ..Position::default() };
+    let (start, checked) = end.checked_range();
+    let (mut first, mut last) = (vec![0; checked], vec![0; checked]);
+    match file.read_exact_at(&mut first, 0).and_then(|()| file.read_exact_at(&mut last, start)) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        outcome => outcome?,
+    }
+    let head = (checked == CHECKED_BYTES).then(|| crc32c::crc32c(&first));
+    Ok(Some(Position { head, ..end.after(start, &last) }))
 }
 
 /// Ends a line that a crash or a full disk left incomplete, so that the next record does not join it.

@@ -10,6 +10,7 @@ mod offset_file;
 pub(crate) mod pipeline;
 mod refusals;
 pub(crate) mod rest_config;
+mod rewinds;
 mod sink_options;
 mod sink_task;
 mod source_options;

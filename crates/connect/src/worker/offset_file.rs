@@ -1,4 +1,4 @@
-//! The file named by `offset.storage.file.filename`: the offsets of all sources, as JSON.
+//! The file named by `offset.storage.file.filename`: the offsets of all sources and the state of file sinks, as JSON.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -11,6 +11,7 @@ use vltava_types::{Offset, TopicId};
 use super::context::Context;
 use super::dead_letters::{self, DeadLetters, Stage};
 use super::pipeline::Stages;
+use super::rewinds::Rewinds;
 use super::sink_options::{SinkOptions, Subscription};
 use super::source_task::IDLE_COMMIT_INTERVAL;
 use crate::converter::RegistryFailure;
@@ -26,6 +27,7 @@ struct SinkTask<'a> {
     committed: BTreeMap<TopicPartition, Offset>,
     /// The topic to which each position belongs.
     topic_ids: BTreeMap<TopicPartition, TopicId>,
+    rewinds: Rewinds,
 }
 
 /// The task cannot continue, and the polled records from `index` on are not done.
@@ -40,6 +42,7 @@ pub(super) async fn run(
     stages: Stages,
     options: SinkOptions,
 ) -> anyhow::Result<()> {
+    let rewinds = sink.as_recoverable().map(|sink| Rewinds::resume(context, sink)).unwrap_or_default();
     let start = async {
         sink.start().await?;
         match options.dead_letters {
@@ -57,7 +60,7 @@ pub(super) async fn run(
         Subscription::Pattern(pattern) => consumer.subscribe_matching(move |topic| pattern.is_match(topic))?,
     }
     let (committed, topic_ids) = Default::default();
-    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed, topic_ids };
+    let mut task = SinkTask { context, sink, stages, consumer, dead_letters, committed, topic_ids, rewinds };
     let outcome = task.copy().await;
     let closed = task.consumer.close().await;
     outcome.and(closed.map_err(Into::into))
@@ -80,7 +83,11 @@ impl SinkTask<'_> {
                 }
             }
             let is_due = match event {
-                ConsumerEvent::Records(records) if !records.is_empty() => {
+                ConsumerEvent::Records(mut records) if !records.is_empty() => {
+                    let rewound = self.rewind_lost_records(&records);
+                    if !rewound.is_empty() {
+                        records.retain(|record| !rewound.contains_key(&partition_of(record)));
+                    }
                     if let Err(Stopped { index, error }) = self.deliver(&records).await {
                         // A restart then begins with the first record that is not done.
                         if let Err(error) = self.commit(&records[index..]).await {
@@ -97,6 +104,7 @@ impl SinkTask<'_> {
                     for partition in &partitions {
                         self.topic_ids.remove(partition);
                     }
+                    self.rewinds.on_assigned();
                     self.rewind_new_topics().await;
                     false
                 }
@@ -170,6 +178,10 @@ impl SinkTask<'_> {
     async fn put(&mut self, polled: &[ConsumerRecord], records: &[Record], indexes: &[usize]) -> Result<(), Stopped> {
         let mut next = 0;
         while next < records.len() {
+            if let Some(sink) = self.sink.as_recoverable() {
+                let consumed = indexes[next..].iter().map(|index| &polled[*index]);
+                sink.set_origins(consumed.map(|record| (&*record.topic, record.partition, record.offset)).collect());
+            }
             match self.sink.put(&records[next..]).await {
                 Ok(()) => {
                     self.context.status.on_progress(records.len() - next);
@@ -202,27 +214,62 @@ impl SinkTask<'_> {
 
     /// Commits everything polled except `undone`.
     async fn commit(&mut self, undone: &[ConsumerRecord]) -> anyhow::Result<()> {
-        let mut offsets = self.consumer.positions();
-        for record in undone.iter().rev() {
-            offsets.insert(TopicPartition::new(&*record.topic, record.partition), record.offset);
-        }
-        if offsets == self.committed {
+        let mut offsets = self.positions(undone);
+        if offsets == self.committed && self.sink.as_recoverable().is_none() {
             return Ok(());
         }
-        let rewound = self.rewind_new_topics().await;
-        offsets.retain(|partition, _| !rewound.contains(&partition.topic));
         let flushed = self.sink.flush().await;
         self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
         flushed?;
-        if let Some(dead_letters) = &self.dead_letters {
-            dead_letters.flush().await?;
+        offsets.extend(self.rewind_lost_records(undone));
+        let gaps = self.rewinds.expire(Instant::now(), self.consumer.generation_id().is_some());
+        gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
+        self.store_state().await;
+        if offsets != self.committed {
+            let rewound = self.rewind_new_topics().await;
+            offsets.retain(|partition, _| !rewound.contains(&partition.topic));
+            if let Some(dead_letters) = &self.dead_letters {
+                dead_letters.flush().await?;
+            }
+            if let Err(error) = self.consumer.commit_offsets(offsets.clone()).await {
+                // The next commit includes these offsets, or the next owner delivers the records again.
+                self.context.on_error(format!("cannot commit offsets: {error}"));
+                return Ok(());
+            }
+            self.committed = offsets;
         }
-        match self.consumer.commit_offsets(offsets.clone()).await {
-            Ok(()) => self.committed = offsets,
-            // The next commit includes these offsets, or the next owner delivers the records again.
-            Err(error) => self.context.on_error(format!("cannot commit offsets: {error}")),
-        }
+        self.rewinds.on_committed(&self.committed);
+        self.store_state().await;
         Ok(())
+    }
+
+    /// The offsets after everything polled except `undone`.
+    fn positions(&self, undone: &[ConsumerRecord]) -> BTreeMap<TopicPartition, Offset> {
+        let mut offsets = self.consumer.positions();
+        offsets.extend(undone.iter().rev().map(|record| (partition_of(record), record.offset)));
+        offsets
+    }
+
+    async fn store_state(&mut self) {
+        if let Some(state) = self.sink.as_recoverable().map(|sink| sink.state()) {
+            self.rewinds.store(self.context, state).await;
+        }
+    }
+
+    /// Goes back to the records that the sink has lost, and returns the new positions.
+    fn rewind_lost_records(&mut self, undone: &[ConsumerRecord]) -> BTreeMap<TopicPartition, Offset> {
+        if let Some(sink) = self.sink.as_recoverable() {
+            self.rewinds.add(sink.take_lost());
+        }
+        if !self.rewinds.is_pending() {
+            return BTreeMap::new();
+        }
+        let positions = self.positions(undone);
+        let seeks = self.rewinds.begin(&positions);
+        for (partition, offset) in &seeks {
+            self.consumer.seek(partition.clone(), Start::Offset(*offset));
+        }
+        seeks
     }
 
     /// Goes back to the start of the topics that were deleted and created again, and returns their names.
@@ -246,6 +293,10 @@ impl SinkTask<'_> {
         }
         rewound
     }
+}
+
+fn partition_of(record: &ConsumerRecord) -> TopicPartition {
+    TopicPartition::new(&*record.topic, record.partition)
 }
 
 fn describe(PositionReset { partition, from, to, .. }: &PositionReset) -> String {
