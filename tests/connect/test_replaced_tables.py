@@ -27,6 +27,9 @@ LISTED = """CREATE TABLE @t (id int NOT NULL, note text) PARTITION BY LIST (note
 LOOKUP = "CREATE TABLE @l (label text); INSERT INTO @l VALUES ('old'); CREATE VIEW @ AS SELECT * FROM @t, @l;"
 RELOAD = "TRUNCATE @l; INSERT INTO @l VALUES ('new');"
 EXCLUDING = "CREATE TABLE @l (id int); CREATE VIEW @ AS SELECT * FROM @t WHERE id NOT IN (SELECT id FROM @l);"
+UNION = "CREATE TABLE @u (id int, note text); CREATE VIEW @ AS SELECT * FROM @u UNION ALL ({});"
+NUMBERED = "SELECT id, note FROM (SELECT *, row_number() OVER (PARTITION BY note ORDER BY id) r FROM @t) x WHERE r < 99"
+GROUPED = "SELECT max(id), note FROM @t GROUP BY note, id % 100"
 UPDATE, BIGINT = "UPDATE @t SET note = 'x' WHERE id = 3;", "ALTER TABLE @t ALTER id TYPE bigint;"
 EDIT = UPDATE + "DELETE FROM @t WHERE id = 2;"
 ROLL = "DROP TABLE @a; CREATE TABLE @d PARTITION OF @t FOR VALUES FROM (100) TO (200);"
@@ -75,6 +78,9 @@ CASES = {
     "open_view_vacuumed": Case(TABLE + VIEW, "VACUUM FULL @t;" + NEXT, "b", grant="GRANT SELECT ON @, @t TO reader;"),
     "lookup_reloaded": Case(TABLE + LOOKUP, UPDATE + RELOAD + NEXT, "b"),
     "joined_refilled": Case(TABLE + LOOKUP, REFILL, "bbbbb", True),
+    "union_limited": Case(TABLE + UNION.format("SELECT * FROM @t ORDER BY id LIMIT 99"), REFILL, "bbbbb", True),
+    "union_numbered": Case(TABLE + UNION.format(NUMBERED), REFILL, "b", True),
+    "union_grouped": Case(TABLE + UNION.format(GROUPED), REFILL, "b", True),
     "first_exclusion": Case(TABLE + EXCLUDING, "INSERT INTO @l VALUES (2);" + NEXT, "b"),
     "view_deleted_vacuumed": Case(TABLE + VIEW, "DELETE FROM @t WHERE id = 2; VACUUM FULL @t;" + NEXT, "b", True),
     "vacuumed": Case(TABLE, EDIT + "VACUUM FULL @t;" + NEXT, "b"),

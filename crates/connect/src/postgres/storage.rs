@@ -109,14 +109,14 @@ impl fmt::Display for File {
     }
 }
 
-/// The schemas and names of the relations whose scans have [`ID_MARK`], or of all if none has it. Each property has its own
-/// line, and a plan can nest deeper than a JSON parser allows.
+/// The schemas and names of the relations whose scans have [`ID_MARK`], or of all if the planner has left a mark above
+/// the scans. Each property has its own line, and a plan can nest deeper than a JSON parser allows.
 fn scanned(plan: &str) -> Vec<(String, String)> {
     let property = |node: &str, key: &str| -> Option<String> {
         vltava_json::from_str(node.lines().find_map(|line| line.trim().strip_prefix(key))?.trim_end_matches(',')).ok()
     };
     let relation = |node: &str| property(node, "\"Schema\":").zip(property(node, "\"Relation Name\":"));
     let nodes = plan.split("\"Node Type\":");
-    let marked: Vec<_> = nodes.clone().filter(|node| node.contains(ID_MARK)).filter_map(relation).collect();
-    if marked.is_empty() { nodes.filter_map(relation).collect() } else { marked }
+    let marked: Option<Vec<_>> = nodes.clone().filter(|node| node.contains(ID_MARK)).map(relation).collect();
+    marked.filter(|marked| !marked.is_empty()).unwrap_or_else(|| nodes.filter_map(relation).collect())
 }
