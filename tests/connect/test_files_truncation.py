@@ -5,6 +5,8 @@ import os
 import shutil
 
 import pytest
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 from records import append, expect_text, file_sink, produce, wait_for_commit
 from test_errors import TEXT
 
@@ -33,6 +35,15 @@ class Sink:
 
     def copy(self, name):
         shutil.copyfile(self.out, self.out.parent / name)
+
+    def skip_to(self, offset):
+        """Leaves the connector stopped."""
+        path, partition = f"/connectors/{self.topic}-sink", {"kafka_topic": self.topic, "kafka_partition": 0}
+        self.worker.call("PUT", f"{path}/stop")
+        produce(self.cluster, self.topic, [(None, b"skipped")] * (offset - self.count))
+        offsets = [{"partition": partition, "offset": {"kafka_offset": offset}}]
+        assert self.worker.call("PATCH", f"{path}/offsets", {"offsets": offsets})[0] == 200
+        self.count = offset
 
     def expect(self, text, gaps):
         """A further record shows that nothing else is repeated."""
@@ -107,3 +118,98 @@ def test_a_file_that_is_deleted_while_the_worker_is_down_starts_empty(make_worke
     sink.out.unlink()
     sink.worker.start(sink.connector)
     sink.expect("", gaps=0)
+
+
+@LONG
+@pytest.mark.parametrize("when", ["stopped", "resumed"])
+def test_a_repeat_does_not_undo_a_skip(make_worker, cluster, tmp_path, name, when):
+    sink = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{when}")
+    sink.write("before")
+    sink.skip_to(4)
+    if when == "stopped":
+        os.truncate(sink.out, 0)
+    sink.worker.call("PUT", f"/connectors/{sink.topic}-sink/resume")
+    sink.write("after")
+    if when == "resumed":
+        os.truncate(sink.out, 0)
+        expect_text(sink.out, "after\n")
+    sink.expect("after\n", gaps=1)
+
+
+@LONG
+def test_a_file_that_is_emptied_regularly_gets_each_line_again_once(make_worker, cluster, tmp_path, name):
+    sink = Sink(make_worker, cluster, tmp_path, name)
+    sink.write("first")
+    os.truncate(sink.out, 0)
+    sink.write("second")
+    expect_text(sink.out, "first\nsecond\n")
+    sink.worker.stop()
+    os.truncate(sink.out, 0)
+    sink.worker.start(sink.connector)
+    sink.expect("second\n", gaps=1)
+
+
+@LONG
+def test_a_line_of_a_deleted_topic_is_a_gap(make_worker, cluster, tmp_path, name):
+    sink, admin = Sink(make_worker, cluster, tmp_path, name), AdminClient({"bootstrap.servers": cluster.bootstrap})
+    sink.write("copied")
+    sink.copy("out.1")
+    sink.write("between")
+    sink.worker.stop()
+    (deleted,) = admin.delete_topics([name]).values()
+    deleted.result()
+    (created,) = admin.create_topics([NewTopic(name, 1, 1)]).values()
+    created.result()
+    produce(cluster, name, [(None, b"new")] * 2)
+    os.truncate(sink.out, 0)
+    sink.worker.start(sink.connector)
+    sink.expect("new\nnew\n", gaps=1)
+
+
+@LONG
+@pytest.mark.parametrize("reset", ["latest", "none"])
+def test_a_repeat_begins_at_the_log_start(make_worker, cluster, tmp_path, name, reset):
+    sink = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{reset}")
+    sink.write("deleted")
+    sink.write("retained")
+    sink.worker.stop()
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    (deleted,) = admin.delete_records([TopicPartition(sink.topic, 0, 1)]).values()
+    deleted.result()
+    os.truncate(sink.out, 0)
+    sink.worker.start(sink.connector | {"consumer.override.auto.offset.reset": reset})
+    sink.expect("retained\n", gaps=1)
+
+
+@LONG
+@pytest.mark.parametrize(("case", "text"), [("copied", "second\n"), ("emptied", "first\nsecond\n"), ("intact", "")])
+def test_a_rename_does_not_hide_a_truncation(make_worker, cluster, tmp_path, name, case, text):
+    sink = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{case}")
+    sink.write("first")
+    if case != "emptied":
+        sink.copy("out.1")
+    sink.write("second")
+    sink.worker.stop()
+    if case != "intact":
+        os.truncate(sink.out, 0)
+    sink.out.rename(tmp_path / "old" / "any name")
+    sink.worker.start(sink.connector)
+    sink.expect(text, gaps=0)
+
+
+@LONG
+def test_a_truncation_within_a_line_joins_no_lines(make_worker, cluster, tmp_path, name):
+    sink = Sink(make_worker, cluster, tmp_path, name)
+    sink.write("whole")
+    os.truncate(sink.out, 2)
+    sink.expect("wh\nwhole\n", gaps=0)
+
+
+@LONG
+def test_a_deleted_sink_leaves_no_state(make_worker, cluster, tmp_path, name):
+    sink = Sink(make_worker, cluster, tmp_path, name)
+    sink.write("line")
+    offsets = sink.worker.directory / "offsets"
+    assert name in offsets.read_text()
+    sink.worker.call("DELETE", f"/connectors/{name}-sink")
+    assert name not in offsets.read_text()

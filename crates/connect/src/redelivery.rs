@@ -1,6 +1,6 @@
 //! How a sink gets records again that its destination has lost, even after their offsets were committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,29 +13,62 @@ pub trait Recoverable: Send {
     fn resume(&mut self, state: Value);
 
     /// Where the records of the next put come from, before any transform.
-    fn set_origins(&mut self, origins: FirstOffsets);
+    fn set_origins(&mut self, origins: Origins);
+
+    /// The offsets that it has of these partitions can no longer be read again, so the loss of those records is a gap.
+    fn forget(&mut self, partitions: &BTreeSet<TopicPartition>);
+
+    /// Whether its state has offsets of the partition.
+    fn knows(&self, partition: &TopicPartition) -> bool;
 
     /// The worker delivers each of these partitions again from its offset.
-    fn take_lost(&mut self) -> FirstOffsets;
+    fn take_lost(&mut self) -> PartitionOffsets;
 
     /// The worker stores this after a flush, before it commits. Null if there is nothing to store.
     fn state(&self) -> Value;
 }
 
-/// The lowest offset of some records, by topic and partition.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct FirstOffsets(BTreeMap<String, BTreeMap<i32, i64>>);
+/// The offsets of some records.
+#[derive(Default)]
+pub struct Origins {
+    pub(crate) first: PartitionOffsets,
+    /// After the last record.
+    pub(crate) ends: PartitionOffsets,
+}
 
-impl FirstOffsets {
+/// An offset for each of some partitions.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct PartitionOffsets(BTreeMap<String, BTreeMap<i32, i64>>);
+
+impl PartitionOffsets {
+    pub(crate) fn get(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.0.get(&partition.topic)?.get(&partition.partition).copied().map(Offset)
+    }
+
+    /// Keeps the lower offset.
     pub(crate) fn add(&mut self, topic: &str, partition: i32, offset: Offset) {
+        self.combine(topic, partition, offset, i64::min);
+    }
+
+    /// Keeps the higher offset.
+    pub(crate) fn raise(&mut self, topic: &str, partition: i32, offset: Offset) {
+        self.combine(topic, partition, offset, i64::max);
+    }
+
+    pub(crate) fn raise_all(&mut self, offsets: impl IntoIterator<Item = (TopicPartition, Offset)>) {
+        offsets.into_iter().for_each(|(partition, offset)| self.raise(&partition.topic, partition.partition, offset));
+    }
+
+    fn combine(&mut self, topic: &str, partition: i32, offset: Offset, choose: fn(i64, i64) -> i64) {
         let partitions = match self.0.get_mut(topic) {
             Some(partitions) => partitions,
             None => self.0.entry(topic.to_owned()).or_default(),
         };
-        let first = partitions.entry(partition).or_insert(offset.0);
-        *first = offset.0.min(*first);
+        let known = partitions.entry(partition).or_insert(offset.0);
+        *known = choose(offset.0, *known);
     }
 
+    /// Keeps the lower offsets.
     pub(crate) fn merge(&mut self, other: Self) {
         other.iter().for_each(|(partition, offset)| self.add(&partition.topic, partition.partition, offset));
     }
@@ -58,10 +91,13 @@ impl FirstOffsets {
     }
 }
 
-impl<'a> FromIterator<(&'a str, i32, Offset)> for FirstOffsets {
+impl<'a> FromIterator<(&'a str, i32, Offset)> for Origins {
     fn from_iter<I: IntoIterator<Item = (&'a str, i32, Offset)>>(records: I) -> Self {
-        let mut offsets = Self::default();
-        records.into_iter().for_each(|(topic, partition, offset)| offsets.add(topic, partition, offset));
-        offsets
+        let mut origins = Self::default();
+        for (topic, partition, offset) in records {
+            origins.first.add(topic, partition, offset);
+            origins.ends.raise(topic, partition, Offset(offset.0.saturating_add(1)));
+        }
+        origins
     }
 }

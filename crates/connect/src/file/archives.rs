@@ -61,12 +61,16 @@ impl Scope {
         Ok((first == self.list(name)?).then_some(first))
     }
 
-    /// The file with a position's inode and contents, under any name in the log's directories.
-    pub(super) fn find_renamed(&self, name: &str, position: Position) -> anyhow::Result<Option<Reader>> {
+    /// Everything in the log's directories that can be listed.
+    pub(super) fn neighbors(&self, name: &str) -> Vec<PathBuf> {
         let mut directories = self.directories(&resolve(name));
         directories.insert(directory_of(Path::new(name)).to_owned());
-        let entries = directories.iter().flat_map(fs::read_dir).flatten().flatten();
-        for path in entries.map(|entry| entry.path()) {
+        directories.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()).collect()
+    }
+
+    /// The file with a position's inode and contents, under any name in the log's directories.
+    pub(super) fn find_renamed(&self, name: &str, position: Position) -> anyhow::Result<Option<Reader>> {
+        for path in self.neighbors(name) {
             let compression = Compression::split(&path.to_string_lossy()).1;
             if compression != Compression::Other
                 && fs::metadata(&path).is_ok_and(|metadata| Some(identity(&metadata).1) == position.inode)

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use glob::Pattern;
+use vltava_host::fs;
 
 use super::archives::{Archive, Scope};
 use super::content::Compression;
@@ -23,6 +24,14 @@ impl Copies {
         let name = path.to_string_lossy().into_owned();
         let pattern = Pattern::new(&Pattern::escape(&name)).expect("an escaped pattern is valid");
         Self { name, scope: Scope { pattern, access, rotated_directory } }
+    }
+
+    /// The sink's earlier file itself, under any name.
+    pub(super) fn find_renamed(&self, is_wanted: impl Fn(&fs::Metadata) -> bool) -> Option<fs::File> {
+        let is_found = |path: &PathBuf| fs::metadata(path).is_ok_and(|found| found.is_file() && is_wanted(&found));
+        let path = self.scope.neighbors(&self.name).into_iter().find(is_found)?;
+        self.scope.access.check(&path).ok()?;
+        fs::OpenOptions::new().read(true).open(&path).ok()
     }
 
     /// The end of the last span in the newest copy. An older one is a backup, or has equal lines of an earlier file.

@@ -4,12 +4,14 @@
 //! overlapped. `copytruncate` deletes what follows its copy, however late, and no lock prevents that. The sink therefore
 //! remembers which records it wrote where, and after a truncation asks for those again that no copy has.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::mem;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
+use vltava_client::TopicPartition;
 use vltava_host::fs::{self, FileExt as _};
 use vltava_host::task;
 
@@ -17,7 +19,7 @@ use super::copies::Copies;
 use super::offset::{CHECKED_BYTES, Position, created, modified};
 use super::reader::identity;
 use super::spans::{Spans, Truncation};
-use crate::redelivery::{FirstOffsets, Recoverable};
+use crate::redelivery::{Origins, PartitionOffsets, Recoverable};
 use crate::{Config, ConfigError, FileAccess, Kind, Record, Setting, Sink, SinkError, Value};
 
 /// How often a put writes its lines, if a rotation interrupts each attempt.
@@ -33,7 +35,7 @@ const REPEAT: Setting = Setting::with_default(
     "vltava.truncation.repeat.ms",
     Kind::Long,
     "60000",
-    "If the file is truncated and has no copy, the lines of this last period are written again.",
+    "If the file is truncated and has no copy, the lines of this last period are written again, once. 0 turns that off.",
 );
 
 pub(crate) struct FileSink {
@@ -51,16 +53,18 @@ struct Output {
     /// `None` for a pipe or a terminal.
     written: Option<Written>,
     /// Of the current put.
-    origins: FirstOffsets,
-    lost: FirstOffsets,
+    origins: Origins,
+    lost: PartitionOffsets,
     has_gap: bool,
 }
+
+/// The inode and the creation time, since a new file can reuse an inode.
+type FileId = (u64, Option<u64>);
 
 /// What the sink knows of its file. The worker stores it with each commit.
 #[derive(Serialize, Deserialize)]
 struct Written {
-    /// The inode and the creation time, since a new file can reuse an inode.
-    file: (u64, Option<u64>),
+    file: FileId,
     spans: Spans,
 }
 
@@ -82,8 +86,8 @@ impl Sink for FileSink {
             copies,
             repeat_micros: config.number(REPEAT.name, 0_i64)?.saturating_mul(1000),
             written: None,
-            origins: FirstOffsets::default(),
-            lost: FirstOffsets::default(),
+            origins: Origins::default(),
+            lost: PartitionOffsets::default(),
             has_gap: false,
         };
         Ok(Self { output: Some(output) })
@@ -149,11 +153,21 @@ impl Recoverable for Output {
         self.written = Written::deserialize(state).ok();
     }
 
-    fn set_origins(&mut self, origins: FirstOffsets) {
+    fn set_origins(&mut self, origins: Origins) {
         self.origins = origins;
     }
 
-    fn take_lost(&mut self) -> FirstOffsets {
+    fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) {
+        if let Some(written) = &mut self.written {
+            written.spans.forget(partitions);
+        }
+    }
+
+    fn knows(&self, partition: &TopicPartition) -> bool {
+        self.written.as_ref().is_some_and(|written| written.spans.knows(partition))
+    }
+
+    fn take_lost(&mut self) -> PartitionOffsets {
         mem::take(&mut self.lost)
     }
 
@@ -171,7 +185,7 @@ impl Output {
             self.follow()?;
             // These records come again after the lost ones, which keeps their order.
             if !self.lost.is_empty() {
-                self.lost.merge(mem::take(&mut self.origins));
+                self.lost.merge(mem::take(&mut self.origins).first);
                 return Ok(());
             }
             self.is_synced = false;
@@ -205,31 +219,58 @@ impl Output {
         self.sync()?;
         self.access.check(&self.path)?;
         let is_first = self.file.is_none();
-        let file = &*self.file.insert(open(&self.path)?);
+        let file = open(&self.path)?;
         let metadata = file.metadata()?;
-        let id = (identity(&metadata).1, created(&metadata));
+        let id = file_id(&metadata);
         if !metadata.is_file() {
             self.written = None;
         } else if self.written.as_ref().is_none_or(|written| written.file != id) {
+            if is_first {
+                self.check_previous()?;
+            }
             let mut spans = Spans::default();
             // An earlier run may have written these lines, so their loss is a gap.
-            if let Some(end) = position(file, metadata.len())?.filter(|end| is_first && end.position > 0) {
-                spans.push(end, FirstOffsets::default());
+            if let Some(end) = position(&file, metadata.len())?.filter(|end| is_first && end.position > 0) {
+                spans.push(end, Origins::default());
             }
             self.written = Some(Written { file: id, spans });
         }
+        self.file = Some(file);
         self.check()
+    }
+
+    /// Notices a truncation of the file of the last run, which has lost its name since.
+    fn check_previous(&mut self) -> io::Result<()> {
+        let Some(Written { file: id, spans }) = &self.written else { return Ok(()) };
+        let time_micros = match self.copies.find_renamed(|metadata| file_id(metadata) == *id) {
+            Some(file) if holds(&file, spans.end())? => return Ok(()),
+            Some(file) => Some(modified(&file.metadata()?)),
+            None => None,
+        };
+        let copied = self.copies.copied_length(spans);
+        // Otherwise it was deleted or moved away, and nothing suggests a truncation.
+        if copied.is_some() || time_micros.is_some() {
+            self.recover(&Truncation { copied, time_micros: time_micros.unwrap_or_default() });
+        }
+        Ok(())
     }
 
     /// Notices a truncation, also if the file has grown again.
     fn check(&mut self) -> io::Result<()> {
-        let (Some(file), Some(Written { spans, .. })) = (&self.file, &mut self.written) else { return Ok(()) };
+        let (Some(file), Some(Written { spans, .. })) = (&mut self.file, &self.written) else { return Ok(()) };
         if holds(file, spans.end())? {
             return Ok(());
         }
         let truncation =
             Truncation { time_micros: modified(&file.metadata()?), copied: self.copies.copied_length(spans) };
-        let recovery = mem::take(spans).recover(&truncation, self.repeat_micros);
+        end_line(file)?;
+        self.recover(&truncation);
+        Ok(())
+    }
+
+    fn recover(&mut self, truncation: &Truncation) {
+        let Some(Written { spans, .. }) = &mut self.written else { return };
+        let recovery = spans.recover(truncation, self.repeat_micros);
         let (path, setting) = (self.path.display(), ROTATED_DIRECTORY.name);
         match truncation.copied {
             _ if recovery.records.is_empty() => {}
@@ -241,7 +282,6 @@ impl Output {
         }
         self.lost.merge(recovery.records);
         self.has_gap |= !recovery.is_complete;
-        Ok(())
     }
 
     fn regular_file(&self) -> io::Result<Option<&fs::File>> {
@@ -270,6 +310,10 @@ impl Output {
     }
 }
 
+fn file_id(metadata: &fs::Metadata) -> FileId {
+    (identity(metadata).1, created(metadata))
+}
+
 fn holds(file: &fs::File, end: Position) -> io::Result<bool> {
     let is_same = |found: Position| (found.checksum, found.head) == (end.checksum, end.head);
     Ok(end.position == 0 || position(file, end.position)?.is_some_and(is_same))
@@ -288,17 +332,21 @@ fn position(file: &fs::File, length: u64) -> io::Result<Option<Position>> {
     Ok(Some(Position { head, ..end.after(start, &last) }))
 }
 
-/// Ends a line that a crash or a full disk left incomplete, so that the next record does not join it.
+/// Ends a line that a crash, a full disk or a truncation left incomplete, so that the next record does not join it.
+fn end_line(file: &mut fs::File) -> io::Result<()> {
+    let (metadata, mut last) = (file.metadata()?, *b"\n");
+    if metadata.is_file() && metadata.len() > 0 {
+        // After another truncation, this reads nothing.
+        file.read_at(&mut last, metadata.len() - 1)?;
+    }
+    if last == *b"\n" { Ok(()) } else { file.write_all(b"\n") }
+}
+
 fn open(path: &Path) -> io::Result<fs::File> {
     let mut file =
         fs::OpenOptions::new().create(true).read(path.is_file() || !path.exists()).append(true).open(path)?;
-    let (metadata, mut last) = (file.metadata()?, *b"\n");
-    if metadata.is_file() && metadata.len() > 0 {
-        file.read_exact_at(&mut last, metadata.len() - 1)?;
-    }
-    if last != *b"\n" {
-        file.write_all(b"\n")?;
-    }
+    end_line(&mut file)?;
+    let metadata = file.metadata()?;
     // Whoever created an empty file may not have made its name durable.
     if metadata.is_file()
         && metadata.len() == 0

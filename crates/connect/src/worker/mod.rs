@@ -194,6 +194,7 @@ impl Worker {
         self.connector(name)?;
         self.stop_task(&mut supervisors, name).await;
         self.connectors.lock().remove(name);
+        rewinds::delete(&self.shared.offsets, name).await;
         Ok(())
     }
 

@@ -49,6 +49,11 @@ impl OffsetFile {
         self.0.by_connector.lock().entry(connector.to_owned()).or_default().apply(changes);
     }
 
+    /// Returns whether there was an entry. Durable after the next [`OffsetFile::save`].
+    pub(super) fn remove(&self, connector: &str) -> bool {
+        self.0.by_connector.lock().remove(connector).is_some()
+    }
+
     pub(super) async fn save(&self) -> anyhow::Result<()> {
         let inner = Arc::clone(&self.0);
         task::blocking(move || {

@@ -1,18 +1,22 @@
 //! The records that a [`Recoverable`] sink has lost, until their partitions are committed at or before them. They are
 //! stored in the offset file together with the sink's state, which no longer has them.
+//!
+//! The sink's offsets only stand for its records while each partition continues where the sink left it, in the same topic.
+//! So the positions and the topic ids are stored too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_client::TopicPartition;
-use vltava_types::Offset;
+use vltava_types::{Offset, TopicId};
 
 use super::context::Context;
+use super::offset_file::OffsetFile;
 use crate::Offsets;
-use crate::redelivery::{FirstOffsets, Recoverable};
+use crate::redelivery::{PartitionOffsets, Recoverable};
 
 /// How long a member of the group waits for a partition. Its earlier session may hold it for a while.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -20,20 +24,29 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(super) struct Rewinds {
     /// The consumer has yet to go back to these. It can only once it has a position in the partition.
-    pending: FirstOffsets,
+    pending: PartitionOffsets,
     waiting_since: Option<Instant>,
-    uncommitted: FirstOffsets,
+    uncommitted: PartitionOffsets,
+    /// The highest offsets that this sink may have left committed.
+    positions: PartitionOffsets,
+    topic_ids: BTreeMap<String, String>,
     stored: Value,
 }
 
 impl Rewinds {
     pub(super) fn resume(context: &Context<'_>, sink: &mut dyn Recoverable) -> Self {
-        let stored = context.worker.offsets.get(&key(context)).get(&json!({})).cloned().unwrap_or_default();
+        let stored = context.worker.offsets.get(&key(context.name)).get(&json!({})).cloned().unwrap_or_default();
         sink.resume(stored["sink"].clone());
-        Self { pending: FirstOffsets::deserialize(&stored["lost"]).unwrap_or_default(), stored, ..Self::default() }
+        Self {
+            pending: PartitionOffsets::deserialize(&stored["lost"]).unwrap_or_default(),
+            positions: PartitionOffsets::deserialize(&stored["positions"]).unwrap_or_default(),
+            topic_ids: BTreeMap::deserialize(&stored["topic_ids"]).unwrap_or_default(),
+            stored,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn add(&mut self, lost: FirstOffsets) {
+    pub(super) fn add(&mut self, lost: PartitionOffsets) {
         self.pending.merge(lost);
     }
 
@@ -41,17 +54,56 @@ impl Rewinds {
         !self.pending.is_empty()
     }
 
-    /// Returns the offsets to seek. None is ahead of its position.
-    pub(super) fn begin(&mut self, positions: &BTreeMap<TopicPartition, Offset>) -> BTreeMap<TopicPartition, Offset> {
-        let mut seeks = BTreeMap::new();
-        for (partition, lost) in self.pending.iter() {
-            if let Some(position) = positions.get(&partition) {
-                self.uncommitted.add(&partition.topic, partition.partition, lost);
-                seeks.insert(partition, lost.min(*position));
+    pub(super) fn is_pending_in(&self, partition: &TopicPartition) -> bool {
+        self.pending.get(partition).is_some()
+    }
+
+    pub(super) fn position(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.positions.get(partition)
+    }
+
+    /// Returns the partitions whose topic had another id before.
+    pub(super) fn on_topic_ids(&mut self, current: &BTreeMap<String, TopicId>) -> BTreeSet<TopicPartition> {
+        let mut recreated = BTreeSet::new();
+        for (topic, id) in current {
+            let id = id.to_string();
+            if self.topic_ids.insert(topic.clone(), id.clone()).is_some_and(|known| known != id) {
+                recreated.insert(topic);
             }
         }
+        let known = self.positions.iter().map(|(partition, _)| partition);
+        known.filter(|partition| recreated.contains(&partition.topic)).collect()
+    }
+
+    /// Gives up the partitions that do not continue where the sink left them. Returns their gaps.
+    pub(super) fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) -> Vec<String> {
+        let lost = self.lost();
+        for offsets in [&mut self.pending, &mut self.uncommitted] {
+            offsets.retain(|partition| !partitions.contains(partition));
+        }
+        self.positions.retain(|partition| !partitions.contains(partition));
+        let reason = "its offset was moved or its log was replaced since";
+        partitions.iter().filter_map(|partition| Some(gap(partition, lost.get(partition)?, reason))).collect()
+    }
+
+    /// Returns the offsets to seek, and the gaps of what is below a log's start. No offset is ahead of its position.
+    pub(super) fn begin(
+        &mut self,
+        positions: &BTreeMap<TopicPartition, Offset>,
+        log_starts: &BTreeMap<TopicPartition, Offset>,
+    ) -> (BTreeMap<TopicPartition, Offset>, Vec<String>) {
+        let (mut seeks, mut gaps) = (BTreeMap::new(), Vec::new());
+        for (partition, lost) in self.pending.iter() {
+            let Some(position) = positions.get(&partition) else { continue };
+            let first = log_starts.get(&partition).map_or(lost, |start| lost.max(*start));
+            if first > lost {
+                gaps.push(gap(&partition, lost, &format!("its log now starts at offset {}", first.0)));
+            }
+            self.uncommitted.add(&partition.topic, partition.partition, first);
+            seeks.insert(partition, first.min(*position));
+        }
         self.pending.retain(|partition| !seeks.contains_key(partition));
-        seeks
+        (seeks, gaps)
     }
 
     /// Gives up the partitions that another worker has, or that the connector no longer reads. Returns their gaps.
@@ -60,12 +112,10 @@ impl Rewinds {
         if self.waiting_since.is_none_or(|since| now < since + ASSIGNMENT_TIMEOUT) {
             return Vec::new();
         }
-        let gap = |(partition, Offset(offset))| {
-            format!(
-                "records of {partition} from offset {offset} were lost, and the sink no longer reads that partition"
-            )
-        };
-        std::mem::take(&mut self.pending).iter().map(gap).collect()
+        let lost = std::mem::take(&mut self.pending);
+        lost.iter()
+            .map(|(partition, offset)| gap(&partition, offset, "the sink no longer reads that partition"))
+            .collect()
     }
 
     /// A partition that is assigned again starts at its committed offset.
@@ -73,21 +123,45 @@ impl Rewinds {
         self.pending.merge(std::mem::take(&mut self.uncommitted));
     }
 
+    /// Until the commit has succeeded, the group may have the earlier offsets or these.
+    pub(super) fn before_commit(&mut self, offsets: &BTreeMap<TopicPartition, Offset>) {
+        self.positions.raise_all(offsets.clone());
+    }
+
     pub(super) fn on_committed(&mut self, offsets: &BTreeMap<TopicPartition, Offset>) {
         self.uncommitted.retain(|partition| !offsets.contains_key(partition));
+        self.positions.retain(|partition| !offsets.contains_key(partition));
+        self.positions.raise_all(offsets.clone());
+    }
+
+    /// Drops the positions and topic ids that nothing depends on.
+    pub(super) fn prune(&mut self, is_needed: impl Fn(&TopicPartition) -> bool) {
+        let lost = self.lost();
+        self.positions.retain(|partition| is_needed(partition) || lost.get(partition).is_some());
+        let topics: BTreeSet<_> = self.positions.iter().map(|(partition, _)| partition.topic).collect();
+        self.topic_ids.retain(|topic, _| topics.contains(topic));
+    }
+
+    fn lost(&self) -> PartitionOffsets {
+        let mut lost = self.pending.clone();
+        lost.merge(self.uncommitted.clone());
+        lost
     }
 
     /// Only after a flush. A failure is reported and does not stop delivery, and the next call tries again.
     pub(super) async fn store(&mut self, context: &Context<'_>, state: Value) {
-        let mut lost = self.pending.clone();
-        lost.merge(self.uncommitted.clone());
-        let value = if state.is_null() && lost.is_empty() { Value::Null } else { json!({"sink": state, "lost": lost}) };
+        let lost = self.lost();
+        let value = if state.is_null() && lost.is_empty() {
+            Value::Null
+        } else {
+            json!({"sink": state, "lost": lost, "positions": self.positions, "topic_ids": self.topic_ids})
+        };
         if value == self.stored {
             return;
         }
         let mut changes = Offsets::default();
         changes.insert(json!({}), value.clone());
-        context.worker.offsets.apply(&key(context), changes);
+        context.worker.offsets.apply(&key(context.name), changes);
         match context.worker.offsets.save().await {
             Ok(()) => self.stored = value,
             Err(error) => context.on_error(format!("after a restart, the sink may not notice lost records: {error:#}")),
@@ -95,34 +169,71 @@ impl Rewinds {
     }
 }
 
+/// Removes what is stored for a connector that is deleted.
+pub(super) async fn delete(offsets: &OffsetFile, connector: &str) {
+    if offsets.remove(&key(connector))
+        && let Err(error) = offsets.save().await
+    {
+        tracing::warn!(connector, "the sink's state stays in the offset file until its next write: {error:#}");
+    }
+}
+
+fn gap(partition: &TopicPartition, Offset(offset): Offset, reason: &str) -> String {
+    format!("records of {partition} from offset {offset} were lost, and {reason}")
+}
+
 /// No source has this name, since a connector's has no control character.
-fn key(context: &Context<'_>) -> String {
-    format!("sink\t{}", context.name)
+fn key(connector: &str) -> String {
+    format!("sink\t{connector}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn at(partition: i32, offset: i64) -> BTreeMap<TopicPartition, Offset> {
+        BTreeMap::from([(TopicPartition::new("t", partition), Offset(offset))])
+    }
+
+    /// Each of the partitions from offset 5.
+    fn losing(partitions: i32) -> Rewinds {
+        let mut rewinds = Rewinds::default();
+        (0..partitions).for_each(|partition| rewinds.pending.add("t", partition, Offset(5)));
+        rewinds
+    }
+
     #[test]
     fn a_rewind_waits_for_its_partition_and_lasts_until_it_is_committed() {
-        let at = |partition, offset| BTreeMap::from([(TopicPartition::new("t", partition), Offset(offset))]);
-        let mut rewinds = Rewinds::default();
-        rewinds.add(FirstOffsets::from_iter([("t", 0, Offset(5)), ("t", 1, Offset(5))]));
-        assert_eq!(rewinds.begin(&at(0, 9)), at(0, 5));
-        assert!(rewinds.begin(&at(0, 9)).is_empty());
+        let (mut rewinds, starts) = (losing(2), at(0, 5));
+        assert_eq!(rewinds.begin(&at(0, 9), &starts), (at(0, 5), vec![]));
+        assert!(rewinds.begin(&at(0, 9), &starts).0.is_empty());
         rewinds.on_assigned();
-        assert_eq!(rewinds.begin(&at(0, 9)), at(0, 5));
+        assert_eq!(rewinds.begin(&at(0, 9), &starts).0, at(0, 5));
         rewinds.on_committed(&at(0, 6));
         rewinds.on_assigned();
-        assert!(rewinds.begin(&at(0, 9)).is_empty());
-        assert_eq!(rewinds.begin(&at(1, 3)), at(1, 3));
+        assert!(rewinds.begin(&at(0, 9), &starts).0.is_empty());
+        assert_eq!(rewinds.begin(&at(1, 3), &starts).0, at(1, 3));
+    }
+
+    #[test]
+    fn a_rewind_ends_at_the_log_start() {
+        let (seeks, gaps) = losing(1).begin(&at(0, 9), &at(0, 7));
+        assert_eq!((seeks, gaps.len()), (at(0, 7), 1));
+    }
+
+    #[test]
+    fn a_position_goes_back_only_when_that_is_committed() {
+        let (mut rewinds, partition) = (Rewinds::default(), TopicPartition::new("t", 0));
+        rewinds.before_commit(&at(0, 9));
+        rewinds.before_commit(&at(0, 5));
+        assert_eq!(rewinds.position(&partition), Some(Offset(9)));
+        rewinds.on_committed(&at(0, 5));
+        assert_eq!(rewinds.position(&partition), Some(Offset(5)));
     }
 
     #[test]
     fn a_partition_that_a_member_does_not_get_is_a_gap() {
-        let (mut rewinds, start) = (Rewinds::default(), Instant::now());
-        rewinds.add(FirstOffsets::from_iter([("t", 0, Offset(5))]));
+        let (mut rewinds, start) = (losing(1), Instant::now());
         let steps = [(0, true), (1, false), (2, true), (3, true), (4, true)];
         let gaps = steps.map(|(step, is_member)| rewinds.expire(start + ASSIGNMENT_TIMEOUT * step, is_member).len());
         assert_eq!(gaps, [0, 0, 0, 1, 0]);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vltava_client::consumer::{PositionReset, ResetCause};
+use vltava_client::consumer::{OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_types::{Offset, TopicId};
 
@@ -17,6 +17,9 @@ use super::source_task::IDLE_COMMIT_INTERVAL;
 use crate::converter::RegistryFailure;
 use crate::plugins::AnySink;
 use crate::{Record, SinkError, SourceBatch};
+
+/// The timestamp for which ListOffsets returns a log's start.
+const EARLIEST: i64 = -2;
 
 struct SinkTask<'a> {
     context: &'a Context<'a>,
@@ -77,6 +80,7 @@ impl SinkTask<'_> {
             };
             for reset in self.consumer.take_position_resets() {
                 self.context.on_gap(describe(&reset));
+                self.forget(&BTreeSet::from([reset.partition.clone()]));
                 // A new topic that is shorter can also look truncated, and the consumer then goes only to its end.
                 if reset.to < reset.from && (reset.cause == ResetCause::OutOfRange || reset.to == Offset(0)) {
                     self.topic_ids.remove(&reset.partition);
@@ -84,7 +88,7 @@ impl SinkTask<'_> {
             }
             let is_due = match event {
                 ConsumerEvent::Records(mut records) if !records.is_empty() => {
-                    let rewound = self.rewind_lost_records(&records);
+                    let rewound = self.rewind_lost_records(&records).await;
                     if !rewound.is_empty() {
                         records.retain(|record| !rewound.contains_key(&partition_of(record)));
                     }
@@ -106,6 +110,7 @@ impl SinkTask<'_> {
                     }
                     self.rewinds.on_assigned();
                     self.rewind_new_topics().await;
+                    self.forget_moved(partitions.iter()).await?;
                     false
                 }
                 ConsumerEvent::Lost(_) => false,
@@ -221,13 +226,14 @@ impl SinkTask<'_> {
         let flushed = self.sink.flush().await;
         self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
         flushed?;
-        offsets.extend(self.rewind_lost_records(undone));
+        offsets.extend(self.rewind_lost_records(undone).await);
         let gaps = self.rewinds.expire(Instant::now(), self.consumer.generation_id().is_some());
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
-        self.store_state().await;
         if offsets != self.committed {
             let rewound = self.rewind_new_topics().await;
             offsets.retain(|partition, _| !rewound.contains(&partition.topic));
+            self.rewinds.before_commit(&offsets);
+            self.store_state().await;
             if let Some(dead_letters) = &self.dead_letters {
                 dead_letters.flush().await?;
             }
@@ -251,13 +257,39 @@ impl SinkTask<'_> {
     }
 
     async fn store_state(&mut self) {
-        if let Some(state) = self.sink.as_recoverable().map(|sink| sink.state()) {
-            self.rewinds.store(self.context, state).await;
+        let Some(sink) = self.sink.as_recoverable() else { return self.rewinds.prune(|_| false) };
+        let assigned: BTreeSet<_> = self.consumer.assignment().collect();
+        self.rewinds.prune(|partition| assigned.contains(partition) || sink.knows(partition));
+        let state = sink.state();
+        self.rewinds.store(self.context, state).await;
+    }
+
+    /// A rewind must not undo a skip, whether an operator or another member has made it.
+    async fn forget_moved(&mut self, assigned: impl Iterator<Item = &TopicPartition>) -> anyhow::Result<()> {
+        let known: Vec<_> = assigned.filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
+        if known.is_empty() {
+            return Ok(());
         }
+        let committed = self.consumer.committed(&known).await?;
+        let is_moved = |partition: &TopicPartition| match committed.get(partition) {
+            Some(committed) => Some(committed.offset) > self.rewinds.position(partition),
+            None => self.context.clients.consumer.auto_offset_reset != OffsetReset::Earliest,
+        };
+        let moved = known.into_iter().filter(is_moved).collect();
+        self.forget(&moved);
+        Ok(())
+    }
+
+    /// What the sink has written of these partitions can no longer be read again.
+    fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) {
+        let Some(sink) = self.sink.as_recoverable().filter(|_| !partitions.is_empty()) else { return };
+        self.rewinds.add(sink.take_lost());
+        sink.forget(partitions);
+        self.rewinds.forget(partitions).into_iter().for_each(|gap| self.context.on_gap(gap));
     }
 
     /// Goes back to the records that the sink has lost, and returns the new positions.
-    fn rewind_lost_records(&mut self, undone: &[ConsumerRecord]) -> BTreeMap<TopicPartition, Offset> {
+    async fn rewind_lost_records(&mut self, undone: &[ConsumerRecord]) -> BTreeMap<TopicPartition, Offset> {
         if let Some(sink) = self.sink.as_recoverable() {
             self.rewinds.add(sink.take_lost());
         }
@@ -265,7 +297,15 @@ impl SinkTask<'_> {
             return BTreeMap::new();
         }
         let positions = self.positions(undone);
-        let seeks = self.rewinds.begin(&positions);
+        let due = positions.keys().filter(|partition| self.rewinds.is_pending_in(partition));
+        let topics: BTreeSet<_> = due.map(|partition| partition.topic.clone()).collect();
+        let mut log_starts = BTreeMap::new();
+        for topic in topics {
+            // Without an answer, `auto.offset.reset` handles an offset below the start, and that is a gap too.
+            log_starts.extend(self.consumer.offsets(&topic, EARLIEST).await.unwrap_or_default());
+        }
+        let (seeks, gaps) = self.rewinds.begin(&positions, &log_starts);
+        gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         for (partition, offset) in &seeks {
             self.consumer.seek(partition.clone(), Start::Offset(*offset));
         }
@@ -276,6 +316,8 @@ impl SinkTask<'_> {
     async fn rewind_new_topics(&mut self) -> BTreeSet<String> {
         // If no broker answers, the commit fails too and says so.
         let current = self.consumer.topic_ids().await.unwrap_or_default();
+        let recreated = self.rewinds.on_topic_ids(&current);
+        self.forget(&recreated);
         let known = std::mem::take(&mut self.topic_ids);
         let mut rewound = BTreeSet::new();
         for partition in self.consumer.assignment().cloned().collect::<Vec<_>>() {
