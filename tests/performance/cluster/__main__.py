@@ -12,6 +12,12 @@ The counts, which depend less on the machine than timings do:
 
     just bench-cluster --systems flush --loads syscalls writes allocations fresh threads
 
+One broker on the disks that users rent, in alternating rounds. This needs root, and runs only if `--loads` names it.
+`disks` stands for the groups `cheap`, `real`, `volume`, `slow` and `background`:
+
+    just bench-cluster --loads disks --baseline /path/to/an/older/vltava
+    just bench-cluster --systems flush --loads cheap-16kib volume-16kib --rounds 1 --warm-pages 0
+
 One report from several invocations, where a later file replaces the same load on the same system and size:
 
     just bench-cluster --report /tmp/a/results.json /tmp/b/results.json --output /tmp/combined
@@ -40,6 +46,7 @@ from pathlib import Path
 from harness.processes import binary
 
 from . import loads, plan, programs, report
+from .disks import alternation, cases, device, volume
 from .measurements import Window
 from .results import Results, Sample
 from .run import Run
@@ -61,15 +68,23 @@ def setting(text: str) -> tuple[str, str]:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [load.name for load in loads.ALL]
-    parser.add_argument("--systems", nargs="+", choices=loads.SYSTEMS, help="default: kafka and flush, and "
-                        "page-cache for 1000p on three brokers")
+    parser.add_argument("--systems", nargs="+", choices=list(dict.fromkeys(loads.SYSTEMS + cases.SYSTEMS)),
+                        help="default: kafka and flush, page-cache for 1000p on three brokers, and kafka-flush and "
+                        "no-io-uring for some of the alternating loads")
     parser.add_argument("--brokers", nargs="+", type=int, choices=list(loads.SIZES), default=list(loads.SIZES),
                         help="cluster sizes (default: both); one broker runs only the throughput and latency loads")
-    parser.add_argument("--loads", nargs="+", choices=names, default=names)
+    parser.add_argument("--loads", nargs="+", choices=names + cases.NAMES, default=names)
     parser.add_argument("--rounds", type=int, default=3, help="of the short throughput and latency loads (default 3)")
+    parser.add_argument("--seconds", type=positive, help="measured time of a round (default 4, or 3 if it alternates)")
+    parser.add_argument("--warm-up", type=positive,
+                        help="seconds of load before each measured time (default 1, or 0.5 if it alternates)")
+    parser.add_argument("--baseline", type=lambda text: Path(text).resolve(), metavar="BINARY",
+                        help="a second Vltava, which joins the alternating rounds")
+    parser.add_argument("--connections", type=int, choices=range(1, 257), metavar="1..256",
+                        help="of the cheap client, in the loads that have several (default 8)")
+    parser.add_argument("--warm-pages", type=int, choices=range(65), default=5, metavar="GIB",
+                        help="free memory to touch before the alternating rounds, for the page cache (default 5)")
     for flag, default, meaning in [
-        ("--seconds", 4, "measured time of a round"),
-        ("--warm-up", 1, "seconds of load before each measured time"),
         ("--sustained-seconds", 60, "measured time of the sustained load"),
         ("--kafka-warm-up", 600, "most seconds of warm-up for each Kafka cluster, if the time limit allows"),
         ("--minutes", 26, "time limit; Kafka's warm-up is shortened first, and then rounds are left out"),
@@ -96,17 +111,48 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"no such file: {', '.join(missing)}")
     if not options.report and (options.output / "results.json").exists():
         parser.error(f"{options.output} already has results")
-    if not options.report and not parts(options):
+    if not options.report and not parts(options) and not alternating(options):
         parser.error("none of these loads applies to these systems and numbers of brokers")
+    if options.baseline and not (options.baseline.is_file() and os.access(options.baseline, os.X_OK)):
+        parser.error(f"{options.baseline} is not a program")
+    if cases.BASELINE in (options.systems or []) and not options.baseline:
+        parser.error("the system baseline needs --baseline")
+    if (options.baseline or options.connections) and not alternating(options):
+        parser.error("--baseline and --connections apply only to the alternating loads")
+    try:
+        for case in {} if options.plan or options.report else alternating(options):
+            device.sysfs(options.directory)
+            if case.disk is cases.Disk.LIMITED:
+                volume.own_cgroup()
+    except RuntimeError as error:
+        parser.error(str(error))
     return options
+
+
+def window(options: argparse.Namespace, warm_up_seconds: float = 1, seconds: float = 4) -> Window:
+    """The arguments are the defaults."""
+    return Window(options.warm_up or warm_up_seconds, options.seconds or seconds,
+                  options.output if options.perf else None, options.perf or "fp")
+
+
+def alternating(options: argparse.Namespace) -> dict[cases.Case, list[str]]:
+    return cases.choose(options.loads, options.systems, bool(options.baseline), options.connections)
+
+
+def alternating_window(options: argparse.Namespace) -> Window:
+    return window(options, warm_up_seconds=0.5, seconds=3)
+
+
+def alternating_seconds(options: argparse.Namespace) -> float:
+    return alternation.expected_seconds(alternating(options), options.rounds, alternating_window(options))
 
 
 def parts(options: argparse.Namespace) -> list[plan.Part]:
     """Kafka comes last, so that its warm-up gets the time that the others leave."""
+    round_seconds = window(options).warm_up_seconds + window(options).seconds
     planned = [
         plan.Part(system, size, {
-            load: plan.expected_seconds(system, size, load, options.rounds, options.warm_up + options.seconds,
-                                        options.sustained_seconds)
+            load: plan.expected_seconds(system, size, load, options.rounds, round_seconds, options.sustained_seconds)
             for load in loads.ALL if is_chosen(options, system, size, load)})
         for system in reversed(loads.SYSTEMS) for size in sorted(set(options.brokers))
     ]
@@ -138,16 +184,19 @@ def measure(options: argparse.Namespace) -> Results:
         "arguments": " ".join(sys.argv[1:]),
     }
     systems = {part.system for part in parts(options)}
-    if loads.KAFKA in systems:
+    systems |= {system for each in alternating(options).values() for system in each}
+    if systems & set(cases.KAFKAS) or cases.JAVA in alternating(options):
         description["Kafka"] = programs.fetch_kafka()
         description["Java"] = subprocess.check_output(["java", "--version"], text=True).splitlines()[0]
-    if systems != {loads.KAFKA}:
+    if options.baseline:
+        description["baseline"] = subprocess.check_output([options.baseline, "--version"], text=True).strip()
+    if systems - {*cases.KAFKAS, cases.BASELINE}:
         description["Vltava"] = subprocess.check_output([binary(), "--version"], text=True).strip()
     results = Results([description])
     run = Run(
         parts=parts(options),
         rounds=options.rounds,
-        window=Window(options.warm_up, options.seconds, options.output if options.perf else None, options.perf or "fp"),
+        window=window(options),
         kafka_warm_up_seconds=options.kafka_warm_up,
         directory=Path(tempfile.mkdtemp(dir=options.directory)),
         sustained_seconds=options.sustained_seconds,
@@ -157,7 +206,10 @@ def measure(options: argparse.Namespace) -> Results:
     )
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        run.execute(deadline)
+        run.execute(deadline - alternating_seconds(options))
+        if chosen := alternating(options):
+            alternation.Alternation(run, chosen, alternating_window(options), options.baseline, options.warm_pages,
+                                    deadline).execute()
     except KeyboardInterrupt:
         results.samples.append(Sample("run", "run", error="interrupted"))
     finally:
@@ -169,7 +221,12 @@ def measure(options: argparse.Namespace) -> Results:
 def main() -> int:
     options = parse_options()
     if not options.report:
-        print(plan.describe(parts(options), options.minutes * 60, options.kafka_warm_up), flush=True)
+        seconds = alternating_seconds(options)
+        print(plan.describe(parts(options), options.minutes * 60 - seconds, options.kafka_warm_up), flush=True)
+        for case, systems in alternating(options).items():
+            print(f"{case.name}: {' '.join(systems)}")
+        if seconds:
+            print(f"The alternating rounds take about {seconds:.0f} s, without Kafka's warm-up.", flush=True)
     if options.plan:
         return 0
     options.output.mkdir(parents=True, exist_ok=True)

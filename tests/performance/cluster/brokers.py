@@ -14,7 +14,8 @@ from harness.processes import Cluster, wait_for
 
 from .loads import KAFKA, Load
 
-CREATE_TOPICS, DELETE_TOPICS = 19, 20
+CREATE_TOPICS, DELETE_TOPICS, ALTER_REPLICA_LOG_DIRS, INCREMENTAL_ALTER_CONFIGS = 19, 20, 34, 44
+TOPIC_RESOURCE, SET = 2, 0
 
 #: A deleted topic must leave the disk before the next load starts. Vltava removes it at a retention check.
 PROMPT_DELETION = {"log_segment_delete_delay_ms": "200", "log_retention_check_interval_ms": "1000"}
@@ -52,6 +53,18 @@ class Brokers:
                         broker.settings[key] = value
                     else:
                         broker.settings.pop(key, None)
+        #: What each new topic gets besides its load's configs.
+        self.topic_configs: tuple[tuple[str, int], ...] = ()
+        #: Where broker 1 stores new topics. Only Kafka's can be changed, to another of `log_dirs`.
+        self.log_dir = self.log_dirs[0]
+
+    @property
+    def is_kafka(self) -> bool:
+        return isinstance(self.cluster, KafkaCluster)
+
+    @property
+    def log_dirs(self) -> list[Path]:
+        return [Path(each) for broker in self.cluster.brokers for each in broker.settings["log.dirs"].split(",")]
 
     @property
     def pids(self) -> list[int]:
@@ -86,10 +99,28 @@ class Brokers:
         topic = wire.string(name) + struct.pack(">ihi", *shape, len(replicas))
         for index, nodes in enumerate(replicas):
             topic += struct.pack(f">ii{len(nodes)}i", index, len(nodes), *nodes)
-        topic += struct.pack(">i", len(load.topic_configs))
-        topic += b"".join(wire.string(key) + wire.string(str(value)) for key, value in load.topic_configs)
+        configs = load.topic_configs + self.topic_configs
+        topic += struct.pack(">i", len(configs))
+        topic += b"".join(wire.string(key) + wire.string(str(value)) for key, value in configs)
+        if self.is_kafka and len(self.log_dirs) > self.size:
+            self.prefer_log_dir(name, load.partitions)
         self.change_topic(CREATE_TOPICS, 2, topic, validate_only=b"\0")
         return name
+
+    def prefer_log_dir(self, topic: str, partitions: int) -> None:
+        """Kafka answers that the partitions do not exist, and remembers the directory for their creation."""
+        body = struct.pack(">i", 1) + wire.string(str(self.log_dir)) + struct.pack(">i", 1) + wire.string(topic)
+        body += struct.pack(f">i{partitions}i", partitions, *range(partitions))
+        with self.cluster.broker(1).connect() as connection:
+            connection.call(ALTER_REPLICA_LOG_DIRS, 1, body)
+
+    def set_topic_config(self, topic: str, key: str, value: str) -> None:
+        body = struct.pack(">ib", 1, TOPIC_RESOURCE) + wire.string(topic) + struct.pack(">i", 1)
+        body += wire.string(key) + bytes([SET]) + wire.string(value) + b"\0"
+        with self.cluster.broker(1).connect() as connection:
+            response = connection.call(INCREMENTAL_ALTER_CONFIGS, 0, body)
+        _throttle, _resources, error, message = response.int32(), response.int32(), response.int16(), response.string()
+        assert error == 0, f"cannot set {key} of {topic}: {message}"
 
     def ready_topic(self, load: Load) -> str:
         """A new topic that every broker knows. It lasts as long as the cluster."""
@@ -98,7 +129,13 @@ class Brokers:
         return name
 
     def delete_topic(self, name: str) -> None:
+        self.request_deletion(name)
+        self.await_deletion(name)
+
+    def request_deletion(self, name: str) -> None:
         self.change_topic(DELETE_TOPICS, 1, wire.string(name))
+
+    def await_deletion(self, name: str) -> None:
         wait_for(f"the files of {name} to be deleted", lambda: not self.partition_directories(name), self.timeout(60))
 
     @contextmanager
@@ -123,13 +160,15 @@ class Brokers:
         assert error == 0, f"request {api_key} for topic {name} failed with error code {error}"
 
     def partition_directories(self, topic: str) -> list[Path]:
-        return [path for broker in self.cluster.brokers for path in broker.data.glob(f"{topic}-*")]
+        return [path for log_dir in self.log_dirs for path in log_dir.glob(f"{topic}-*")]
 
     def stored_bytes(self, topic: str) -> int:
         total = 0
-        for file in (file for directory in self.partition_directories(topic) for file in directory.iterdir()):
+        for directory in self.partition_directories(topic):
             with suppress(FileNotFoundError):
-                total += file.stat().st_blocks * 512
+                for file in directory.iterdir():
+                    with suppress(FileNotFoundError):
+                        total += file.stat().st_blocks * 512
         return total
 
     def evict_from_page_cache(self, topic: str) -> None:

@@ -5,6 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from . import loads
 from .loads import Load
 from .programs import LOAD_PROGRAM
 from .results import Figures
@@ -38,7 +39,8 @@ class Client:
 def start(bootstrap: str, topic: str, load: Load, timeout_seconds: float, **overrides: object) -> Iterator[Client]:
     """`overrides` are fields of `settings` in main.go."""
     settings = {
-        "command": "stream", "brokers": bootstrap, "topic": topic, "partitions": load.partitions, "rate": load.rate,
+        "command": "resend" if load.client is loads.Client.CHEAP else "stream", "connections": load.connections,
+        "brokers": bootstrap, "topic": topic, "partitions": load.partitions, "rate": load.rate,
         "record_bytes": load.record_bytes, "batch_bytes": load.batch_bytes, "lz4": load.lz4, "max_bytes": MAX_BYTES,
         "drain_seconds": 4, "request_timeout_seconds": 120, "timeout_seconds": timeout_seconds, **overrides,
     }

@@ -12,6 +12,28 @@ BASELINE_ALLOCATIONS = {loads.LONE_RECORDS: 114, loads.SMALL_BATCHES: 36, loads.
 
 
 @dataclass(frozen=True)
+class DiskGoals:
+    """The goals of the alternating rounds on one broker."""
+
+    #: Records per second ÷ Kafka, at least. Reaching `share_of_disk` of the disk's own rate also meets the goal.
+    throughput: float = 2
+    share_of_disk: float = 0.9
+    #: The share of a limited volume's bandwidth that records get, at least.
+    share_of_volume: float = 0.8
+    #: Each of these is a ratio to Kafka, at most.
+    cpu: float = 0.25
+    p99: float = 0.5
+    memory: float = 0.1
+    #: Bytes at the device for each byte produced, at most, in batches of 16 KiB or more.
+    bytes_per_byte: float = 1.2
+    #: The p99 of acknowledgements during background I/O ÷ that of a quiet broker, at most.
+    background_p99: float = 1.5
+
+
+DISK_GOALS = DiskGoals()
+
+
+@dataclass(frozen=True)
 class Goal:
     title: str
     #: None if a figure that it needs was not measured.
@@ -104,9 +126,9 @@ MANY_PARTITIONS_FIGURES = [
 ]
 
 
-def peak_memory(results: Results, system: str) -> float | None:
-    """The highest median among the loads that all systems run."""
-    medians = [results.median(system, load.name, "memory_mb") for load in loads.FULL_SPEED + loads.FIXED_RATES]
+def peak_memory(results: Results, system: str, among: list[Load] = loads.ON_ONE_BROKER) -> float | None:
+    """The highest median, by default among the loads that all systems run."""
+    medians = [results.median(system, load.name, "memory_mb") for load in among]
     return max((median for median in medians if median is not None), default=None)
 
 

@@ -1,10 +1,18 @@
 """The systems and the loads that the benchmark knows."""
 
 from dataclasses import dataclass, replace
+from enum import Enum
 
 KAFKA, PAGE_CACHE, FLUSH = "kafka", "page-cache", "flush"
 SYSTEMS = [KAFKA, PAGE_CACHE, FLUSH]
 SIZES = {1: "one broker", 3: "three brokers"}
+
+
+class Client(Enum):
+    FRANZ_GO = "franz-go"
+    #: Resends encoded requests, and reads only the batches' headers.
+    CHEAP = "cheap"
+    JAVA = "java"
 
 
 @dataclass(frozen=True)
@@ -19,6 +27,9 @@ class Load:
     batch_bytes: int = 1_000_000
     lz4: bool = False
     topic_configs: tuple[tuple[str, int], ...] = ()
+    client: Client = Client.FRANZ_GO
+    #: Of the cheap client's producer.
+    connections: int = 1
 
 
 LARGE_BATCHES = Load("1mb", "1 MB batches")

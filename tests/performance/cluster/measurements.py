@@ -44,13 +44,19 @@ def start_client(brokers: Brokers, topic: str, load: Load, window: Window,
 def stream(brokers: Brokers, topic: str, load: Load, window: Window, watch: Callable[[], None] = lambda: None,
            **overrides: object) -> Figures:
     """Throughput and latency, with the brokers' CPU time and memory. `watch` runs in the measured time."""
+    return observe(brokers, topic, load, window, start_client(brokers, topic, load, window, **overrides), watch)
+
+
+def observe(brokers: Brokers, topic: str, load: Load, window: Window, starting: AbstractContextManager[client.Client],
+            watch: Callable[[], None] = lambda: None) -> Figures:
+    """`stream` with any client that reports as the load program does."""
     with ExitStack() as stack:
-        running = stack.enter_context(start_client(brokers, topic, load, window, **overrides))
+        running = stack.enter_context(starting)
         running.expect("start")
         brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
-        jvms = brokers.pids if brokers.system == loads.KAFKA else []
+        jvms = brokers.pids if brokers.is_kafka else []
         compilers_before = probes.compiler_cpu_seconds(jvms)
-        machine_before = probes.machine_counters(brokers.cluster.directory)
+        machine_before = probes.machine_counters(brokers.log_dir)
         perf = None
         if window.profiles:
             files = (window.profiles / f"{brokers.system}-{brokers.size}-{load.name}-{number}.perf"
@@ -59,7 +65,7 @@ def stream(brokers: Brokers, topic: str, load: Load, window: Window, watch: Call
             perf = stack.enter_context(probes.profile(brokers.pids, file, window.call_graph))
         watch()
         running.expect("end")
-        machine = probes.machine_counters(brokers.cluster.directory)
+        machine = probes.machine_counters(brokers.log_dir)
         broker_cpu = probes.cpu_seconds(brokers.pids) - brokers_before
         client_cpu = probes.cpu_seconds([running.process.pid]) - client_before
         compiler_cpu = sum(seconds - compilers_before.get(thread, 0)

@@ -9,7 +9,7 @@ from matplotlib.patches import Patch
 
 from . import loads
 from .loads import FLUSH, KAFKA, PAGE_CACHE, SYSTEMS, Load
-from .report import NOT_WARM, number
+from .markdown import NOT_WARM, number
 from .results import Results, is_compiling
 
 LABELS = {KAFKA: "Apache Kafka, no fsync", PAGE_CACHE: "Vltava, page-cache", FLUSH: "Vltava, flush (default)"}

@@ -78,7 +78,11 @@ def machine_counters(directory: Path) -> dict[str, float]:
     device = directory.stat().st_dev
     with suppress(FileNotFoundError):
         fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
-        counters |= {"disk_mb_per_second": int(fields[6]) * 512 / 1e6, "disk_busy_percent": int(fields[9]) / 10}
+        counters |= {"disk_mb_per_second": int(fields[6]) * 512 / 1e6, "disk_busy_percent": int(fields[9]) / 10,
+                     "disk_read_mb_per_second": int(fields[2]) * 512 / 1e6, "disk_writes_per_second": int(fields[4])}
+        # Since Linux 5.5.
+        if len(fields) > 15:
+            counters["disk_flushes_per_second"] = int(fields[15])
     return counters
 
 

@@ -1,16 +1,16 @@
 """The results as Markdown."""
 
-import statistics
 from collections.abc import Iterator
 
 from . import loads
 from .counts import FOLLOWER_ONLY, THREAD_PREFIX
+from .disks import table as disks_table
 from .goals import MANY_PARTITIONS_FIGURES, disk_mb_per_second, goals, limited_by, peak_memory, ratio
 from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, SYSTEMS, Load
-from .results import WARM_COMPILER_PERCENT, Results, compiler_percent, is_compiling
+from .markdown import NOT_WARM, number, spread, table
+from .results import Results, compiler_percent, is_compiling
 
 NAMES = {KAFKA: "Kafka", PAGE_CACHE: "`page-cache`", FLUSH: "`flush`"}
-NOT_WARM = f"† JIT compilation took {WARM_COMPILER_PERCENT} % or more of Kafka's CPU time"
 
 #: A load, the name of one of its figures, and that figure's title.
 Row = tuple[Load, str, str]
@@ -55,16 +55,20 @@ LIMIT_FIGURES = [
     ("disk_three_copies_mb_per_second", "disk: three files appended and synced at once, MB/s each"),
     ("disk_sync_ms", "disk: overwrite 1 KiB and sync, ms"),
     ("loopback_mb_per_second", "loopback: one TCP connection, MB/s"),
+    ("slow_write_ms", "the slow disk: one synchronous write, ms"),
+    ("slow_concurrent_write_ms", "the slow disk: each of eight at once, ms"),
 ]
 
 
 def markdown(results: Results) -> str:
     limit_rows = [[title, spread(values)] for figure, title in LIMIT_FIGURES
                   if (values := results.values(LIMITS, LIMITS, figure))]
-    by_size = {size: results.on(size) for size in loads.SIZES if results.on(size).samples}
+    by_size = {size: results.on(size) for size in loads.SIZES
+               if any(results.on(size).of(system, load.name) for system in SYSTEMS for load in loads.ALL)}
     sections = [
         "\n".join("- " + "; ".join(f"{name}: {value}" for name, value in run.items() if value != "")
                   for run in results.runs),
+        *disks_table.sections(results.on(1)),
         ratio_table(by_size),
         *(section for size, each in by_size.items() for section in size_sections(each, size)),
         table(["limit of the machine", "median (lowest–highest)"], limit_rows),
@@ -159,26 +163,3 @@ def goal_rows(results: Results, size: int) -> Iterator[list[str]]:
             measured = number(goal.value) + (" †" if goal.compiling else "")
             measured += ", 1 round" if goal.single_round else ""
             yield [goal.title, measured, f"{'≥' if goal.at_least else '≤'} {goal.bound:g}", verdict]
-
-
-def table(header: list[str], rows: list[list[str]]) -> str:
-    """Leaves out the rows and the columns that have no figure."""
-    rows = [row for row in rows if set(row[1:]) - {"–"}]
-    columns = [index for index in range(len(header)) if any(row[index] != "–" for row in rows)]
-    lines = [f"| {' | '.join(row[index] for index in columns)} |" for row in [header, *rows]]
-    return "\n".join([lines[0], "|---" * len(columns) + "|", *lines[1:]]) if rows else ""
-
-
-def spread(values: list[float]) -> str:
-    median = number(statistics.median(values))
-    return f"{median} ({number(min(values))}–{number(max(values))})" if len(values) > 1 else median
-
-
-def number(value: float | None) -> str:
-    if value is None:
-        return "–"
-    if 0 < value < 0.01:
-        return "< 0.01"
-    if value >= 10_000:
-        return f"{value / 1000:,.0f}k"
-    return f"{value:,.0f}" if value >= 100 else f"{value:.1f}" if value >= 10 else f"{value:.2f}"

@@ -24,7 +24,8 @@ MIXED_WARM_UP_SHARE = 0.7
 
 PRINTED_FIGURES = ["records_per_second", "p50_ms", "p99_ms", "cpu_us_per_record", "broker_cores", "client_cores",
                    "idle_cores", "disk_mb_per_second", "mean_batch_bytes", "memory_mb", "catch_up_mb_per_second",
-                   "compiler_percent", "falls_behind"]
+                   "compiler_percent", "falls_behind", "bytes_per_byte", "writes_per_mb", "disk_writes_per_second",
+                   "volume_share", "ack_p99_ms", "quiet_ack_p99_ms", "progress", "active_seconds"]
 
 
 @dataclass
@@ -63,14 +64,17 @@ class Run:
                         self.measure_load(part, brokers, load)
 
     def warm_up(self, part: Part, brokers: Brokers, measured: list[Load]) -> None:
-        """Runs the loads in turn, so that the JVMs compile for all of them. A load drops out once it is warm."""
-        pending = deque(dict.fromkeys(loads.WARMED_BY.get(load, load) for load in measured))
         try:
             brokers.start()
         except (AssertionError, OSError) as error:
             print(f"{part}: cannot start: {error}", flush=True)
             return
-        end = time.monotonic() + self.warm_up_seconds_left(brokers, sum(part.steps.values())) * MIXED_WARM_UP_SHARE
+        self.warm_up_in_turn(brokers, [loads.WARMED_BY.get(load, load) for load in measured],
+                             self.warm_up_seconds_left(brokers, sum(part.steps.values())) * MIXED_WARM_UP_SHARE)
+
+    def warm_up_in_turn(self, brokers: Brokers, warming: list[Load], most_seconds: float) -> None:
+        """Runs the loads in turn, so that the JVMs compile for all of them. A load drops out once it is warm."""
+        pending, end = deque(dict.fromkeys(warming)), time.monotonic() + most_seconds
         with probes.prioritized_compilers(brokers.pids):
             while pending and (left := end - time.monotonic()) > 2:
                 load = pending.popleft()
@@ -154,9 +158,12 @@ class Run:
         try:
             yield brokers
         finally:
-            brokers.cluster.destroy()
-            with self.results_file.with_name(f"{part.system}.log").open("a") as log:
-                log.writelines(broker.log_text() for broker in brokers.cluster.brokers)
+            self.destroy(brokers)
+
+    def destroy(self, brokers: Brokers) -> None:
+        brokers.cluster.destroy()
+        with self.results_file.with_name(f"{brokers.system}.log").open("a") as log:
+            log.writelines(broker.log_text() for broker in brokers.cluster.brokers)
 
     def measure(self, brokers: Brokers, load: Load, measurement: Measurement, warm_up: bool = False) -> Sample:
         def on_live_brokers() -> Figures:

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,4 +24,23 @@ func readBacklog(ctx context.Context, s settings) float64 {
 		count += int64(fetches.NumRecords())
 	}
 	return float64(count) * float64(s.RecordBytes) / 1e6 / time.Since(began).Seconds()
+}
+
+// readBacklogHeaders is readBacklog with several cheap consumers, each of which reads everything. It returns their
+// total MB/s.
+func readBacklogHeaders(ctx context.Context, s settings) float64 {
+	began := time.Now()
+	var count atomic.Int64
+	var readers sync.WaitGroup
+	for range s.BacklogReaders {
+		readers.Go(func() {
+			reader := newHeaderReader(s, s.BacklogTopic)
+			for ctx.Err() == nil && sum(reader.offsets) < s.BacklogRecords {
+				reader.fetch()
+			}
+			count.Add(sum(reader.offsets))
+		})
+	}
+	readers.Wait()
+	return float64(count.Load()) * float64(s.RecordBytes) / 1e6 / time.Since(began).Seconds()
 }

@@ -16,7 +16,7 @@ import (
 )
 
 type settings struct {
-	// Command is "stream" or "touch".
+	// Command is "stream", "resend" or "touch".
 	Command    string `json:"command"`
 	Brokers    string `json:"brokers"`
 	Topic      string `json:"topic"`
@@ -40,6 +40,11 @@ type settings struct {
 	// If BacklogTopic is set, a second consumer reads it from the start, and the stream ends after BacklogRecords.
 	BacklogTopic   string `json:"backlog_topic"`
 	BacklogRecords int64  `json:"backlog_records"`
+	// If BacklogReaders is set, that many cheap consumers replace the second consumer.
+	BacklogReaders int `json:"backlog_readers"`
+	// Connections and RenewKeys apply to "resend".
+	Connections int  `json:"connections"`
+	RenewKeys   bool `json:"renew_keys"`
 }
 
 type figures map[string]any
@@ -63,6 +68,8 @@ func main() {
 	switch s.Command {
 	case "stream":
 		runStream(s)
+	case "resend":
+		runResend(s)
 	case "touch":
 		runTouch(s)
 	default:

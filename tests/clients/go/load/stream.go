@@ -11,6 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// consumerTimeout bounds the wait for the consumer at the end of a load.
+const consumerTimeout = 15 * time.Second
+
 // stream is one producer and one consumer on the tail of a topic. Times are relative to `began`.
 type stream struct {
 	settings
@@ -73,9 +76,12 @@ func runStream(s settings) {
 	measuring, cancel := context.WithTimeout(producing, duration(s.Seconds))
 	defer cancel()
 	result := figures{}
-	if s.BacklogTopic == "" {
+	switch {
+	case s.BacklogTopic == "":
 		<-measuring.Done()
-	} else {
+	case s.BacklogReaders > 0:
+		result["catch_up_mb_per_second"] = readBacklogHeaders(measuring, s)
+	default:
 		result["catch_up_mb_per_second"] = readBacklog(measuring, s)
 	}
 	last := st.mark()
@@ -91,6 +97,7 @@ func runStream(s settings) {
 	st.summarize(result, first, last, drained)
 	if drained {
 		result["records_sent"] = sent
+		result["bytes_sent"] = st.batchBytes.Load() + st.batches.Load()*batchHeaderBytes
 	}
 	report("result", result)
 }
@@ -185,9 +192,8 @@ func (st *stream) drain(producer *kgo.Client, producerDone *sync.WaitGroup) bool
 
 // awaitConsumer fails unless the consumer gets every record that has been acknowledged so far.
 func (st *stream) awaitConsumer() {
-	const timeout = 15 * time.Second
 	acknowledged := st.acknowledged.counts()
-	for deadline := time.Now().Add(timeout); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(consumerTimeout); ; time.Sleep(5 * time.Millisecond) {
 		var missing int64
 		for partition, consumed := range st.consumed.counts() {
 			missing += max(0, acknowledged[partition]-consumed)
@@ -196,7 +202,7 @@ func (st *stream) awaitConsumer() {
 			return
 		}
 		if time.Now().After(deadline) {
-			check(fmt.Errorf("the consumer lacks %d acknowledged records after %v", missing, timeout))
+			check(fmt.Errorf("the consumer lacks %d acknowledged records after %v", missing, consumerTimeout))
 		}
 	}
 }

@@ -1,0 +1,100 @@
+"""The systems and the loads of the alternating rounds."""
+
+from dataclasses import dataclass, replace
+from enum import Enum
+
+from .. import loads
+from ..loads import FLUSH, KAFKA, Client, Load
+
+KAFKA_FLUSH, NO_IO_URING, BASELINE = "kafka-flush", "no-io-uring", "baseline"
+#: In the order of a round.
+SYSTEMS = [FLUSH, BASELINE, NO_IO_URING, KAFKA_FLUSH, KAFKA]
+KAFKAS = (KAFKA, KAFKA_FLUSH)
+VLTAVAS = (FLUSH, BASELINE, NO_IO_URING)
+
+
+class Disk(Enum):
+    LOCAL = "local"
+    #: The local disk, with the limits of `volume.py`.
+    LIMITED = "limited"
+    #: The disk of `slow_device.py`.
+    SLOW = "slow"
+
+
+@dataclass(frozen=True)
+class Case:
+    load: Load
+    #: What runs beside `flush` and the baseline, unless `--systems` chooses.
+    others: tuple[str, ...] = ()
+    disk: Disk = Disk.LOCAL
+
+    @property
+    def name(self) -> str:
+        return self.load.name
+
+
+def cheap(name: str, title: str, batch_bytes: int, connections: int = 8, lz4: bool = False) -> Load:
+    return Load(name, title, batch_bytes=batch_bytes, lz4=lz4, client=Client.CHEAP, connections=connections)
+
+
+ONE_RECORD = Case(cheap("cheap-1kib", "one 1 KiB record", 1024), (NO_IO_URING, *KAFKAS))
+ONE_CONNECTION = Case(cheap("cheap-16kib-1", "16 KiB, one connection", 16384, connections=1), KAFKAS)
+SMALL_BATCHES = Case(cheap("cheap-16kib", "16 KiB", 16384), (NO_IO_URING, *KAFKAS))
+LZ4 = Case(cheap("cheap-lz4", "16 KiB, lz4", 16384, lz4=True), KAFKAS)
+LARGE_BATCHES = Case(cheap("cheap-1mb", "1 MB", 1_000_000), KAFKAS)
+CHEAP = [ONE_RECORD, ONE_CONNECTION, SMALL_BATCHES, LZ4, LARGE_BATCHES]
+
+JAVA = Case(Load("java", "Java's producer", batch_bytes=16384, client=Client.JAVA), KAFKAS)
+FRANZ = Case(replace(loads.SMALL_BATCHES, name="franz-16kib", title="franz-go, 16 KiB"), (KAFKA,))
+FIXED_RATE = Case(replace(loads.HIGH_RATE, name="franz-20k"), (NO_IO_URING, *KAFKAS))
+
+
+def on_volume(case: Case, name: str, title: str, partitions: int = 6) -> Case:
+    """Kafka without flushes would write only to the page cache, which the limits do not reach."""
+    load = replace(case.load, name=name, title=f"limited volume, {title}", partitions=partitions)
+    return Case(load, (KAFKA_FLUSH,), Disk.LIMITED)
+
+
+VOLUME = [
+    on_volume(ONE_CONNECTION, "volume-16kib-1", "16 KiB, one connection"),
+    on_volume(SMALL_BATCHES, "volume-16kib", "16 KiB"),
+    on_volume(SMALL_BATCHES, "volume-100p", "16 KiB, 100 partitions", partitions=100),
+    on_volume(LARGE_BATCHES, "volume-1mb", "1 MB"),
+]
+BEHIND = Case(Load("behind", "limited volume, ten consumers 30 s behind", rate=20_000), (KAFKA,), Disk.LIMITED)
+
+SLOW_SYNCS = [
+    Case(replace(load, name=f"slow-{load.name}", title=f"2 ms writes, {load.title}"), (KAFKA_FLUSH,), Disk.SLOW)
+    for load in (loads.LOW_RATE, loads.HIGH_RATE)
+]
+
+CHECKPOINTS = Case(Load("during-checkpoints", "during journal checkpoints", rate=2000, partitions=1000))
+DELETION = Case(Load("during-deletion", "during a deletion", rate=2000))
+COMPACTION = Case(Load("during-compaction", "during compaction", rate=2000))
+SCRUBBING = Case(Load("during-scrubbing", "during scrubbing", rate=2000))
+CATCH_UP = Case(Load("during-catch-up", "during a follower's catch-up", rate=2000))
+UPLOADS = Case(Load("during-uploads", "during uploads", rate=2000))
+#: These do not apply to Kafka.
+BACKGROUND = [CHECKPOINTS, DELETION, COMPACTION, SCRUBBING, CATCH_UP, UPLOADS]
+
+#: In the order of a run. Latency comes first, before bulk loads have used the disk.
+ALL = [FIXED_RATE, *SLOW_SYNCS, *CHEAP, JAVA, FRANZ, *VOLUME, BEHIND, *BACKGROUND]
+#: Names for `--loads` that stand for several loads.
+GROUPS = {"disks": ALL, "cheap": CHEAP, "real": [JAVA, FRANZ, FIXED_RATE], "volume": [*VOLUME, BEHIND],
+          "slow": SLOW_SYNCS, "background": BACKGROUND}
+NAMES = [*GROUPS, *(case.name for case in ALL)]
+
+
+def choose(names: list[str], systems: list[str] | None, has_baseline: bool,
+           connections: int | None) -> dict[Case, list[str]]:
+    """The systems of each chosen case."""
+    named = {case.name for name in names for case in GROUPS.get(name, [])} | set(names)
+    chosen = {}
+    for case in ALL:
+        wanted = {*(systems or [FLUSH, *case.others]), *([BASELINE] if has_baseline else [])}
+        applicable = [each for each in SYSTEMS if each in wanted and (each in VLTAVAS or case not in BACKGROUND)]
+        if case.name in named and applicable:
+            if connections and case.load.connections > 1:
+                case = replace(case, load=replace(case.load, connections=connections))
+            chosen[case] = applicable
+    return chosen
