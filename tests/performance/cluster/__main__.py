@@ -69,8 +69,8 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     names = [load.name for load in loads.ALL]
     parser.add_argument("--systems", nargs="+", choices=list(dict.fromkeys(loads.SYSTEMS + cases.SYSTEMS)),
-                        help="default: kafka and flush, page-cache for 1000p on three brokers, and kafka-flush and "
-                        "no-io-uring for some of the alternating loads")
+                        help="default: kafka and flush, page-cache for 1000p on three brokers, and the others for "
+                        "some of the alternating loads, as --plan shows")
     parser.add_argument("--brokers", nargs="+", type=int, choices=list(loads.SIZES), default=list(loads.SIZES),
                         help="cluster sizes (default: both); one broker runs only the throughput and latency loads")
     parser.add_argument("--loads", nargs="+", choices=names + cases.NAMES, default=names)
@@ -79,11 +79,11 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--warm-up", type=positive,
                         help="seconds of load before each measured time (default 1, or 0.5 if it alternates)")
     parser.add_argument("--baseline", type=lambda text: Path(text).resolve(), metavar="BINARY",
-                        help="a second Vltava, which joins the alternating rounds")
+                        help="a second Vltava for the alternating rounds, as the system baseline")
     parser.add_argument("--connections", type=int, choices=range(1, 257), metavar="1..256",
                         help="of the cheap client, in the loads that have several (default 8)")
-    parser.add_argument("--warm-pages", type=int, choices=range(65), default=5, metavar="GIB",
-                        help="free memory to touch before the alternating rounds, for the page cache (default 5)")
+    parser.add_argument("--warm-pages", type=int, choices=range(65), default=6, metavar="GIB",
+                        help="free memory to touch before the alternating rounds, for the page cache (default 6)")
     for flag, default, meaning in [
         ("--sustained-seconds", 60, "measured time of the sustained load"),
         ("--kafka-warm-up", 600, "most seconds of warm-up for each Kafka cluster, if the time limit allows"),
@@ -117,8 +117,10 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"{options.baseline} is not a program")
     if cases.BASELINE in (options.systems or []) and not options.baseline:
         parser.error("the system baseline needs --baseline")
-    if (options.baseline or options.connections) and not alternating(options):
-        parser.error("--baseline and --connections apply only to the alternating loads")
+    if options.baseline and not any(cases.BASELINE in systems for systems in alternating(options).values()):
+        parser.error("no load runs on the baseline; choose alternating loads, and add baseline to --systems")
+    if options.connections and not alternating(options):
+        parser.error("--connections applies only to the alternating loads")
     try:
         for case in {} if options.plan or options.report else alternating(options):
             device.sysfs(options.directory)

@@ -139,9 +139,9 @@ class Brokers:
         wait_for(f"the files of {name} to be deleted", lambda: not self.partition_directories(name), self.timeout(60))
 
     @contextmanager
-    def topic(self, load: Load) -> Iterator[str]:
+    def topic(self, load: Load, replicas: Sequence[list[int]] = ()) -> Iterator[str]:
         """A new topic that every broker knows. A failure to delete it is printed and loses no measurement."""
-        name = self.create_topic(load)
+        name = self.create_topic(load, replicas)
         try:
             self.cluster.wait_in_sync(name, timeout=self.timeout(60))
             yield name
@@ -152,6 +152,7 @@ class Brokers:
                 print(f"{self.system}: cannot delete {name}: {error}", flush=True)
 
     def change_topic(self, api_key: int, version: int, topic: bytes, validate_only: bytes = b"") -> None:
+        assert self.cluster.running(), self.exits()
         timeout = self.timeout(60)
         body = struct.pack(">i", 1) + topic + struct.pack(">i", int(timeout * 1000)) + validate_only
         with self.cluster.running()[0].connect(timeout + 1) as connection:

@@ -83,3 +83,5 @@ WARMED_BY = {THOUSAND_PARTITIONS: HUNDRED_PARTITIONS, SUSTAINED: LARGE_BATCHES, 
 
 #: The name under which the limits of the disk and of loopback are saved, as a system and as a load.
 LIMITS = "limits"
+#: The load under which that system has the slow disk's figures.
+SLOW_DISK = "slow-disk"

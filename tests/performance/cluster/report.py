@@ -6,7 +6,7 @@ from . import loads
 from .counts import FOLLOWER_ONLY, THREAD_PREFIX
 from .disks import table as disks_table
 from .goals import MANY_PARTITIONS_FIGURES, disk_mb_per_second, goals, limited_by, peak_memory, ratio
-from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, SYSTEMS, Load
+from .loads import FLUSH, KAFKA, LIMITS, PAGE_CACHE, SLOW_DISK, SYSTEMS, Load
 from .markdown import NOT_WARM, number, spread, table
 from .results import Results, compiler_percent, is_compiling
 
@@ -62,7 +62,7 @@ LIMIT_FIGURES = [
 
 def markdown(results: Results) -> str:
     limit_rows = [[title, spread(values)] for figure, title in LIMIT_FIGURES
-                  if (values := results.values(LIMITS, LIMITS, figure))]
+                  if (values := results.values(LIMITS, LIMITS, figure) + results.values(LIMITS, SLOW_DISK, figure))]
     by_size = {size: results.on(size) for size in loads.SIZES
                if any(results.on(size).of(system, load.name) for system in SYSTEMS for load in loads.ALL)}
     sections = [

@@ -13,7 +13,7 @@ from harness.object_store import FileStore
 
 from .. import limits
 from ..brokers import Brokers
-from ..loads import FLUSH, KAFKA, LIMITS, Client
+from ..loads import FLUSH, KAFKA, LIMITS, SLOW_DISK
 from ..measurements import Window
 from ..results import Figures, Sample
 from ..run import Run
@@ -23,9 +23,10 @@ from .cases import BASELINE, KAFKA_FLUSH, KAFKAS, NO_IO_URING, Case, Disk
 from .java import JavaProducer
 
 #: Expected seconds of a round beyond its load, for the topic, the writeback and the deletion.
-OVERHEAD_SECONDS = {KAFKA: 4.0, KAFKA_FLUSH: 2.0}
+OVERHEAD_SECONDS = {KAFKA: 4.0, KAFKA_FLUSH: 2.5}
 VLTAVA_OVERHEAD_SECONDS = 1.5
 JAVA_WARM_UP_ROUNDS = 4
+FLUSH_EACH_BATCH = (("flush.messages", 1),)
 
 
 def expected_seconds(chosen: dict[Case, list[str]], rounds: int, window: Window) -> float:
@@ -47,16 +48,17 @@ class Alternation:
     #: The time limit, on the clock of `time.monotonic`.
     deadline: float
     java: JavaProducer = field(default_factory=JavaProducer)
-    #: What lasts for all loads: the brokers by system and directory, and the slow disk.
+    #: Removes what lasts for all loads.
     resources: ExitStack = field(default_factory=ExitStack)
-    shared: dict[tuple[str, Path], Brokers] = field(default_factory=dict)
+    #: The brokers by system and directory, each with what removes it.
+    shared: dict[tuple[str, Path], tuple[Brokers, ExitStack]] = field(default_factory=dict)
     slow_directory: Path | None = None
 
     def execute(self) -> None:
         with self.resources:
             self.resources.callback(self.java.close)
             if any(case.disk is Disk.SLOW for case in self.chosen):
-                self.run.record(Sample(LIMITS, LIMITS, brokers=1), self.mount_slow_disk)
+                self.run.record(Sample(LIMITS, SLOW_DISK, brokers=1), self.mount_slow_disk)
             if on_kafka := [case for case, systems in self.chosen.items() if set(systems) & set(KAFKAS)]:
                 self.prepare("Kafka's warm-up", partial(self.warm_up_kafka, on_kafka))
             # After the warm-up, so that Kafka's heap takes none of these pages.
@@ -76,7 +78,7 @@ class Alternation:
         self.run.record(Sample("preparation", name, brokers=1), without_figures)
 
     def measure(self, case: Case, turns: dict[str, Callable[[], Figures]]) -> None:
-        if case.load.client is Client.JAVA:
+        if case is cases.JAVA:
             system = next(iter(turns))
             for _ in range(JAVA_WARM_UP_ROUNDS):
                 self.record(Sample(system, case.name, brokers=1, warm_up=True), turns[system])
@@ -106,29 +108,34 @@ class Alternation:
         return slow_device.measure(self.slow_directory)
 
     def warm_up_kafka(self, measured: list[Case]) -> None:
-        """franz-go stands in for Java's producer, because both are idempotent."""
+        """franz-go stands in for Java's producer, because both are idempotent, and one rate for all rates."""
         brokers = self.brokers(KAFKA, Disk.LOCAL)
-        stand_ins = {cases.JAVA.name: cases.FRANZ, cases.BEHIND.name: cases.FIXED_RATE}
-        loads = [stand_ins.get(case.name, case).load for case in measured]
-        distinct = {replace(load, name="", title=""): load for load in reversed(loads)}
-        flushed = [replace(load, topic_configs=(("flush.messages", 1),)) for load in loads[:1]]
+        stand_ins = [cases.FRANZ if case is cases.JAVA else cases.FIXED_RATE if case.load.rate else case
+                     for case in measured]
+        distinct = {replace(case.load, name="", title=""): case.load for case in stand_ins}
+        warming = [*distinct.values()]
+        if any(KAFKA_FLUSH in self.chosen[case] for case in measured):
+            warming.append(replace(cases.ONE_RECORD.load, name="flushed", topic_configs=FLUSH_EACH_BATCH))
         spare = self.deadline - time.monotonic() - expected_seconds(self.chosen, self.run.rounds, self.window)
-        self.run.warm_up_in_turn(brokers, [*distinct.values(), *flushed], min(spare, self.run.kafka_warm_up_seconds))
+        self.run.warm_up_in_turn(brokers, warming, min(spare, self.run.kafka_warm_up_seconds))
+        device.settle(brokers.log_dir)
 
     def brokers(self, system: str, disk: Disk) -> Brokers:
         """A running broker whose next topic is on this disk. Kafka is one JVM, with a log directory on each disk."""
         directory = self.slow_directory if disk is Disk.SLOW else self.run.directory
         assert directory, "there is no slow disk"
         key = (KAFKA, self.run.directory) if system in KAFKAS else (system, directory)
-        if key not in self.shared:
-            self.shared[key] = self.start(*key, self.resources)
-        brokers = self.shared[key]
-        if exits := brokers.exits():
+        if key in self.shared and (exits := self.shared[key][0].exits()):
+            # A new broker replaces it, so that the topic of the failed round leaves the disk.
             self.run.record(Sample(system, "restart", error=exits, brokers=1), dict)
-            brokers.start()
+            self.shared.pop(key)[1].close()
+        if key not in self.shared:
+            with ExitStack() as stack:
+                self.shared[key] = self.start(*key, stack), self.resources.enter_context(stack.pop_all())
+        brokers, _ = self.shared[key]
         if system in KAFKAS:
             brokers.system = system
-            brokers.topic_configs = (("flush.messages", 1),) if system == KAFKA_FLUSH else ()
+            brokers.topic_configs = FLUSH_EACH_BATCH if system == KAFKA_FLUSH else ()
             brokers.log_dir = brokers.log_dirs[disk is Disk.SLOW]
         return brokers
 
@@ -149,7 +156,7 @@ class Alternation:
             if system == KAFKA and self.slow_directory:
                 broker.settings["log.dirs"] += f",{self.slow_directory / directory.name}"
         brokers.start()
-        if system != KAFKA and size == 1:
+        if system != KAFKA:
             rounds.prime(brokers)
         return brokers
 

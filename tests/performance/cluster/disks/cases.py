@@ -24,8 +24,8 @@ class Disk(Enum):
 @dataclass(frozen=True)
 class Case:
     load: Load
-    #: What runs beside `flush` and the baseline, unless `--systems` chooses.
-    others: tuple[str, ...] = ()
+    #: What runs beside `flush`, unless `--systems` chooses. All systems on all loads would take too long.
+    others: tuple[str, ...] = (BASELINE,)
     disk: Disk = Disk.LOCAL
 
     @property
@@ -38,9 +38,9 @@ def cheap(name: str, title: str, batch_bytes: int, connections: int = 8, lz4: bo
 
 
 ONE_RECORD = Case(cheap("cheap-1kib", "one 1 KiB record", 1024), (NO_IO_URING, *KAFKAS))
-ONE_CONNECTION = Case(cheap("cheap-16kib-1", "16 KiB, one connection", 16384, connections=1), KAFKAS)
-SMALL_BATCHES = Case(cheap("cheap-16kib", "16 KiB", 16384), (NO_IO_URING, *KAFKAS))
-LZ4 = Case(cheap("cheap-lz4", "16 KiB, lz4", 16384, lz4=True), KAFKAS)
+ONE_CONNECTION = Case(cheap("cheap-16kib-1", "16 KiB, one connection", 16384, connections=1), (BASELINE, KAFKA))
+SMALL_BATCHES = Case(cheap("cheap-16kib", "16 KiB", 16384), (BASELINE, NO_IO_URING, *KAFKAS))
+LZ4 = Case(cheap("cheap-lz4", "16 KiB, lz4", 16384, lz4=True), (KAFKA,))
 LARGE_BATCHES = Case(cheap("cheap-1mb", "1 MB", 1_000_000), KAFKAS)
 CHEAP = [ONE_RECORD, ONE_CONNECTION, SMALL_BATCHES, LZ4, LARGE_BATCHES]
 
@@ -49,22 +49,23 @@ FRANZ = Case(replace(loads.SMALL_BATCHES, name="franz-16kib", title="franz-go, 1
 FIXED_RATE = Case(replace(loads.HIGH_RATE, name="franz-20k"), (NO_IO_URING, *KAFKAS))
 
 
-def on_volume(case: Case, name: str, title: str, partitions: int = 6) -> Case:
-    """Kafka without flushes would write only to the page cache, which the limits do not reach."""
+def on_volume(case: Case, name: str, title: str, others: tuple[str, ...], partitions: int = 6) -> Case:
     load = replace(case.load, name=name, title=f"limited volume, {title}", partitions=partitions)
-    return Case(load, (KAFKA_FLUSH,), Disk.LIMITED)
+    return Case(load, others, Disk.LIMITED)
 
 
+#: Kafka without flushes would write only to the page cache, which the limits do not reach.
 VOLUME = [
-    on_volume(ONE_CONNECTION, "volume-16kib-1", "16 KiB, one connection"),
-    on_volume(SMALL_BATCHES, "volume-16kib", "16 KiB"),
-    on_volume(SMALL_BATCHES, "volume-100p", "16 KiB, 100 partitions", partitions=100),
-    on_volume(LARGE_BATCHES, "volume-1mb", "1 MB"),
+    on_volume(ONE_CONNECTION, "volume-16kib-1", "16 KiB, one connection", (BASELINE,)),
+    on_volume(SMALL_BATCHES, "volume-16kib", "16 KiB", (BASELINE, KAFKA_FLUSH)),
+    on_volume(SMALL_BATCHES, "volume-100p", "16 KiB, 100 partitions", (BASELINE,), partitions=100),
+    on_volume(LARGE_BATCHES, "volume-1mb", "1 MB", ()),
 ]
-BEHIND = Case(Load("behind", "limited volume, ten consumers 30 s behind", rate=20_000), (KAFKA,), Disk.LIMITED)
+BEHIND = Case(Load("behind", "limited volume, ten consumers 30 s behind", rate=20_000), (BASELINE,), Disk.LIMITED)
 
 SLOW_SYNCS = [
-    Case(replace(load, name=f"slow-{load.name}", title=f"2 ms writes, {load.title}"), (KAFKA_FLUSH,), Disk.SLOW)
+    Case(replace(load, name=f"slow-{load.name}", title=f"2 ms writes, {load.title}"), (BASELINE, KAFKA_FLUSH),
+         Disk.SLOW)
     for load in (loads.LOW_RATE, loads.HIGH_RATE)
 ]
 
@@ -91,7 +92,7 @@ def choose(names: list[str], systems: list[str] | None, has_baseline: bool,
     named = {case.name for name in names for case in GROUPS.get(name, [])} | set(names)
     chosen = {}
     for case in ALL:
-        wanted = {*(systems or [FLUSH, *case.others]), *([BASELINE] if has_baseline else [])}
+        wanted = set(systems or [FLUSH, *case.others]) - (set() if has_baseline else {BASELINE})
         applicable = [each for each in SYSTEMS if each in wanted and (each in VLTAVAS or case not in BACKGROUND)]
         if case.name in named and applicable:
             if connections and case.load.connections > 1:

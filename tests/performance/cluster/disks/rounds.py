@@ -67,9 +67,10 @@ def behind(brokers: Brokers, case: Case, window: Window) -> Figures:
 
 def prime(brokers: Brokers) -> None:
     """A new broker fills its journal with zeros as it grows. That happens once, so no round may pay for it."""
-    load = replace(cases.ONE_CONNECTION.load, name="priming")
-    with new_topic(brokers, load) as topic:
+    load = replace(cases.ONE_CONNECTION.load, name="priming", partitions=24, batch_bytes=4096)
+    with brokers.topic(load, [list(range(1, brokers.size + 1))] * load.partitions) as topic:
         fill(brokers, topic, PRIMING_BYTES, load)
+    device.settle(brokers.log_dir)
 
 
 def fill(brokers: Brokers, topic: str, size: int, load: Load = cases.SMALL_BATCHES.load, **overrides: object) -> int:

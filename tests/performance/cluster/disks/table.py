@@ -13,16 +13,17 @@ COLUMNS = ["load", "Vltava", "baseline", "without io_uring", "÷ Kafka", "÷ Kaf
            "bytes per byte", "at the device", "goal"]
 DETAILS = {"records_per_second": "records/s", "cpu_us_per_record": "CPU per record, µs",
            "client_cores": "client cores", "idle_cores": "idle cores", "mean_batch_bytes": "bytes per batch",
-           "bytes_per_byte": "bytes per byte", "writes_per_mb": "writes per MB", "disk_mb_per_second": "to disk, MB/s",
-           "disk_writes_per_second": "writes/s", "disk_flushes_per_second": "flushes/s",
-           "disk_read_mb_per_second": "from disk, MB/s", "catch_up_mb_per_second": "catch-up, MB/s",
-           "ack_p50_ms": "ack p50, ms", "ack_p99_ms": "ack p99, ms", "quiet_ack_p99_ms": "quiet ack p99, ms",
-           "compiler_percent": "JIT, %"}
+           "bytes_per_byte": "bytes per byte", "writes_per_mb": "writes per MB",
+           "disk_mb_per_second": "to disk, MB/s", "disk_writes_per_second": "writes/s",
+           "disk_flushes_per_second": "flushes/s", "disk_read_mb_per_second": "from disk, MB/s",
+           "catch_up_mb_per_second": "catch-up, MB/s", "ack_p50_ms": "ack p50, ms", "ack_p99_ms": "ack p99, ms",
+           "quiet_ack_p99_ms": "quiet ack p99, ms", "compiler_percent": "JIT, %"}
 #: A device that exceeds a limit of the volume by this factor shows writes that the cgroup did not limit.
 ESCAPE_FACTOR = 1.1
-LEGEND = (f"A **bold** figure misses its goal. The goal for CPU per record is {DISK_GOALS.cpu} of Kafka's, and that for "
-          f"bytes written per byte produced is {DISK_GOALS.bytes_per_byte}, from 16 KiB. The baseline's figures are in "
-          f"parentheses. ‡ Writeback exceeded the volume's limits. {NOT_WARM}.")
+LEGEND = (f"A **bold** figure misses its goal. The goal for CPU per record is {DISK_GOALS.cpu} of Kafka's, and "
+          f"that for bytes written per byte produced is {DISK_GOALS.bytes_per_byte}, from 16 KiB.")
+NOTES = {"(": "The baseline's figures are in parentheses.", "‡": "‡ The device exceeded the volume's limits.",
+         "†": f"{NOT_WARM}."}
 
 Cells = dict[str, str]
 
@@ -38,8 +39,9 @@ def sections(results: Results) -> list[str]:
     details = [[f"`{case.name}`: {NAMES[system]}",
                 *(spread(values) if (values := results.values(system, case.name, each)) else "–" for each in DETAILS)]
                for case in measured for system in cases.SYSTEMS]
-    return ["### One broker, in alternating rounds",
-            table(COLUMNS, [[row.get(column, "–") for column in COLUMNS] for row in rows if row]), LEGEND,
+    published = table(COLUMNS, [[row.get(column, "–") for column in COLUMNS] for row in rows])
+    return ["### One broker, in alternating rounds", published,
+            " ".join([LEGEND, *(note for mark, note in NOTES.items() if mark in published)]),
             table(["median (lowest–highest)", *DETAILS.values()], details)]
 
 
@@ -108,10 +110,11 @@ class Rows:
             if value := ratio(busy, quiet):
                 cells[NAMES[system]] = bold(number(value), system == FLUSH and value > DISK_GOALS.background_p99)
                 cells[NAMES[system]] += f" = {number(busy)} ÷ {number(quiet)} ms"
+            cells[NAMES[system]] = cells.get(NAMES[system], "–") + self.remarks(system)
         if progress := self.median("progress"):
             seconds = self.median("active_seconds")
             verb = "deletes" if self.case is cases.DELETION else "reads"
-            cells["at the device"] = (f"{progress:.0f} checkpoints" if self.case is cases.CHECKPOINTS
+            cells["at the device"] = (f"checkpoints: {progress:.0f}" if self.case is cases.CHECKPOINTS
                                       else f"{verb} {number(progress / 1e6)} MB in {seconds:.1f} s")
         return cells
 
