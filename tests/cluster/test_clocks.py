@@ -1,7 +1,6 @@
 """One broker's wall clock is wrong by eight days, which exceeds the default retention of records and group offsets."""
 
 import re
-import subprocess
 import time
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from conftest import create_topic
 from harness import doctor, wire
+from harness.clocks import FAKE_CLOCK
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Broker, Cluster, Home, wait_for
@@ -56,9 +56,7 @@ def skew_days(broker: Broker) -> list[int]:
 def with_clock_offset(offset: Path) -> Home:
     """A host whose clock is shifted by the contents of this file."""
     offset.write_text("+0")
-    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
-    return Home("127.0.0.1", ("env", f"LD_PRELOAD={library}", f"FAKETIME_TIMESTAMP_FILE={offset}",
-                              "FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"))
+    return Home("127.0.0.1", (*FAKE_CLOCK, f"FAKETIME_TIMESTAMP_FILE={offset}", "FAKETIME_CACHE_DURATION=1", "NO_FAKE_STAT=1"))
 
 
 @pytest.mark.parametrize("days", [8, -8])

@@ -8,6 +8,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from mirroring import PROMOTE, TIMEOUT, create, follow, read, run
 from sources import jars
 
+from harness.clocks import FAKE_CLOCK
 from harness.kafka import KafkaCluster
 from harness.processes import binary, wait_for
 
@@ -65,7 +66,7 @@ def test_a_redrive_from_a_fast_clock_does_not_hide_the_letters_of_a_recreated_to
     work(cluster, 1, ["first"])
     wait_for("the dead letter", lambda: read(cluster, "dlq.workers"), TIMEOUT)
     redrive = [binary(), "queues", "redrive", "workers", "-b", cluster.bootstrap]
-    subprocess.run(["faketime", "--exclude-monotonic", "-f", "+10m", *redrive], check=True, timeout=TIMEOUT)
+    subprocess.run([*FAKE_CLOCK, "FAKETIME=+10m", *redrive], check=True, timeout=TIMEOUT)
     run(cluster, "topics delete dlq.workers")
     create(cluster, "dlq.workers", configs={"errors.deadletterqueue.group.enable": "true"})
     run(cluster, "produce jobs second")

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
+from harness.clocks import FAKE_CLOCK
 from harness.connect import Worker
 from harness.examples import Program, example_command
 from harness.history import EAGER
@@ -25,7 +26,6 @@ from .power_loss import drop_unsynced_tails
 
 RELEASES = ["865f5ab", "b2f62a8"]
 
-FAKE_CLOCK = ("env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", "FAKETIME_DONT_FAKE_MONOTONIC=1")
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a
 #: century ahead. A coordinator grants the whole timeout to a transaction that starts in its future.
 CENTURY_AHEAD = (*FAKE_CLOCK, "FAKETIME=+100y")
