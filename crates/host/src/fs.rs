@@ -75,6 +75,21 @@ pub fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Whether the file has no name left and no other descriptor, so that nobody would notice a change. False if unknown.
+#[must_use]
+pub fn is_unreachable(file: &File) -> bool {
+    #[cfg(not(vltava_sim))]
+    {
+        use std::os::unix::fs::MetadataExt as _;
+        file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) && crate::os::is_only_descriptor(file)
+    }
+    #[cfg(vltava_sim)]
+    {
+        let _ = file;
+        false
+    }
+}
+
 /// Creates a directory and its missing parents, all durable on return. Existing directories are not synced.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {

@@ -140,6 +140,7 @@ fn read_local(partition: &Partition, leader: RemoteLeader, id: SegmentId) -> Res
     if position.last_stable_offset < id.end_offset {
         return Ok(Local::Unknown);
     }
-    let upload = uploader::read(&position.reader, start..id.end_offset, u64::MAX).map_err(|error| error.to_string())?;
+    let upload = uploader::read(partition, &position.reader, start..id.end_offset, u64::MAX)
+        .map_err(|error| error.to_string())?;
     Ok(if upload.manifest.end_offset() == id.end_offset { Local::Found(upload) } else { Local::Unknown })
 }

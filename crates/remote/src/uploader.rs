@@ -254,7 +254,12 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
     }
     // The rest of a segment has no batch if the topic was once compacted or mirrored.
     for range in plan::pending(&position) {
-        match read(&position.reader, position.pending_offset()..range.end_offset.min(end), MAX_SEGMENT_BYTES.into()) {
+        match read(
+            partition,
+            &position.reader,
+            position.pending_offset()..range.end_offset.min(end),
+            MAX_SEGMENT_BYTES.into(),
+        ) {
             Ok(upload) if upload.blocks.is_empty() => {}
             Ok(mut upload) => {
                 // Records without timestamps expire by this time.
@@ -271,15 +276,24 @@ fn read_next(partition: &Partition, leader: RemoteLeader, end: Offset) -> Result
     Ok(None)
 }
 
-/// Stops after the block that reaches `max_bytes`.
-pub fn read(reader: &LogReader, offsets: Range<Offset>, max_bytes: u64) -> Result<Upload, StorageError> {
+/// Stops after the block that reaches `max_bytes`. Yields to the commits of the partition's disk.
+pub fn read(
+    partition: &Partition,
+    reader: &LogReader,
+    offsets: Range<Offset>,
+    max_bytes: u64,
+) -> Result<Upload, StorageError> {
     let (base_offset, end_offset) = (offsets.start, offsets.end);
     let mut manifest =
         Manifest { base_offset: base_offset.value(), uploaded_at: clock::now().value(), ..Manifest::default() };
     let mut blocks = vec![];
     while manifest.size_bytes() < max_bytes {
-        let block = reader
-            .read(manifest.end_offset(), ReadLimits { max_bytes: BLOCK_BYTES, end_offset, at_least_one_batch: true })?;
+        let limits = ReadLimits { max_bytes: BLOCK_BYTES, end_offset, at_least_one_batch: true };
+        let block = partition.disk().log_dir.pacer().step(|| {
+            let block = reader.read(manifest.end_offset(), limits);
+            let bytes = block.as_ref().map_or(0, Bytes::len);
+            (block, bytes as u64)
+        })?;
         if block.is_empty() {
             break;
         }

@@ -29,6 +29,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition
 
 use self::granter::{Granter, StreamGrants};
 use crate::dirty_set::DirtySet;
+use crate::disk::Disk;
 use crate::partition::{LeaderUpdateError, Partition};
 use crate::stream_memory::MemoryShare;
 
@@ -110,9 +111,13 @@ struct AssignedPartitions {
 
 impl Fetchers {
     /// `throttled_rate` returns the current `follower.replication.throttled.rate`.
-    pub(crate) fn new(context: Arc<dyn FetcherContext>, throttled_rate: impl Fn() -> u64 + Send + 'static) -> Self {
+    pub(crate) fn new(
+        context: Arc<dyn FetcherContext>,
+        disks: &[Arc<Disk>],
+        throttled_rate: impl Fn() -> u64 + Send + 'static,
+    ) -> Self {
         let shards = context.min_shards().max(data_threads::count()).min(MAX_SHARDS);
-        let granter = Arc::new(Granter::new());
+        let granter = Arc::new(Granter::new(disks.to_vec()));
         let granting = task::spawn(task::critical("catch-up grants", Arc::clone(&granter).run(throttled_rate)));
         Self {
             context,

@@ -170,7 +170,7 @@ impl ReplicaManager {
         let config = DynamicConfig::new(&broker.config, &applied);
         let rates = config.clone();
         let throttled_rate = move || rates.rate("follower.replication.throttled.rate");
-        let fetchers = Arc::new(Fetchers::new(broker.clone(), throttled_rate));
+        let fetchers = Arc::new(Fetchers::new(broker.clone(), log_dirs.disks(), throttled_rate));
 
         let log_ends = LogEndReporter::new(&broker, &context, &log_dirs, &partitions);
         let mover = LogMover::new(&config, &log_dirs, &partitions, &tasks);

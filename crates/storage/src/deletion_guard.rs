@@ -63,6 +63,10 @@ impl LogCheckpoint {
         }
     }
 
+    pub(crate) fn is_of_same_log(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.deletion_guard.is_deleted, &other.deletion_guard.is_deleted)
+    }
+
     /// Whether the log has been truncated or deleted since. The offset may then be too high, or be applied to another
     /// log.
     #[must_use]

@@ -1,16 +1,18 @@
 //! Group commit: one flush makes the pending appends of all logs in a directory durable.
 //!
-//! One task takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
-//! that become dirty meanwhile form the next group. Logs that must sync their own files go to a pool of tasks, and
-//! delay no commit. Leader epoch checkpoints after a commit are written one at a time: no acknowledgement waits for
-//! them, and an election can produce thousands.
+//! A task takes the dirty logs and commits their small appends to the [`Journal`]. It never waits for more work: logs
+//! that become dirty meanwhile form the next group (see [`schedule`]). Logs that must sync their own files, or for which
+//! that is cheaper (see [`cost`]), go to a pool of tasks and delay no commit. Leader epoch checkpoints after a commit are
+//! written one at a time: no acknowledgement waits for them, and an election can produce thousands.
 //!
 //! A failed flush takes the directory offline and is never retried. The kernel may have dropped the dirty pages, so a
 //! retry could succeed without the data. A checkpoint that cannot be written because the disk is full is not a failed
 //! flush, and is retried later.
 
 mod commit;
+mod cost;
 mod queue;
+mod schedule;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -30,12 +32,19 @@ use crate::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
 use crate::error::AtPath;
 use crate::journal::JournalAppend;
 use crate::lazy_file::LazyFile;
+use crate::pacer::pause;
 use crate::{Journal, LogDir, StorageError};
 
+use cost::Costs;
+pub(crate) use cost::SYNC_BYTES;
 use queue::{Request, SyncQueue};
+use schedule::{Kind, Schedule};
 
 /// The pause before a retry after a lack of free space or file descriptors.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A busy log waits this long before a small sync, so that the sync takes all of a producer's requests in flight.
+const GATHER_TIME: Duration = Duration::from_millis(1);
 
 /// The syncs that make a log durable below [`Flush::up_to`]. The owner takes it under the log's lock with
 /// [`crate::Log::begin_flush`], runs it without the lock, and passes it to [`crate::Log::end_flush`].
@@ -69,6 +78,11 @@ impl Flush {
     #[must_use]
     pub const fn is_journaled(&self) -> bool {
         self.journaled.is_some()
+    }
+
+    /// The bytes that a commit would take. Zero unless the flush is journaled.
+    fn journaled_bytes(&self) -> usize {
+        self.journaled.as_ref().map_or(0, |append| (append.positions().end - append.positions().start) as usize)
     }
 
     /// Writes the epoch checkpoint without syncing it, for a caller that syncs the whole file system afterwards.
@@ -123,9 +137,11 @@ type OnFailure = Box<dyn FnOnce(StorageError) + Send>;
 struct Shared {
     log_dir: PathBuf,
     journal: Option<Arc<Journal>>,
-    dirty: Mutex<Dirty>,
+    commits: Mutex<Commits>,
     /// One for the committing task of each data thread.
     has_dirty_logs: Vec<Notify>,
+    is_early_commit_due: Notify,
+    costs: Mutex<Costs>,
     uses_io_uring: AtomicBool,
     syncs: Arc<Lane>,
     epoch_checkpoints: Arc<Lane>,
@@ -144,13 +160,18 @@ struct Lane {
     has_requests: Notify,
 }
 
-/// The logs of the next group, each once.
+#[derive(Default)]
+struct Commits {
+    /// The next group.
+    dirty: Dirty,
+    schedule: Schedule,
+}
+
+/// Logs, each once.
 #[derive(Default)]
 struct Dirty {
     logs: Vec<Arc<dyn Flushable>>,
     addresses: HashSet<usize>,
-    /// While a task is committing groups, or has been woken to: when the current group began.
-    busy_since: Option<Instant>,
 }
 
 impl Flusher {
@@ -191,7 +212,9 @@ impl Flusher {
         let shared = Arc::new(Shared {
             log_dir,
             journal,
-            dirty: Mutex::default(),
+            commits: Mutex::default(),
+            is_early_commit_due: Notify::new(),
+            costs: Mutex::default(),
             has_dirty_logs: (0..data_threads::count()).map(|_| Notify::new()).collect(),
             uses_io_uring: AtomicBool::new(false),
             syncs: Arc::default(),
@@ -206,6 +229,7 @@ impl Flusher {
             task::spawn(task::critical("write-behind", write_behind(Arc::clone(&shared)))),
             task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
+            data_threads::spawn(0, task::critical("early commits", commit::run_early(Arc::clone(&shared)))),
         ];
         for thread in 0..shared.has_dirty_logs.len() {
             tasks
@@ -238,7 +262,7 @@ impl Flusher {
     /// How long the oldest running flush has taken so far. A hung disk may never return an error.
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
-        let committing = self.shared.dirty.lock().busy_since;
+        let committing = self.shared.commits.lock().schedule.busy_since();
         let syncing = self.shared.syncs.queue.lock().busy_since();
         committing.into_iter().chain(syncing).min().map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -259,13 +283,38 @@ impl Shared {
         if self.has_failed() {
             return;
         }
-        let mut dirty = self.dirty.lock();
-        // A thread that is committing takes the next group without being woken.
-        if dirty.insert(log) && dirty.busy_since.is_none() {
-            dirty.busy_since = Some(Instant::now());
-            drop(dirty);
-            self.has_dirty_logs[data_threads::current() % self.has_dirty_logs.len()].notify_one();
+        let mut commits = self.commits.lock();
+        commits.dirty.insert(log);
+        self.wake_committer(commits);
+    }
+
+    /// A task that is committing takes the next group without being woken.
+    fn wake_committer(&self, mut commits: MutexGuard<'_, Commits>) {
+        let kind = if commits.dirty.logs.is_empty() { None } else { commits.schedule.on_dirty(Instant::now) };
+        drop(commits);
+        match kind {
+            Some(Kind::Main) => self.has_dirty_logs[data_threads::current() % self.has_dirty_logs.len()].notify_one(),
+            Some(Kind::Early) => self.is_early_commit_due.notify_one(),
+            None => {}
         }
+    }
+
+    /// Whether to commit a flush to the journal, instead of running it. A large flush that `has_waited` for the previous
+    /// one shows that the disk is short of bandwidth.
+    fn chooses_journal(&self, flush: &Flush, has_waited: bool) -> bool {
+        let bytes = flush.journaled_bytes();
+        let is_busy = || (has_waited && bytes >= SYNC_BYTES) || self.costs.lock().bypasses_journal(bytes);
+        flush.is_journaled() && self.journal.is_some() && !is_busy()
+    }
+
+    /// Takes note of a commit or a sync, and returns its duration.
+    fn on_durable(&self, began: Instant) -> Duration {
+        let now = Instant::now();
+        (self.on_flushed)(now - began);
+        if let Some(journal) = &self.journal {
+            self.costs.lock().on_flushed(journal.pacer.appended_bytes(), now);
+        }
+        now - began
     }
 
     fn request_sync(&self, log: Arc<dyn Flushable>, may_use_journal: bool) {
@@ -278,32 +327,35 @@ impl Shared {
         }
     }
 
-    /// Syncs the files of one log.
-    fn sync(&self, request: &Request, began: Instant) -> Result<(), StorageError> {
+    /// Syncs the files of one log. Returns whether it left the log for a commit instead.
+    fn sync(&self, request: &Request, began: Instant) -> Result<bool, StorageError> {
         let log = &request.log;
-        let Some(flush) = log.begin_flush(&self.log_dir) else { return Ok(()) };
-        if request.may_use_journal && flush.is_journaled() {
-            // Otherwise a log with steady small appends would never return to the journal after a large one.
-            self.mark_dirty(Arc::clone(log));
-            return Ok(());
+        let Some(mut flush) = log.begin_flush(&self.log_dir) else { return Ok(false) };
+        if request.may_use_journal && self.chooses_journal(&flush, true) {
+            return Ok(true);
+        }
+        if self.costs.lock().bypasses_journal(flush.journaled_bytes()) {
+            pause(GATHER_TIME.saturating_sub(began.elapsed()));
+            let Some(larger) = log.begin_flush(&self.log_dir) else { return Ok(false) };
+            flush = larger;
         }
         match flush.run() {
-            Ok(()) => (self.on_flushed)(began.elapsed()),
+            Ok(()) => _ = self.on_durable(began),
             Err(error) if error.is_full() => {
                 self.retries.lock().insert(Arc::clone(log));
                 self.has_retries.notify_one();
-                return Ok(());
+                return Ok(false);
             }
             Err(error) => unless_ignored(error)?,
         }
         log.end_flush(&flush);
-        Ok(())
+        Ok(false)
     }
 
     fn fail(&self, error: StorageError) {
         self.failed.store(true, Ordering::Release);
         // The logs are dropped without the locks.
-        let dirty = std::mem::take(&mut *self.dirty.lock());
+        let dirty = std::mem::take(&mut *self.commits.lock());
         let retries = std::mem::take(&mut *self.retries.lock());
         let syncs = [&self.syncs, &self.epoch_checkpoints].map(|lane| std::mem::take(&mut *lane.queue.lock()));
         drop((dirty, retries, syncs));
@@ -316,11 +368,15 @@ impl Shared {
 }
 
 impl Dirty {
-    /// Returns whether the log was added.
-    fn insert(&mut self, log: Arc<dyn Flushable>) -> bool {
+    /// `empty` keeps its capacity here.
+    fn move_to(&mut self, empty: &mut Vec<Arc<dyn Flushable>>) {
+        std::mem::swap(&mut self.logs, empty);
+        self.addresses.clear();
+    }
+
+    fn insert(&mut self, log: Arc<dyn Flushable>) {
         let is_new = self.addresses.insert(address_of(&log));
         self.logs.extend(is_new.then_some(log));
-        is_new
     }
 }
 
@@ -342,8 +398,15 @@ async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
         task::blocking(move || {
             let synced = shared.sync(&request, began);
             lane.queue.lock().finish(&request.log);
-            drop(request);
-            synced.unwrap_or_else(|error| shared.fail(error));
+            match synced {
+                // Only now, because a commit skips the logs in the queue.
+                Ok(true) => shared.mark_dirty(request.log),
+                Ok(false) => {}
+                Err(error) => {
+                    drop(request);
+                    shared.fail(error);
+                }
+            }
         })
         .await;
     }

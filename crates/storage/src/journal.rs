@@ -3,7 +3,9 @@
 //!
 //! A replica acknowledges a small append once it is in the journal. The append reaches its segment later, from the
 //! segment's tail in memory (see [`write_behind`]). The journal is read only after a crash. An entry is a copy of bytes
-//! of a segment, with their position. The journal has two files, and one of them takes commits at a time.
+//! of a segment, with their position. The journal has two files. The active one takes commits until it is full, and the
+//! spare one takes those that run beside them. A commit holds all bytes of its logs that are not durable yet, so it
+//! depends on no other commit in flight, and entries may overlap.
 //!
 //! # Operations
 //!
@@ -43,6 +45,7 @@ mod write_behind;
 mod writer;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,9 +58,11 @@ use vltava_host::{fs, task};
 use vltava_types::{Offset, TopicId};
 
 use crate::error::AtPath;
+use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
+use crate::segment::Segment;
 use crate::tail::Chunk;
-use crate::{Flush, StorageError};
+use crate::{Flush, Pacer, StorageError};
 
 pub(crate) use contents::JournalContents;
 use file::JournalFile;
@@ -67,8 +72,7 @@ use write_behind::WriteBehind;
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
 
-/// The most bytes of one log that may wait for a commit. A log with more syncs its segment instead, so that large
-/// appends are written only once.
+/// The most bytes of one log that may wait for a commit. A log with more syncs its segment, however idle the disk is.
 pub(crate) const MAX_LOG_BYTES: usize = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
 
 /// The most bytes of all logs of a directory that wait for a commit in memory.
@@ -77,6 +81,12 @@ const MAX_BUFFERED_BYTES: usize = 32 << 20;
 /// Segments that a checkpoint syncs at the same time. More would delay commits.
 const CHECKPOINT_THREADS: usize = 4;
 
+/// The spare file takes commits until it is this full. The rest is for the time of the other file's checkpoint.
+const MAX_SPARE_PERCENT: u8 = 50;
+
+/// A checkpoint stops yielding to commits when the file that takes them is this full.
+const URGENT_PERCENT: u8 = 75;
+
 /// The journal of one log directory. It has no files until it is enabled and a commit has needed them.
 #[derive(Debug)]
 pub struct Journal {
@@ -84,12 +94,13 @@ pub struct Journal {
     /// Set when the journal is enabled: the free space that it must not use.
     reserve_bytes: OnceLock<u64>,
     files: [JournalFile; 2],
-    /// The file that took the last commit.
+    /// The file that took the last [`Journal::commit`].
     active: AtomicUsize,
     /// Counts calls of [`Journal::release`]. An append that was prepared before a release may be stale.
     releases: AtomicU64,
     buffered_bytes: AtomicUsize,
     pub(crate) write_behind: Arc<WriteBehind>,
+    pub(crate) pacer: Pacer,
     needs_maintenance: Notify,
     is_closed: AtomicBool,
     /// Held while files are created, recycled or removed.
@@ -115,12 +126,18 @@ pub(crate) struct JournalAppend {
     /// The name of the log's directory.
     pub log: Arc<str>,
     pub topic_id: TopicId,
-    pub segment_base_offset: Offset,
-    pub segment: Arc<LazyFile>,
+    pub segment: Arc<Segment>,
     /// Never empty.
     pub chunks: SmallVec<[Chunk; 2]>,
     /// The journal's release count when this append was prepared.
     pub releases_seen: u64,
+}
+
+impl JournalAppend {
+    /// Where the bytes are in the segment.
+    pub fn positions(&self) -> Range<u64> {
+        self.chunks[0].position..self.chunks[self.chunks.len() - 1].end()
+    }
 }
 
 impl Journal {
@@ -133,6 +150,7 @@ impl Journal {
             releases: AtomicU64::new(0),
             buffered_bytes: AtomicUsize::new(0),
             write_behind: Arc::new(WriteBehind::new(log_dir)),
+            pacer: Pacer::default(),
             needs_maintenance: Notify::new(),
             is_closed: AtomicBool::new(false),
             maintenance: Mutex::default(),
@@ -153,12 +171,29 @@ impl Journal {
         let active = self.active.load(Ordering::Relaxed);
         for index in [active, 1 - active] {
             let commit = self.files[index].commit(flushes, &self.releases)?;
-            self.on_commit(index, commit, flushes);
+            self.on_commit(commit, flushes);
             if commit != Commit::NoSpace {
+                self.active.store(index, Ordering::Relaxed);
                 return Ok(commit);
             }
         }
         Ok(Commit::NoSpace)
+    }
+
+    /// Like [`Journal::commit`], in the spare file, so that it need not wait for a commit in flight. Returns
+    /// [`Commit::Stale`] if that file does not take the appends.
+    pub fn commit_beside(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+        if !self.has_spare_file() {
+            return Ok(Commit::Stale);
+        }
+        let commit = self.files[1 - self.active.load(Ordering::Relaxed)].commit(flushes, &self.releases)?;
+        self.on_commit(commit, flushes);
+        Ok(if commit == Commit::NoSpace { Commit::Stale } else { commit })
+    }
+
+    pub(crate) fn has_spare_file(&self) -> bool {
+        let active = self.active.load(Ordering::Relaxed);
+        self.files[active].takes_commits() && self.files[1 - active].has_room_below(MAX_SPARE_PERCENT)
     }
 
     /// Like [`Journal::commit`], without blocking the thread. Returns `None` if that is not possible now, as when the
@@ -170,15 +205,17 @@ impl Journal {
     ) -> Result<Option<Commit>, StorageError> {
         let active = self.active.load(Ordering::Relaxed);
         let commit = self.files[active].commit_on(ring, flushes, &self.releases).await?;
-        Ok(commit.inspect(|commit| self.on_commit(active, *commit, flushes)))
+        Ok(commit.inspect(|commit| self.on_commit(*commit, flushes)))
     }
 
-    fn on_commit(&self, index: usize, commit: Commit, flushes: &mut [Flush]) {
+    fn on_commit(&self, commit: Commit, flushes: &mut [Flush]) {
         match commit {
             Commit::NoSpace => self.needs_maintenance.notify_one(),
             Commit::Stale => {}
             Commit::Durable => {
-                self.active.store(index, Ordering::Relaxed);
+                for append in flushes.iter().filter_map(|flush| flush.journaled.as_ref()) {
+                    self.write_behind.on_committed(&append.segment, append.positions());
+                }
                 // The epoch checkpoints are still unwritten. Until they are written, recovery reads the epochs from the
                 // batches.
                 flushes.iter_mut().for_each(|flush| flush.epochs = None);
@@ -192,13 +229,14 @@ impl Journal {
         self.write_behind.write(&self.write_behind.pass())
     }
 
-    /// Makes the next [`Journal::maintain`] sync the journaled segments and empty the journal. Does nothing while the
-    /// other file cannot take commits.
+    /// Makes the next [`Journal::maintain`] sync the segments of one file and empty it. That is the active file, unless it
+    /// is empty. Does nothing while the other file cannot take commits.
     pub fn request_checkpoint(&self) {
         // For an idle directory. If the removal fails, so will the next write.
         let _ = self.write_behind.budget.release_reserve_if_space_is_low();
         let active = self.active.load(Ordering::Relaxed);
-        if self.files[1 - active].takes_commits() && self.files[active].seal_unless_empty() {
+        let seals = |index: usize| self.files[1 - index].takes_commits() && self.files[index].seal_unless_empty();
+        if seals(active) || seals(1 - active) {
             self.needs_maintenance.notify_one();
         }
     }
@@ -219,11 +257,18 @@ impl Journal {
     async fn maintain_file(self: &Arc<Self>, index: usize) -> Result<(), StorageError> {
         let Some(segments) = self.files[index].segments_if_sealed() else { return Ok(()) };
         let journal = Arc::clone(self);
-        let sync = move |(log, segment): (Arc<str>, Arc<LazyFile>)| match segment.sync_data() {
-            // A release has synced the segment since, and its name may be gone.
-            Err(_) if !journal.files[index].holds(&log) => Ok(()),
-            synced => synced,
+        let sync = move |(log, segment): (Arc<str>, Arc<LazyFile>)| {
+            let synced = match segment.sync_data() {
+                // A release has synced the segment since, and its name may be gone.
+                Err(_) if !journal.files[index].holds(&log) => Ok(()),
+                synced => synced,
+            };
+            // The threads share one job's rate.
+            let bytes = (SYNC_BYTES * CHECKPOINT_THREADS) as u64;
+            (synced, if journal.files[1 - index].has_room_below(URGENT_PERCENT) { bytes } else { 0 })
         };
+        let journal = Arc::clone(self);
+        let sync = move |segment| journal.pacer.step(|| sync(segment));
         let synced = task::blocking_each(CHECKPOINT_THREADS.min(segments.len()), segments, sync).await;
         synced.into_iter().collect::<Result<(), _>>()?;
         let journal = Arc::clone(self);

@@ -6,6 +6,7 @@
 //! - [`LogDir`] is one entry of `log.dirs` with its checkpoints. [`LogManager`] holds all of them.
 //! - [`Flusher`] makes the dirty logs of a directory durable together (group commit), through the directory's
 //!   [`Journal`].
+//! - [`Pacer`] makes background work yield to those commits.
 //! - [`CleaningPass`] compacts a log.
 //! - [`SetAsideStore`] keeps the data that a broker can neither use nor explain.
 //! - [`inspect`] checks the files of a stopped broker.
@@ -37,6 +38,7 @@ mod log;
 mod log_dir;
 mod log_manager;
 mod meta_properties;
+mod pacer;
 mod partition_metadata;
 mod partition_name;
 mod producer_snapshot;
@@ -75,6 +77,7 @@ pub use log_dir::{
 };
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
+pub use pacer::Pacer;
 pub use partition_name::{ParsePartitionNameError, PartitionName};
 pub use producer_snapshot::{decode as decode_producers, encode as encode_producers};
 pub use reader::{LogReader, ReadLimits, TimestampedOffset};

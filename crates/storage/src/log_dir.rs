@@ -30,7 +30,7 @@ use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
 use crate::error::AtPath;
 use crate::log::check_is_free;
 use crate::{
-    Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, PartitionName, SetAsideReason, StorageError,
+    Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, Pacer, PartitionName, SetAsideReason, StorageError,
     meta_properties,
 };
 
@@ -158,6 +158,11 @@ impl LogDir {
     #[must_use]
     pub const fn journal(&self) -> &Arc<Journal> {
         &self.journal
+    }
+
+    #[must_use]
+    pub fn pacer(&self) -> &Pacer {
+        &self.journal.pacer
     }
 
     /// What `meta.properties` says; `None` before the first [`LogDir::write_meta_properties`].
@@ -317,6 +322,7 @@ impl LogDir {
         let due: Vec<PathBuf> = self.deleted.lock().iter().filter_map(due).collect();
         let mut removed = BTreeSet::new();
         let outcome = due.into_iter().try_for_each(|path| {
+            self.pacer().remove_large_files(&path)?;
             match fs::remove_dir_all(&path) {
                 // An operator has removed it already.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

@@ -9,7 +9,7 @@ use vltava_types::{Offset, TimestampMs};
 use crate::error::AtPath;
 use crate::log::ignore_if_full;
 use crate::segment::{DELETED_SUFFIX, SNAPSHOT_SUFFIX, Segment, file_path, remove_if_present};
-use crate::{Log, StorageError};
+use crate::{Log, Pacer, StorageError};
 
 /// A timestamp that is less than this far in the future causes no warning.
 const CLOCK_SKEW_MS: i64 = 60 * 60 * 1000;
@@ -31,6 +31,11 @@ impl DeletedFile {
     /// Succeeds if the file is gone already: an operator may have removed it, or the log was deleted.
     pub fn remove(self) -> Result<(), StorageError> {
         remove_if_present(&self.0)
+    }
+
+    /// Like [`DeletedFile::remove`], but yields to commits. Hold no lock.
+    pub fn remove_paced(self, pacer: &Pacer) -> Result<(), StorageError> {
+        pacer.remove_file(&self.0)
     }
 }
 

@@ -44,6 +44,16 @@ pub fn start_writeback(file: &File, position: u64, bytes: u64) {
     let _ = unsafe { libc::sync_file_range(file.as_raw_fd(), position, bytes, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
+/// Whether no other descriptor of any process refers to the file. Only then does the kernel grant a write lease.
+pub fn is_only_descriptor(file: &File) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: These commands take an integer, and the descriptor is open.
+    #[allow(unsafe_code, reason = "neither the standard library nor rustix wraps leases")]
+    let set = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // A broken lease would send SIGIO, which ends the process. SIGURG is ignored.
+    set(F_SETSIG, libc::SIGURG) && set(libc::F_SETLEASE, libc::F_WRLCK) && set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
 /// The bytes in the machine's page cache that are not on disk yet.
 pub fn dirty_bytes() -> Option<u64> {
     let memory = std::fs::read_to_string("/proc/meminfo").ok()?;

@@ -60,6 +60,11 @@ pub fn terminate_with_parent() -> io::Result<()> {
 /// No portable call starts writeback without waiting for it.
 pub fn start_writeback(_file: &File, _position: u64, _bytes: u64) {}
 
+/// No portable call tells.
+pub fn is_only_descriptor(_file: &File) -> bool {
+    false
+}
+
 /// No portable call reports them.
 pub fn dirty_bytes() -> Option<u64> {
     None

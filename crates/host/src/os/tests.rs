@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _};
 use std::num::NonZeroU64;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
@@ -33,6 +34,13 @@ macro_rules! contract {
                 os::drop_from_cache(&file, 0, NonZeroU64::new(6).unwrap()).unwrap();
                 file.read_exact_at(&mut buffer, 0).unwrap();
                 assert_eq!(&buffer, b"record");
+            }
+
+            #[test]
+            fn a_second_descriptor_is_never_overlooked() {
+                let file = unlinked_file(b"");
+                let _reader = File::options().read(true).open(format!("/dev/fd/{}", file.as_raw_fd())).unwrap();
+                assert!(!os::is_only_descriptor(&file));
             }
 
             #[test]

@@ -89,7 +89,7 @@ impl Copier<'_> {
             }
             let (source, reader, nonce) = (Arc::clone(partition), cut.reader.clone(), random::u64());
             let read = move |max_bytes| {
-                uploader::read(&reader, next..end, max_bytes).map_err(|error| {
+                uploader::read(&source, &reader, next..end, max_bytes).map_err(|error| {
                     source.on_read_error(&error);
                     error.to_string()
                 })

@@ -85,7 +85,7 @@ impl Partition {
             let Some(file) = state.log.as_mut().and_then(|log| log.take_deleted_file(now)) else { return Ok(()) };
             let disk = self.disk();
             drop(state);
-            file.remove().inspect_err(|error| disk.on_error(error))?;
+            file.remove_paced(disk.log_dir.pacer()).inspect_err(|error| disk.on_error(error))?;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Runs the broker's one catch-up [`Budget`], within `follower.replication.throttled.rate`.
+//! Runs the broker's one catch-up [`Budget`], within `follower.replication.throttled.rate` and the pace of its disks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +10,8 @@ use tokio::time::{Instant, timeout};
 use vltava_peer::replica::LeaderFlow;
 use vltava_replication::catch_up::{Budget, Class, Grant, StreamId};
 
+use crate::catch_up_pause::CatchUpPause;
+use crate::disk::Disk;
 use crate::quota::Quota;
 
 /// Waiting streams are checked at least this often, because the rate may have changed or a grant may be overdue.
@@ -19,6 +21,7 @@ pub(super) struct Granter {
     state: Mutex<State>,
     changed: Notify,
     throttle: Quota,
+    disks: Vec<Arc<Disk>>,
     started: Instant,
 }
 
@@ -29,6 +32,7 @@ struct State {
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Grant>>,
     /// What throttled grants were charged and did not use. It pays for the next ones.
     refund_bytes: u64,
+    for_commits: CatchUpPause,
 }
 
 /// One stream's grants. Dropping it returns them to the budget.
@@ -39,8 +43,14 @@ pub(super) struct StreamGrants<'a> {
 }
 
 impl Granter {
-    pub fn new() -> Self {
-        Self { state: Mutex::default(), changed: Notify::new(), throttle: Quota::default(), started: Instant::now() }
+    pub fn new(disks: Vec<Arc<Disk>>) -> Self {
+        Self {
+            state: Mutex::default(),
+            changed: Notify::new(),
+            throttle: Quota::default(),
+            disks,
+            started: Instant::now(),
+        }
     }
 
     pub fn register(&self, id: StreamId) -> StreamGrants<'_> {
@@ -62,7 +72,10 @@ impl Granter {
 
     /// Issues all possible grants. Returns when to try again if nothing changes.
     fn issue(&self, throttled_rate: u64) -> Option<Duration> {
-        let State { budget, streams, refund_bytes } = &mut *self.state.lock();
+        let State { budget, streams, refund_bytes, for_commits } = &mut *self.state.lock();
+        if let Some(until) = for_commits.until(Instant::now) {
+            return Some(until.saturating_duration_since(Instant::now()));
+        }
         let mut pause = self.throttle.pause(throttled_rate);
         while let Some((id, grant)) = budget.next_grant(pause.is_zero(), self.now_ms()) {
             streams[&id].send(grant).expect("a stream leaves the budget before it drops its receiver");
@@ -74,6 +87,12 @@ impl Granter {
         }
         let pause = if pause.is_zero() { RECHECK_INTERVAL } else { pause.min(RECHECK_INTERVAL) };
         Class::ALL.into_iter().any(|class| budget.has_demand(class)).then_some(pause)
+    }
+
+    /// The time for appending these bytes. A grant is for no particular disk, so each is charged an equal part.
+    fn time_for(&self, bytes: u64) -> Duration {
+        let time_on = |disk: &Arc<Disk>| disk.log_dir.pacer().time_for_appended(bytes / self.disks.len() as u64);
+        self.disks.iter().map(time_on).max().unwrap_or_default()
     }
 
     fn now_ms(&self) -> u64 {
@@ -89,8 +108,9 @@ impl StreamGrants<'_> {
 
     /// Call it after the frame's records are appended, so that a slow disk slows the grants too.
     pub fn on_flow(&self, flow: &LeaderFlow, credit_bytes: u64) {
-        let State { budget, refund_bytes, .. } = &mut *self.granter.state.lock();
+        let State { budget, refund_bytes, for_commits, .. } = &mut *self.granter.state.lock();
         for settlement in &flow.settlements {
+            for_commits.add(self.granter.time_for(settlement.used_bytes), Instant::now());
             if let Some(grant) = budget.on_settled(self.id, *settlement, self.granter.now_ms())
                 && grant.class == Class::Throttled
             {

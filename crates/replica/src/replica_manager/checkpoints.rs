@@ -6,13 +6,13 @@
 //! - Records below the log start offset are never served again.
 //! - A log that is recorded as possibly incomplete is reported as such to the controller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
-use vltava_storage::{LogCheckpoint, PartitionName};
+use vltava_storage::{LogCheckpoint, PartitionName, RecoveryCheckpoint};
 use vltava_types::BrokerId;
 
 use super::hosted_partitions::HostedPartitions;
@@ -75,10 +75,7 @@ impl Checkpointer {
     pub fn checkpoint_logs(&self) {
         let partitions = self.partitions.all();
         for disk in self.log_dirs.healthy_disks() {
-            let point =
-                |partition: &Arc<Partition>| Some((partition.name().clone(), partition.recovery_checkpoint(disk)?));
-            let written = disk.log_dir.checkpoint_recovery_points(partitions.iter().filter_map(point).collect());
-            report_to_disk(disk, &written);
+            report_to_disk(disk, &disk.log_dir.checkpoint_recovery_points(recovery_points(&partitions, disk)));
             self.checkpoint_log_starts(disk);
             disk.log_dir.journal().request_checkpoint();
         }
@@ -129,6 +126,22 @@ impl Checkpointer {
         let complete = marked.filter(|partition| partition.is_online()).filter(is_in_sync);
         complete.map(|partition| partition.name().clone()).collect()
     }
+}
+
+/// The recovery points to checkpoint. Syncing their indexes yields to commits and can take long, so logs that were
+/// truncated, replaced or moved meanwhile are left for the next checkpoint.
+fn recovery_points(partitions: &[Arc<Partition>], disk: &Arc<Disk>) -> BTreeMap<PartitionName, RecoveryCheckpoint> {
+    let mut points = Vec::new();
+    for partition in partitions {
+        if let Some(mut point) = partition.recovery_checkpoint(disk) {
+            point.sync_indexes(disk.log_dir.pacer());
+            points.push((partition, point));
+        }
+    }
+    points.retain(|(partition, point)| {
+        partition.recovery_checkpoint(disk).is_some_and(|now| point.is_valid_beside(&now))
+    });
+    points.into_iter().map(|(partition, point)| (partition.name().clone(), point)).collect()
 }
 
 impl DiskOffsets {

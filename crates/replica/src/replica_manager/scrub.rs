@@ -89,7 +89,8 @@ async fn scrub(partition: &Arc<Partition>, bytes_per_second: u64, round: &mut Ro
             match outcome {
                 Ok(bytes) => {
                     round.bytes += bytes;
-                    sleep(pause(bytes, bytes_per_second, started.elapsed())).await;
+                    let yielded = partition.disk().log_dir.pacer().time_for(bytes).saturating_sub(started.elapsed());
+                    sleep(pause(bytes, bytes_per_second, started.elapsed()).max(yielded)).await;
                 }
                 Err(error) => {
                     if report_error(partition, &segment, &error) {

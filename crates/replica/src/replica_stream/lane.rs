@@ -42,6 +42,10 @@ impl Lane {
         self.in_use.len()
     }
 
+    pub fn is_reading(&self, id: SubscriptionId) -> bool {
+        self.in_use.contains_key(&id)
+    }
+
     /// Gives a grant to the next subscription. Returns it and how many bytes it may read.
     pub fn begin_read(&mut self) -> Option<(SubscriptionId, u64)> {
         let id = *self.waiting.range(self.cursor..).next().or(self.waiting.first())?;

@@ -12,6 +12,7 @@ use vltava_types::ErrorCode;
 
 use super::lane::{Lane, MAX_GRANT_WAIT};
 use super::{DISK_READS, DiskRead, FollowerStream, ReadFromDisk, Subscribed, Throttle, last_update};
+use crate::catch_up_pause::CatchUpPause;
 use crate::partition::{FollowerRead, ReadSource, ThrottledSides};
 use crate::stream_memory::MemoryShare;
 
@@ -64,6 +65,9 @@ pub(super) struct Sender<'a> {
     reclassify_at: Option<Instant>,
     /// Set after an in-sync frame, so that a busy stream does not keep its grants from being settled.
     is_catch_up_next: bool,
+    for_commits: CatchUpPause,
+    /// When catch-up continues, if it had to pause for the commits of this broker's disks.
+    catch_up_at: Option<Instant>,
 }
 
 /// A subscription that is ready to be read.
@@ -106,12 +110,14 @@ impl<'a> Sender<'a> {
             lanes: Default::default(),
             reclassify_at: None,
             is_catch_up_next: false,
+            for_commits: CatchUpPause::default(),
+            catch_up_at: None,
         }
     }
 
     /// How long the sender may sleep unless a subscription becomes dirty. `None` if nothing is throttled or held.
     pub fn pause(&self) -> Option<Duration> {
-        let deadlines = self.held_until.into_iter().chain(self.reclassify_at);
+        let deadlines = self.held_until.into_iter().chain(self.reclassify_at).chain(self.catch_up_at);
         let pauses = deadlines.map(|until| until.saturating_duration_since(Instant::now()));
         (!self.throttled.is_empty()).then_some(self.pause).into_iter().chain(pauses).min()
     }
@@ -219,6 +225,11 @@ impl<'a> Sender<'a> {
     /// replicas.
     fn catch_up_updates(&mut self) -> Vec<Update> {
         let mut updates = Vec::new();
+        let is_waiting = self.lanes.iter().any(|lane| !lane.waiting.is_empty());
+        self.catch_up_at = if is_waiting { self.for_commits.until(Instant::now) } else { None };
+        if self.catch_up_at.is_some() {
+            return updates;
+        }
         for class in Class::ALL {
             while updates.len() + self.held.len() < FRAME_UPDATES
                 && self.lanes[class as usize].settlements.is_empty()
@@ -312,6 +323,11 @@ impl<'a> Sender<'a> {
         read: Option<Result<FollowerRead, ErrorCode>>,
     ) -> Option<Update> {
         let bytes = if let Some(Ok(read)) = &read { read.records.len() as u64 } else { 0 };
+        if self.lanes.iter().any(|lane| lane.is_reading(id)) {
+            let partition = self.stream.subscriptions.lock().get(&id).map(|subscribed| subscribed.partition.clone());
+            let time = partition.map(|partition| partition.disk().log_dir.pacer().time_for(bytes));
+            self.for_commits.add(time.unwrap_or_default(), Instant::now());
+        }
         let fits = self.lanes.iter_mut().all(|lane| lane.end_read(id, bytes));
         self.update(id, sides, read.filter(|_| fits)?)
     }

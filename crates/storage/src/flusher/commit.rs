@@ -1,7 +1,8 @@
 //! Commits groups of dirty logs to the journal.
 //!
-//! Every data thread has a task for this, and one of them runs at a time: that of the thread whose append found the
-//! flusher idle. With io_uring, a commit therefore wakes no other thread. Without it, a blocking thread commits.
+//! Every data thread has a task for the main commits, and one of them runs at a time: that of the thread whose append
+//! found the flusher idle. With io_uring, a commit therefore wakes no other thread. Without it, a blocking thread commits.
+//! So it does for early commits.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +13,7 @@ use vltava_host::direct_io::Ring;
 use vltava_host::task;
 
 use super::queue::Request;
+use super::schedule::Kind;
 use super::{Flush, Flushable, Shared, unless_ignored};
 use crate::{Commit, Journal, StorageError};
 
@@ -30,15 +32,15 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
     let mut ring = open_ring(&shared);
     while !shared.has_failed() {
         if let Some((ring, journal)) = ring.as_mut().zip(shared.journal.as_ref()) {
-            while group.begin(&shared) {
+            while group.begin_main(&shared) {
                 group = commit_on(ring, journal, &shared, group).await;
             }
         } else {
             // Under load, the thread commits group after group without returning to the runtime.
             let (shared, mut began) = (Arc::clone(&shared), Instant::now());
             group = task::blocking(move || {
-                while group.begin(&shared) {
-                    group.commit(&shared, began);
+                while group.begin_main(&shared) {
+                    group.commit(&shared, Journal::commit, began);
                     began = Instant::now();
                 }
                 group
@@ -46,6 +48,24 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
             .await;
         }
         shared.has_dirty_logs[thread].notified().await;
+    }
+}
+
+pub(super) async fn run_early(shared: Arc<Shared>) {
+    let mut group = Group::default();
+    loop {
+        shared.is_early_commit_due.notified().await;
+        let (shared, began) = (Arc::clone(&shared), Instant::now());
+        group = task::blocking(move || {
+            shared.commits.lock().dirty.move_to(&mut group.dirty);
+            group.prepare(&shared, true);
+            group.commit(&shared, Journal::commit_beside, began);
+            let mut commits = shared.commits.lock();
+            commits.schedule.end(Kind::Early);
+            shared.wake_committer(commits);
+            group
+        })
+        .await;
     }
 }
 
@@ -69,56 +89,79 @@ async fn commit_on(ring: &mut Ring, journal: &Journal, shared: &Arc<Shared>, mut
     }
     let began = Instant::now();
     if let Some(commit) = journal.commit_on(ring, &mut group.flushes).await.transpose() {
-        group.end(shared, commit, began);
+        group.end(shared, journal, commit, began);
         return group;
     }
     let shared = Arc::clone(shared);
     task::blocking(move || {
-        group.commit(&shared, began);
+        group.commit(&shared, Journal::commit, began);
         group
     })
     .await
 }
 
 impl Group {
-    /// Takes the dirty logs, and queues those that the journal cannot take for a sync of their own files. Returns false
-    /// if there are none, and the next dirty log then wakes a task.
-    fn begin(&mut self, shared: &Shared) -> bool {
-        let mut dirty = shared.dirty.lock();
-        dirty.busy_since = (!dirty.logs.is_empty() && !shared.has_failed()).then(Instant::now);
-        let has_work = dirty.busy_since.is_some();
-        std::mem::swap(&mut dirty.logs, &mut self.dirty);
-        dirty.addresses.clear();
-        drop(dirty);
-        for log in self.dirty.drain(..).filter(|_| has_work) {
+    /// Takes the dirty logs for a main commit. Returns false if there are none, and the next dirty log then wakes a task.
+    fn begin_main(&mut self, shared: &Shared) -> bool {
+        let mut commits = shared.commits.lock();
+        commits.dirty.move_to(&mut self.dirty);
+        if self.dirty.is_empty() || shared.has_failed() {
+            commits.schedule.end(Kind::Main);
+            drop(commits);
+            self.dirty.clear();
+            return false;
+        }
+        let has_waited = commits.schedule.begin_main(Instant::now());
+        drop(commits);
+        self.prepare(shared, has_waited);
+        let has_spare_file = shared.journal.as_ref().is_some_and(|journal| journal.has_spare_file());
+        let bytes = self.flushes.iter().map(Flush::journaled_bytes).sum();
+        shared.commits.lock().schedule.on_main_prepared(bytes, has_spare_file);
+        true
+    }
+
+    /// Begins the flushes of the dirty logs, and queues those that do not go to the journal for a sync of their own files.
+    fn prepare(&mut self, shared: &Shared, has_waited: bool) {
+        for log in self.dirty.drain(..) {
+            // A commit would repeat the bytes that are being synced.
+            if shared.syncs.queue.lock().contains(&log) {
+                shared.request_sync(log, true);
+                continue;
+            }
             match log.begin_flush(&shared.log_dir) {
-                Some(flush) if flush.is_journaled() && shared.journal.is_some() => {
+                Some(flush) if shared.chooses_journal(&flush, has_waited) => {
                     self.logs.push((log, flush.epochs.is_some()));
                     self.flushes.push(flush);
                 }
-                Some(_) => shared.request_sync(log, shared.journal.is_some()),
+                Some(_) => shared.request_sync(log, false),
                 None => {}
             }
         }
-        has_work
     }
 
     /// Blocks for the commit. Its duration counts from `began`, and includes the wait for a thread.
-    fn commit(&mut self, shared: &Shared, began: Instant) {
+    fn commit(
+        &mut self,
+        shared: &Shared,
+        commit: fn(&Journal, &mut [Flush]) -> Result<Commit, StorageError>,
+        began: Instant,
+    ) {
         if let Some(journal) = shared.journal.as_ref().filter(|_| !self.flushes.is_empty()) {
-            let commit = journal.commit(&mut self.flushes);
-            self.end(shared, commit, began);
+            let commit = commit(journal, &mut self.flushes);
+            self.end(shared, journal, commit, began);
         }
     }
 
-    fn end(&mut self, shared: &Shared, commit: Result<Commit, StorageError>, began: Instant) {
+    fn end(&mut self, shared: &Shared, journal: &Journal, commit: Result<Commit, StorageError>, began: Instant) {
         let members = self.logs.drain(..).zip(self.flushes.drain(..));
         let commit = match commit.or_else(|error| unless_ignored(error).map(|()| Commit::Durable)) {
             Ok(commit) => commit,
             Err(error) => return shared.fail(error),
         };
         if commit == Commit::Durable {
-            (shared.on_flushed)(began.elapsed());
+            let took = shared.on_durable(began);
+            shared.commits.lock().schedule.on_committed(took);
+            journal.pacer.on_commit(took);
         }
         for ((log, has_new_epochs), flush) in members {
             match commit {

@@ -39,6 +39,11 @@ impl SyncQueue {
         is_ready
     }
 
+    /// Whether the log is waiting or being flushed.
+    pub fn contains(&self, log: &Arc<dyn Flushable>) -> bool {
+        self.requests.contains_key(&address_of(log)) || self.running.contains_key(&address_of(log))
+    }
+
     /// The next log to flush. Call [`SyncQueue::finish`] afterwards.
     pub fn start(&mut self, now: Instant) -> Option<Request> {
         let address = self.ready.pop_front()?;

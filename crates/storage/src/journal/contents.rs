@@ -58,7 +58,7 @@ impl JournalContents {
             if is_log_of(&directory, &run[0])?
                 && let Some(offsets) = missing_from_segment(&directory, run)?
             {
-                missing = Some(missing.map_or(offsets.start, |earlier| earlier.start)..offsets.end);
+                missing = Some(missing.map_or(offsets.clone(), |earlier| earlier.start..earlier.end.max(offsets.end)));
             }
         }
         Ok(missing)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -40,6 +40,8 @@ pub(super) struct JournalFile {
     waiters: AtomicU64,
     /// The file takes no commits until it is created or recycled. Changed only under the lock of `open`.
     is_sealed: AtomicBool,
+    /// How much of the file's largest size its entries take.
+    used_percent: AtomicU8,
     /// The logs with live entries. Changed only under the lock of `open`, and never held over I/O.
     logs: Mutex<BTreeMap<Arc<str>, Segments>>,
 }
@@ -70,12 +72,18 @@ impl JournalFile {
             write_ended: Condvar::new(),
             waiters: AtomicU64::new(0),
             is_sealed,
+            used_percent: AtomicU8::new(0),
             logs: Mutex::default(),
         }
     }
 
     pub fn takes_commits(&self) -> bool {
         !self.is_sealed.load(Ordering::Acquire)
+    }
+
+    /// Whether the file takes commits, and is less full than this.
+    pub fn has_room_below(&self, percent: u8) -> bool {
+        self.takes_commits() && self.used_percent.load(Ordering::Relaxed) < percent
     }
 
     pub fn holds(&self, log: &str) -> bool {
@@ -148,10 +156,14 @@ impl JournalFile {
                 open.reserved_bytes += format::cancel_bytes(&append.log);
                 Segments::new()
             });
-            segments.entry(append.segment_base_offset).or_default().get_or_insert_with(|| Arc::clone(&append.segment));
+            let segment = &append.segment;
+            segments.entry(segment.base_offset).or_default().get_or_insert_with(|| Arc::clone(segment.file()));
         }
         drop(logs);
-        Some(open.writer.encode(appends(flushes), appends(flushes).map(format::append_bytes).sum::<u64>() as usize))
+        let write =
+            open.writer.encode(appends(flushes), appends(flushes).map(format::append_bytes).sum::<u64>() as usize);
+        self.used_percent.store((open.writer.position * 100 / open.max_size) as u8, Ordering::Relaxed);
+        Some(write)
     }
 
     /// Seals the file if a write lacked space. On a copy-on-write file system, even an overwrite needs some.
@@ -248,6 +260,7 @@ impl JournalFile {
         let salt = writer.salt;
         *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, ring: None });
         live_files::record(log_dir, index, salt)?;
+        self.used_percent.store(0, Ordering::Relaxed);
         self.is_sealed.store(false, Ordering::Release);
         Ok(())
     }

@@ -67,7 +67,7 @@ pub(super) fn put_append(buffer: &mut Vec<u8>, salt: u64, append: &JournalAppend
         put_location(
             body,
             append.topic_id,
-            append.segment_base_offset,
+            append.segment.base_offset,
             first.position,
             first.offsets.start..last.offsets.end,
         );

@@ -1,6 +1,7 @@
 //! Writes the tails of a log directory's segments to their files, in large pieces and off the data threads, and expires
 //! their caches. Durability never depends on this job: every sync of a segment writes its tail first.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -16,7 +17,7 @@ use crate::StorageError;
 use crate::lazy_file::LazyFile;
 use crate::log::ignore_if_full;
 use crate::segment::Segment;
-use crate::tail::{Budget, Chunk};
+use crate::tail::Budget;
 
 /// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
 /// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
@@ -68,15 +69,16 @@ impl WriteBehind {
             listed.push((Arc::downgrade(segment), PASSES_PER_WRITE - listed.len() % (PASSES_PER_WRITE / 2)));
             self.has_segments.notify_one();
         }
+        if self.budget.has_reserve() && self.budget.is_under_pressure() {
+            self.budget.needs_writing.notify_one();
+        }
     }
 
-    /// Call it for each append that no sync of its segment will follow.
-    pub fn on_journaled(&self, segment: &Arc<Segment>, chunk: &Chunk) {
+    /// Call it for the bytes of each commit, because no sync of their segment will follow.
+    pub fn on_committed(&self, segment: &Arc<Segment>, positions: Range<u64>) {
         let step = |position: u64| (position + u64::from(segment.write_phase)) / STEP_BYTES;
-        if step(chunk.position) < step(chunk.end()) && !segment.is_due.swap(true, Ordering::AcqRel) {
+        if step(positions.start) < step(positions.end) && !segment.is_due.swap(true, Ordering::AcqRel) {
             self.queues.lock().due.push(Arc::downgrade(segment));
-            self.budget.needs_writing.notify_one();
-        } else if self.budget.has_reserve() && self.budget.is_under_pressure() {
             self.budget.needs_writing.notify_one();
         }
     }

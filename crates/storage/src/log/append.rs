@@ -176,7 +176,7 @@ impl Log {
             let chunk = Chunk { position: segment_position, offsets: self.log_end_offset..end_offset, bytes };
             self.journal_tail.on_appended(&active, chunk, mode, is_cached);
         } else {
-            self.journal_tail.clear();
+            self.journal_tail.on_written(run.len());
         }
         active.set_size(segment_position + run.len() as u64);
         self.log_end_offset = end_offset;

@@ -6,9 +6,10 @@ use smallvec::SmallVec;
 use vltava_types::Offset;
 
 use super::{Log, ignore_if_full};
+use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
 use crate::segment::Segment;
-use crate::{Flush, LogCheckpoint, StorageError};
+use crate::{Flush, LogCheckpoint, Pacer, StorageError};
 
 /// A recovery point that is to be checkpointed: see [`crate::LogDir::checkpoint_recovery_points`].
 #[derive(Debug)]
@@ -17,6 +18,19 @@ pub struct RecoveryCheckpoint {
     /// Recovery trusts index entries below the recovery point, so these files are synced before it is written. Empty
     /// for a closed log, whose indexes are already on disk.
     pub(crate) indexes: Vec<Arc<LazyFile>>,
+}
+
+impl RecoveryCheckpoint {
+    /// Syncs the indexes in advance, and yields to commits. One that fails is left to the checkpoint, which reports that.
+    pub fn sync_indexes(&mut self, pacer: &Pacer) {
+        self.indexes.retain(|index| pacer.step(|| (index.sync_data().is_err(), SYNC_BYTES as u64)));
+    }
+
+    /// Whether this is still valid, if `current` was just taken from the partition.
+    #[must_use]
+    pub fn is_valid_beside(&self, current: &Self) -> bool {
+        self.checkpoint.is_of_same_log(&current.checkpoint) && !self.checkpoint.is_stale()
+    }
 }
 
 impl Log {

@@ -50,6 +50,7 @@ impl JournalTail {
     /// the next flush syncs the segment instead.
     pub fn on_appended(&mut self, segment: &Arc<Segment>, chunk: Chunk, mode: WriteMode, is_cached: bool) {
         let Some((journal, _)) = &self.journal else { return };
+        journal.pacer.on_appended(chunk.bytes.len());
         let write_behind = &journal.write_behind;
         match mode {
             WriteMode::Buffered => segment.file().tail().push_unwritten(chunk.clone(), is_cached, &write_behind.budget),
@@ -58,12 +59,17 @@ impl JournalTail {
         }
         write_behind.on_pushed(segment);
         if self.takes(chunk.bytes.len()) && journal.try_charge(chunk.bytes.len()) {
-            write_behind.on_journaled(segment, &chunk);
             self.bytes += chunk.bytes.len();
             self.chunks.push(chunk);
         } else {
             self.clear();
         }
+    }
+
+    /// Takes note of an append that is in the segment's file only. The next flush syncs the segment.
+    pub fn on_written(&mut self, bytes: usize) {
+        self.journal.iter().for_each(|(journal, _)| journal.pacer.on_appended(bytes));
+        self.clear();
     }
 
     /// A flush has made the log durable up to `end_offset`. `resets` is the reset count when it began: a later reset
@@ -179,8 +185,7 @@ impl Log {
         (follows_durable_bytes && !has_unflushed_files).then(|| JournalAppend {
             log: Arc::clone(name),
             topic_id: self.topic_id,
-            segment_base_offset: self.active_segment().base_offset,
-            segment: Arc::clone(self.active_segment().file()),
+            segment: Arc::clone(self.active_segment()),
             chunks: tail.chunks.iter().cloned().collect(),
             releases_seen: journal.releases(),
         })

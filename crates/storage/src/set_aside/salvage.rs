@@ -1,6 +1,6 @@
 //! Reads every intact batch of a directory's segments and journal files. Uses no index and changes nothing.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -21,6 +21,8 @@ pub struct Salvage {
     files: VecDeque<PathBuf>,
     segment: Option<SegmentFile>,
     journaled: VecDeque<SalvagedBatch>,
+    /// The base offset and CRC of each log's journaled batches. Overlapping commits hold a batch twice.
+    seen: BTreeSet<(String, i64, u32)>,
     damaged_files: Vec<PathBuf>,
 }
 
@@ -58,7 +60,14 @@ impl Salvage {
         }
         let name = name_of(directory);
         let log = strip_unique_suffix(name, STRAY_SUFFIX).unwrap_or(name).to_owned();
-        Ok(Self { log, files: files.into(), segment: None, journaled: VecDeque::new(), damaged_files: Vec::new() })
+        Ok(Self {
+            log,
+            files: files.into(),
+            segment: None,
+            journaled: VecDeque::new(),
+            seen: BTreeSet::new(),
+            damaged_files: Vec::new(),
+        })
     }
 
     /// The header of the last intact batch of a directory's segments. Reads the segment that holds it.
@@ -110,6 +119,9 @@ impl Salvage {
         for (log, bytes) in appends {
             // An entry has a checksum of its own.
             for batch in batches(&bytes).map_while(Result::ok) {
+                if !self.seen.insert((log.clone(), batch.header.base_offset.value(), batch.header.crc)) {
+                    continue;
+                }
                 let bytes = bytes.slice_ref(batch.bytes);
                 self.journaled.push_back(SalvagedBatch { log: log.clone(), header: batch.header, bytes });
             }

@@ -52,7 +52,11 @@ pub(super) async fn clean(
     loop {
         let owner = Arc::clone(partition);
         let (returned, progress) = task::blocking(move || {
-            let progress = step(&owner, &mut pass);
+            let progress = owner.disk().log_dir.pacer().step(|| {
+                let progress = step(&owner, &mut pass);
+                let bytes = if let Ok(Progress::Worked(bytes)) = progress { bytes } else { 0 };
+                (progress, bytes)
+            });
             (pass, progress)
         })
         .await;

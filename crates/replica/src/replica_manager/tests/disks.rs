@@ -68,8 +68,10 @@ pub(super) async fn hang_disk_of(partition: &Partition) -> mpsc::Sender<()> {
     let (hangs, end) = mpsc::channel();
     let log = Arc::new(HangingLog { is_being_flushed: AtomicBool::new(false), end: Mutex::new(end) });
     let flushable: Arc<dyn Flushable> = log.clone();
-    partition.disk().flusher.mark_dirty(flushable);
+    partition.disk().flusher.mark_dirty(Arc::clone(&flushable));
     until("the disk hangs", || log.is_being_flushed.load(Ordering::Acquire)).await;
+    // For the main commits, if an early commit has taken it.
+    partition.disk().flusher.mark_dirty(flushable);
     hangs
 }
 

@@ -1,8 +1,10 @@
 //! The flusher's operations on a directory's journal.
 
-use vltava_storage::{Commit, Flush};
+use vltava_storage::{Commit, Flush, Journal, StorageError};
 
 use super::{Outcome, Run};
+
+type CommitFn = fn(&Journal, &mut [Flush]) -> Result<Commit, StorageError>;
 
 impl Run {
     /// Runs a journal operation, or any other operation on a journaled log.
@@ -17,7 +19,8 @@ impl Run {
                 self.commit(self.logs[index].dir_index)
             }
             30..36 => self.commit_late(index),
-            36..40 => self.checkpoint_journal(self.logs[index].dir_index),
+            36..40 => self.checkpoint_journal_file(self.logs[index].dir_index),
+            45..53 => self.commit_beside(index),
             40..45 => {
                 self.note("write buffered appends");
                 self.log_dirs[self.logs[index].dir_index].journal().write_segments()
@@ -28,8 +31,13 @@ impl Run {
 
     /// Syncs the journaled segments, which empties the journal.
     pub(super) fn checkpoint_journal(&mut self, directory: usize) -> Outcome {
+        self.checkpoint_journal_file(directory)?;
+        self.checkpoint_journal_file(directory)
+    }
+
+    fn checkpoint_journal_file(&mut self, directory: usize) -> Outcome {
         self.maintain_journal(directory)?;
-        self.note("checkpoint the journal");
+        self.note("checkpoint a journal file");
         self.log_dirs[directory].journal().request_checkpoint();
         self.maintain_journal(directory)
     }
@@ -53,7 +61,7 @@ impl Run {
                 None => {}
             }
         }
-        if flushes.is_empty() { Ok(()) } else { self.finish_commit(directory, &indexes, flushes) }
+        if flushes.is_empty() { Ok(()) } else { self.finish_commit(directory, &indexes, flushes, Journal::commit) }
     }
 
     /// Changes the log between the start of a flush and its commit.
@@ -70,12 +78,35 @@ impl Run {
             _ => self.append(index)?,
         }
         self.logs[index].in_progress = None;
-        self.finish_commit(self.logs[index].dir_index, &[index], vec![flush])
+        self.finish_commit(self.logs[index].dir_index, &[index], vec![flush], Journal::commit)
     }
 
-    fn finish_commit(&mut self, directory: usize, indexes: &[usize], mut flushes: Vec<Flush>) -> Outcome {
+    /// Two commits of one log are in flight. Either ends first, and the other may never reach the disk.
+    fn commit_beside(&mut self, index: usize) -> Outcome {
+        let mut commits: Vec<(Flush, CommitFn)> = vec![];
+        for commit in [Journal::commit as CommitFn, Journal::commit_beside] {
+            self.append(index)?;
+            let flush = self.logs[index].log.as_ref().expect("a log").begin_flush();
+            commits.extend(flush.filter(Flush::is_journaled).map(|flush| (flush, commit)));
+        }
+        self.logs[index].in_progress = None;
+        if self.random.below(2) == 0 {
+            commits.reverse();
+        }
+        commits.truncate(if self.random.below(4) == 0 { 1 } else { 2 });
+        let directory = self.logs[index].dir_index;
+        commits.into_iter().try_for_each(|(flush, commit)| self.finish_commit(directory, &[index], vec![flush], commit))
+    }
+
+    fn finish_commit(
+        &mut self,
+        directory: usize,
+        indexes: &[usize],
+        mut flushes: Vec<Flush>,
+        commit: CommitFn,
+    ) -> Outcome {
         self.note(format!("commit {indexes:?}"));
-        let commit = self.log_dirs[directory].journal().commit(&mut flushes)?;
+        let commit = commit(self.log_dirs[directory].journal(), &mut flushes)?;
         self.note(format!("  {commit:?}"));
         match commit {
             Commit::Durable => {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use vltava_host::fs;
 use vltava_protocol::batch::BatchHeader;
 
 use super::{CleaningError, PassLog};
@@ -12,6 +13,8 @@ use crate::segment::Segment;
 
 /// Positions within a segment are 32-bit signed in Kafka's index files.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
+
+const WRITEBACK_BYTES: u64 = 512 << 10;
 
 /// A cleaned segment that is being written.
 #[derive(Debug)]
@@ -52,6 +55,11 @@ impl Output {
             )?;
         }
         self.segment.set_size(end);
+        // Otherwise the final sync would send the whole segment to the disk at once, and commits would wait behind it.
+        let [from, to] = [start, end].map(|position| position / WRITEBACK_BYTES * WRITEBACK_BYTES);
+        if from < to {
+            fs::start_writeback(&*self.segment.file().descriptor()?, from, to - from);
+        }
         Ok(())
     }
 
