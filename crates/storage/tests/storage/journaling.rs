@@ -10,7 +10,7 @@ use std::sync::Arc;
 use vltava_host::fs;
 use vltava_protocol::batch::BatchBuilder;
 use vltava_storage::{
-    Commit, Depth, Flush, LoadedLog, Log, LogConfig, LogDir, PartitionName, ReadLimits, WarmRead, inspect,
+    Commit, Depth, Flush, LoadedLog, Log, LogConfig, LogDir, PartitionName, ReadLimits, Salvage, WarmRead, inspect,
 };
 use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 
@@ -94,6 +94,33 @@ async fn committed_appends_are_restored_and_verify_reports_no_corruption() {
     let loaded = recover(root.path()).await;
     assert_eq!(show(&loaded.log), "0..=1@0 2..=4@0");
     assert!(!loaded.log_dir.is_possibly_incomplete(&name()));
+}
+
+#[tokio::test]
+async fn overlapping_commits_are_restored_even_if_one_never_reached_the_disk() {
+    for is_first_lost in [false, true] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let (log_dir, mut log) = start(root.path()).await;
+        append_and_commit(&log_dir, &mut log, 2, 0);
+        append(&mut log, 1, 0);
+        let mut first = [log.begin_flush().expect("something was appended")];
+        append(&mut log, 3, 0);
+        let mut second = [log.begin_flush().expect("something was appended")];
+        assert_eq!(log_dir.journal().commit_beside(&mut second).expect("the disk works"), Commit::Durable);
+        assert_eq!(log.end_flush(&second[0]), Offset(6));
+        if !is_first_lost {
+            assert_eq!(log_dir.journal().commit(&mut first).expect("the disk works"), Commit::Durable);
+            assert_eq!(log.end_flush(&first[0]), Offset(6));
+        }
+        append_and_commit(&log_dir, &mut log, 1, 0);
+        drop((first, second, log, log_dir));
+        fs::write(segment(root.path()), b"").expect("written");
+
+        assert_eq!(Salvage::of(root.path()).expect("a journal").count(), 4, "each batch once");
+        let loaded = recover(root.path()).await;
+        assert_eq!(show(&loaded.log), "0..=1@0 2..=2@0 3..=5@0 6..=6@0");
+        assert!(!loaded.log_dir.is_possibly_incomplete(&name()));
+    }
 }
 
 #[tokio::test]
