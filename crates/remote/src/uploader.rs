@@ -21,7 +21,7 @@ use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{SegmentId, StoreId};
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_replica::quota::Quota;
-use vltava_storage::{LogReader, PartitionName, ReadLimits, StorageError};
+use vltava_storage::{LogReader, PacedJob, PartitionName, ReadLimits, StorageError};
 use vltava_types::{ErrorCode, Offset, TopicPartition, mutation};
 
 use crate::layout::{self, SegmentKeys};
@@ -289,7 +289,7 @@ pub fn read(
     let mut blocks = vec![];
     while manifest.size_bytes() < max_bytes {
         let limits = ReadLimits { max_bytes: BLOCK_BYTES, end_offset, at_least_one_batch: true };
-        let block = partition.disk().log_dir.pacer().step(|| {
+        let block = partition.disk().log_dir.pacer().step(PacedJob::Upload, || {
             let block = reader.read(manifest.end_offset(), limits);
             let bytes = block.as_ref().map_or(0, Bytes::len);
             (block, bytes as u64)

@@ -3,7 +3,6 @@
 //! [`replica_manager::ReplicaManager`] applies metadata images and owns every [`partition::Partition`]. This crate knows
 //! no Kafka request, and reaches the metadata quorum through [`controller::Controller`] only.
 
-mod catch_up_pause;
 mod cleaner_config;
 pub mod cluster_clock;
 mod cold_reads;

@@ -32,7 +32,7 @@ use crate::epoch_checkpoint::{EpochCheckpoint, EpochsVersion};
 use crate::error::AtPath;
 use crate::journal::JournalAppend;
 use crate::lazy_file::LazyFile;
-use crate::pacer::pause;
+use crate::pacer::{Flushed, pause};
 use crate::{Journal, LogDir, StorageError};
 
 use cost::Costs;
@@ -65,6 +65,8 @@ pub struct Flush {
     pub(crate) journaled: Option<JournalAppend>,
     /// The journal tail's reset count when the flush began, if the flush covers the active segment.
     pub(crate) tail_resets: Option<u64>,
+    /// Whether acknowledgements wait for the log's flushes.
+    pub(crate) is_awaited: bool,
 }
 
 impl Flush {
@@ -279,6 +281,10 @@ impl Shared {
         self.failed.load(Ordering::Acquire)
     }
 
+    fn has_spare_file(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.has_spare_file())
+    }
+
     fn mark_dirty(&self, log: Arc<dyn Flushable>) {
         if self.has_failed() {
             return;
@@ -307,11 +313,12 @@ impl Shared {
         flush.is_journaled() && self.journal.is_some() && !is_busy()
     }
 
-    /// Takes note of a commit or a sync, and returns its duration.
-    fn on_durable(&self, began: Instant) -> Duration {
+    /// Takes note of a commit or a sync, and returns its duration. `how` is `None` if no acknowledgement waits for it.
+    fn on_durable(&self, how: Option<Flushed>, began: Instant) -> Duration {
         let now = Instant::now();
         (self.on_flushed)(now - began);
-        if let Some(journal) = &self.journal {
+        if let Some((journal, how)) = self.journal.as_ref().zip(how) {
+            journal.pacer.on_flushed(how, now - began);
             self.costs.lock().on_flushed(journal.pacer.appended_bytes(), now);
         }
         now - began
@@ -340,7 +347,7 @@ impl Shared {
             flush = larger;
         }
         match flush.run() {
-            Ok(()) => _ = self.on_durable(began),
+            Ok(()) => _ = self.on_durable(flush.is_awaited.then_some(Flushed::BySync), began),
             Err(error) if error.is_full() => {
                 self.retries.lock().insert(Arc::clone(log));
                 self.has_retries.notify_one();
@@ -397,7 +404,7 @@ async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {
         let (shared, lane) = (Arc::clone(&shared), Arc::clone(&lane));
         task::blocking(move || {
             let synced = shared.sync(&request, began);
-            lane.queue.lock().finish(&request.log);
+            lane.queue.lock().finish(&request.log, matches!(synced, Ok(true)));
             match synced {
                 // Only now, because a commit skips the logs in the queue.
                 Ok(true) => shared.mark_dirty(request.log),

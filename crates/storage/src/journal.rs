@@ -62,7 +62,7 @@ use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
 use crate::segment::Segment;
 use crate::tail::Chunk;
-use crate::{Flush, Pacer, StorageError};
+use crate::{Flush, PacedJob, Pacer, StorageError};
 
 pub(crate) use contents::JournalContents;
 use file::JournalFile;
@@ -263,12 +263,10 @@ impl Journal {
                 Err(_) if !journal.files[index].holds(&log) => Ok(()),
                 synced => synced,
             };
-            // The threads share one job's rate.
-            let bytes = (SYNC_BYTES * CHECKPOINT_THREADS) as u64;
-            (synced, if journal.files[1 - index].has_room_below(URGENT_PERCENT) { bytes } else { 0 })
+            (synced, if journal.files[1 - index].has_room_below(URGENT_PERCENT) { SYNC_BYTES as u64 } else { 0 })
         };
         let journal = Arc::clone(self);
-        let sync = move |segment| journal.pacer.step(|| sync(segment));
+        let sync = move |segment| journal.pacer.step(PacedJob::Checkpoint, || sync(segment));
         let synced = task::blocking_each(CHECKPOINT_THREADS.min(segments.len()), segments, sync).await;
         synced.into_iter().collect::<Result<(), _>>()?;
         let journal = Arc::clone(self);

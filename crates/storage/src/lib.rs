@@ -77,7 +77,7 @@ pub use log_dir::{
 };
 pub use log_manager::LogManager;
 pub use meta_properties::MetaProperties;
-pub use pacer::Pacer;
+pub use pacer::{Job as PacedJob, Pacer};
 pub use partition_name::{ParsePartitionNameError, PartitionName};
 pub use producer_snapshot::{decode as decode_producers, encode as encode_producers};
 pub use reader::{LogReader, ReadLimits, TimestampedOffset};

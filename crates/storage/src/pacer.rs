@@ -16,6 +16,8 @@ use vltava_host::fs;
 use crate::StorageError;
 use crate::segment::remove_if_present;
 
+pub(crate) use rate::Flushed;
+pub use rate::Job;
 use rate::Rate;
 
 /// A large file is freed in steps of this size. It is a multiple of every page size: a truncation within a page would
@@ -25,41 +27,32 @@ const REMOVAL_STEP_BYTES: u64 = 16 << 20;
 /// Freeing a byte costs this much less than reading or writing it.
 const REMOVAL_DISCOUNT: u64 = 32;
 
-/// Removals that have gone on for this long stop yielding, because retention on all directories waits for them.
-const MAX_PACED_REMOVAL: Duration = Duration::from_secs(60);
+/// A job that cannot sleep may be this far ahead of its pace, because timers are coarse.
+const SLACK: Duration = Duration::from_millis(2);
 
-/// A longer time without a removal ends a series of them.
-const REMOVAL_GAP: Duration = Duration::from_secs(2);
-
-/// Paces the background work of one log directory. Hold no lock over a step.
+/// Paces the background work of one log directory.
 #[derive(Debug, Default)]
 pub struct Pacer {
     rate: Mutex<Rate>,
     /// All bytes that were appended to the directory's logs.
     appended_bytes: AtomicU64,
-    /// When the current series of removals began, and when its last step ended.
-    removals: Mutex<Option<(Instant, Instant)>>,
 }
 
 impl Pacer {
     /// Runs one step on a thread that may block, and then sleeps if commits need the disk. `work` returns its result and
-    /// the bytes that it read or wrote.
-    pub fn step<T>(&self, work: impl FnOnce() -> (T, u64)) -> T {
+    /// the bytes that it read or wrote. Hold no lock over it.
+    pub fn step<T>(&self, job: Job, work: impl FnOnce() -> (T, u64)) -> T {
         let began = Instant::now();
         let (result, bytes) = work();
-        pause(self.time_for(bytes).saturating_sub(began.elapsed()));
+        let due = self.update(|rate, now| rate.charge(job, bytes, began, now));
+        pause(due.saturating_duration_since(Instant::now()));
         result
     }
 
-    /// Accounts for background reads or writes, and returns the time over which they should be spread.
-    pub fn time_for(&self, bytes: u64) -> Duration {
-        self.update(|rate, now| rate.time_for(bytes, now))
-    }
-
-    /// Like [`Pacer::time_for`], for bytes that were appended to a log.
-    pub fn time_for_appended(&self, bytes: u64) -> Duration {
-        self.rate.lock().on_background_appended(bytes);
-        self.time_for(bytes)
+    /// Accounts for a step that has just ended. Returns when the job may continue, unless it may now.
+    pub fn charge(&self, job: Job, bytes: u64) -> Option<Instant> {
+        self.update(|rate, now| Some(rate.charge(job, bytes, now, now)).filter(|due| *due > now + SLACK))
+            .map(|due| due - SLACK)
     }
 
     pub(crate) fn on_appended(&self, bytes: usize) {
@@ -70,15 +63,16 @@ impl Pacer {
         self.appended_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn on_commit(&self, took: Duration) {
-        self.update(|rate, now| rate.on_commit(took, now));
+    /// Call it for each flush that an acknowledgement waits for.
+    pub(crate) fn on_flushed(&self, how: Flushed, took: Duration) {
+        self.update(|rate, now| rate.on_flushed(how, took, now));
     }
 
     /// Removes a file if it exists. While the directory takes commits, a large file is freed in steps, unless a reader or
     /// a hard link could notice that.
     pub(crate) fn remove_file(&self, path: &Path) -> Result<(), StorageError> {
         let size = fs::metadata(path).map_or(0, |metadata| metadata.len());
-        let is_large = size > REMOVAL_STEP_BYTES && self.update(|rate, now| rate.has_commits(now));
+        let is_large = size > REMOVAL_STEP_BYTES && self.update(|rate, now| rate.has_clients(now));
         let file = is_large.then(|| fs::OpenOptions::new().write(true).open(path).ok()).flatten();
         self.removal_step(if file.is_some() { 0 } else { size }, || remove_if_present(path))?;
         if let Some(file) = file.filter(fs::is_unreachable) {
@@ -98,13 +92,7 @@ impl Pacer {
     }
 
     fn removal_step<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
-        let now = Instant::now();
-        let series = self.removals.lock().filter(|(_, last)| now < *last + REMOVAL_GAP);
-        let began = series.map_or(now, |(began, _)| began);
-        let bytes = if now < began + MAX_PACED_REMOVAL { bytes / REMOVAL_DISCOUNT } else { 0 };
-        let result = self.step(|| (work(), bytes));
-        *self.removals.lock() = Some((began, Instant::now()));
-        result
+        self.step(Job::Deletion, || (work(), bytes / REMOVAL_DISCOUNT))
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Rate, Instant) -> T) -> T {
@@ -128,7 +116,7 @@ mod tests {
 
     use vltava_host::fs;
 
-    use super::{Pacer, REMOVAL_STEP_BYTES};
+    use super::{Flushed, Pacer, REMOVAL_STEP_BYTES};
 
     #[test]
     fn a_removal_in_steps_spares_readers_and_hard_links() {
@@ -142,7 +130,8 @@ mod tests {
         let reader = fs::OpenOptions::new().read(true).open(&read).unwrap();
         fs::hard_link(&linked, &link).unwrap();
         for path in [&alone, &read, &linked] {
-            pacer.on_commit(Duration::from_millis(1));
+            pacer.on_appended(1);
+            pacer.on_flushed(Flushed::ByCommit, Duration::from_millis(1));
             pacer.remove_file(path).unwrap();
             assert!(fs::metadata(path).is_err());
         }

@@ -9,8 +9,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 use vltava_peer::replica::LeaderFlow;
 use vltava_replication::catch_up::{Budget, Class, Grant, StreamId};
+use vltava_storage::PacedJob;
 
-use crate::catch_up_pause::CatchUpPause;
 use crate::disk::Disk;
 use crate::quota::Quota;
 
@@ -32,7 +32,8 @@ struct State {
     streams: BTreeMap<StreamId, mpsc::UnboundedSender<Grant>>,
     /// What throttled grants were charged and did not use. It pays for the next ones.
     refund_bytes: u64,
-    for_commits: CatchUpPause,
+    /// Set while catch-up yields to the commits of the disks.
+    paused_until: Option<Instant>,
 }
 
 /// One stream's grants. Dropping it returns them to the budget.
@@ -72,8 +73,8 @@ impl Granter {
 
     /// Issues all possible grants. Returns when to try again if nothing changes.
     fn issue(&self, throttled_rate: u64) -> Option<Duration> {
-        let State { budget, streams, refund_bytes, for_commits } = &mut *self.state.lock();
-        if let Some(until) = for_commits.until(Instant::now) {
+        let State { budget, streams, refund_bytes, paused_until } = &mut *self.state.lock();
+        if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
             return Some(until.saturating_duration_since(Instant::now()));
         }
         let mut pause = self.throttle.pause(throttled_rate);
@@ -89,10 +90,12 @@ impl Granter {
         Class::ALL.into_iter().any(|class| budget.has_demand(class)).then_some(pause)
     }
 
-    /// The time for appending these bytes. A grant is for no particular disk, so each is charged an equal part.
-    fn time_for(&self, bytes: u64) -> Duration {
-        let time_on = |disk: &Arc<Disk>| disk.log_dir.pacer().time_for_appended(bytes / self.disks.len() as u64);
-        self.disks.iter().map(time_on).max().unwrap_or_default()
+    /// Returns when catch-up may continue after these appends, unless it may now. A grant is for no particular disk, so
+    /// each is charged an equal part.
+    fn charge_disks(&self, bytes: u64) -> Option<Instant> {
+        let charge =
+            |disk: &Arc<Disk>| disk.log_dir.pacer().charge(PacedJob::CatchUpWrite, bytes / self.disks.len() as u64);
+        self.disks.iter().filter_map(charge).max()
     }
 
     fn now_ms(&self) -> u64 {
@@ -108,12 +111,12 @@ impl StreamGrants<'_> {
 
     /// Call it after the frame's records are appended, so that a slow disk slows the grants too.
     pub fn on_flow(&self, flow: &LeaderFlow, credit_bytes: u64) {
-        let State { budget, refund_bytes, for_commits, .. } = &mut *self.granter.state.lock();
+        let State { budget, refund_bytes, paused_until, .. } = &mut *self.granter.state.lock();
         for settlement in &flow.settlements {
-            for_commits.add(self.granter.time_for(settlement.used_bytes), Instant::now());
-            if let Some(grant) = budget.on_settled(self.id, *settlement, self.granter.now_ms())
-                && grant.class == Class::Throttled
-            {
+            let Some(grant) = budget.on_settled(self.id, *settlement, self.granter.now_ms()) else { continue };
+            // A leader exceeds a grant by at most half.
+            *paused_until = self.granter.charge_disks(settlement.used_bytes.min(grant.bytes + grant.bytes / 2));
+            if grant.class == Class::Throttled {
                 self.granter.throttle.record(settlement.used_bytes.saturating_sub(grant.bytes));
                 *refund_bytes += grant.bytes.saturating_sub(settlement.used_bytes);
             }

@@ -4,10 +4,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use vltava_config::BrokerConfig;
 use vltava_host::{random, task};
-use vltava_storage::{SegmentScrub, StorageError};
+use vltava_storage::{PacedJob, SegmentScrub, StorageError};
 use vltava_types::Offset;
 
 use super::hosted_partitions::HostedPartitions;
@@ -89,8 +89,9 @@ async fn scrub(partition: &Arc<Partition>, bytes_per_second: u64, round: &mut Ro
             match outcome {
                 Ok(bytes) => {
                     round.bytes += bytes;
-                    let yielded = partition.disk().log_dir.pacer().time_for(bytes).saturating_sub(started.elapsed());
-                    sleep(pause(bytes, bytes_per_second, started.elapsed()).max(yielded)).await;
+                    let due = Instant::now() + pause(bytes, bytes_per_second, started.elapsed());
+                    let yields_until = partition.disk().log_dir.pacer().charge(PacedJob::Scrub, bytes);
+                    sleep_until(yields_until.map_or(due, |until| until.max(due))).await;
                 }
                 Err(error) => {
                     if report_error(partition, &segment, &error) {

@@ -8,11 +8,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_peer::replica::{LeaderFlow, LeaderFrame, LeaderMessage, SubscriptionId, Update, UpdateKind};
 use vltava_replication::catch_up::{Class, Demand};
+use vltava_storage::PacedJob;
 use vltava_types::ErrorCode;
 
 use super::lane::{Lane, MAX_GRANT_WAIT};
 use super::{DISK_READS, DiskRead, FollowerStream, ReadFromDisk, Subscribed, Throttle, last_update};
-use crate::catch_up_pause::CatchUpPause;
 use crate::partition::{FollowerRead, ReadSource, ThrottledSides};
 use crate::stream_memory::MemoryShare;
 
@@ -65,7 +65,6 @@ pub(super) struct Sender<'a> {
     reclassify_at: Option<Instant>,
     /// Set after an in-sync frame, so that a busy stream does not keep its grants from being settled.
     is_catch_up_next: bool,
-    for_commits: CatchUpPause,
     /// When catch-up continues, if it had to pause for the commits of this broker's disks.
     catch_up_at: Option<Instant>,
 }
@@ -110,7 +109,6 @@ impl<'a> Sender<'a> {
             lanes: Default::default(),
             reclassify_at: None,
             is_catch_up_next: false,
-            for_commits: CatchUpPause::default(),
             catch_up_at: None,
         }
     }
@@ -225,8 +223,7 @@ impl<'a> Sender<'a> {
     /// replicas.
     fn catch_up_updates(&mut self) -> Vec<Update> {
         let mut updates = Vec::new();
-        let is_waiting = self.lanes.iter().any(|lane| !lane.waiting.is_empty());
-        self.catch_up_at = if is_waiting { self.for_commits.until(Instant::now) } else { None };
+        self.catch_up_at.take_if(|at| *at <= Instant::now());
         if self.catch_up_at.is_some() {
             return updates;
         }
@@ -325,8 +322,9 @@ impl<'a> Sender<'a> {
         let bytes = if let Some(Ok(read)) = &read { read.records.len() as u64 } else { 0 };
         if self.lanes.iter().any(|lane| lane.is_reading(id)) {
             let partition = self.stream.subscriptions.lock().get(&id).map(|subscribed| subscribed.partition.clone());
-            let time = partition.map(|partition| partition.disk().log_dir.pacer().time_for(bytes));
-            self.for_commits.add(time.unwrap_or_default(), Instant::now());
+            let until =
+                partition.and_then(|partition| partition.disk().log_dir.pacer().charge(PacedJob::CatchUpRead, bytes));
+            self.catch_up_at = self.catch_up_at.max(until);
         }
         let fits = self.lanes.iter_mut().all(|lane| lane.end_read(id, bytes));
         self.update(id, sides, read.filter(|_| fits)?)

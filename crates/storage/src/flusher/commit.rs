@@ -13,8 +13,8 @@ use vltava_host::direct_io::Ring;
 use vltava_host::task;
 
 use super::queue::Request;
-use super::schedule::Kind;
 use super::{Flush, Flushable, Shared, unless_ignored};
+use crate::pacer::Flushed;
 use crate::{Commit, Journal, StorageError};
 
 /// The logs of one commit. The lists are reused.
@@ -31,9 +31,10 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
     shared.has_dirty_logs[thread].notified().await;
     let mut ring = open_ring(&shared);
     while !shared.has_failed() {
-        if let Some((ring, journal)) = ring.as_mut().zip(shared.journal.as_ref()) {
+        // The simulator has no ring, but other tasks must run during its commits.
+        if ring.is_some() || cfg!(vltava_sim) {
             while group.begin_main(&shared) {
-                group = commit_on(ring, journal, &shared, group).await;
+                group = commit_on(ring.as_mut(), &shared, group).await;
             }
         } else {
             // Under load, the thread commits group after group without returning to the runtime.
@@ -61,7 +62,7 @@ pub(super) async fn run_early(shared: Arc<Shared>) {
             group.prepare(&shared, true);
             group.commit(&shared, Journal::commit_beside, began);
             let mut commits = shared.commits.lock();
-            commits.schedule.end(Kind::Early);
+            commits.schedule.end_early(shared.has_spare_file());
             shared.wake_committer(commits);
             group
         })
@@ -81,15 +82,17 @@ fn open_ring(shared: &Shared) -> Option<Ring> {
     ring.ok()
 }
 
-async fn commit_on(ring: &mut Ring, journal: &Journal, shared: &Arc<Shared>, mut group: Group) -> Group {
+async fn commit_on(ring: Option<&mut Ring>, shared: &Arc<Shared>, mut group: Group) -> Group {
     // A commit that completes at once does not yield.
     tokio::task::consume_budget().await;
     if group.flushes.is_empty() {
         return group;
     }
     let began = Instant::now();
-    if let Some(commit) = journal.commit_on(ring, &mut group.flushes).await.transpose() {
-        group.end(shared, journal, commit, began);
+    if let Some((ring, journal)) = ring.zip(shared.journal.as_ref())
+        && let Some(commit) = journal.commit_on(ring, &mut group.flushes).await.transpose()
+    {
+        group.end(shared, commit, began);
         return group;
     }
     let shared = Arc::clone(shared);
@@ -106,7 +109,7 @@ impl Group {
         let mut commits = shared.commits.lock();
         commits.dirty.move_to(&mut self.dirty);
         if self.dirty.is_empty() || shared.has_failed() {
-            commits.schedule.end(Kind::Main);
+            commits.schedule.end_main();
             drop(commits);
             self.dirty.clear();
             return false;
@@ -114,9 +117,8 @@ impl Group {
         let has_waited = commits.schedule.begin_main(Instant::now());
         drop(commits);
         self.prepare(shared, has_waited);
-        let has_spare_file = shared.journal.as_ref().is_some_and(|journal| journal.has_spare_file());
         let bytes = self.flushes.iter().map(Flush::journaled_bytes).sum();
-        shared.commits.lock().schedule.on_main_prepared(bytes, has_spare_file);
+        shared.commits.lock().schedule.on_main_prepared(bytes, shared.has_spare_file());
         true
     }
 
@@ -148,20 +150,19 @@ impl Group {
     ) {
         if let Some(journal) = shared.journal.as_ref().filter(|_| !self.flushes.is_empty()) {
             let commit = commit(journal, &mut self.flushes);
-            self.end(shared, journal, commit, began);
+            self.end(shared, commit, began);
         }
     }
 
-    fn end(&mut self, shared: &Shared, journal: &Journal, commit: Result<Commit, StorageError>, began: Instant) {
+    fn end(&mut self, shared: &Shared, commit: Result<Commit, StorageError>, began: Instant) {
         let members = self.logs.drain(..).zip(self.flushes.drain(..));
         let commit = match commit.or_else(|error| unless_ignored(error).map(|()| Commit::Durable)) {
             Ok(commit) => commit,
             Err(error) => return shared.fail(error),
         };
         if commit == Commit::Durable {
-            let took = shared.on_durable(began);
+            let took = shared.on_durable(Some(Flushed::ByCommit), began);
             shared.commits.lock().schedule.on_committed(took);
-            journal.pacer.on_commit(took);
         }
         for ((log, has_new_epochs), flush) in members {
             match commit {

@@ -51,8 +51,13 @@ impl SyncQueue {
         self.requests.remove(&address)
     }
 
-    pub fn finish(&mut self, log: &Arc<dyn Flushable>) {
+    /// If the log `is_left_to_commit`, so is a later request that may use the journal. Otherwise it would keep the commit
+    /// from taking the log.
+    pub fn finish(&mut self, log: &Arc<dyn Flushable>, is_left_to_commit: bool) {
         let address = address_of(log);
+        if is_left_to_commit && self.requests.get(&address).is_some_and(|request| request.may_use_journal) {
+            self.requests.remove(&address);
+        }
         self.running.remove(&address);
         self.ready.extend(self.requests.contains_key(&address).then_some(address));
     }

@@ -69,11 +69,15 @@ impl Schedule {
         }
     }
 
-    /// The task has found nothing more to commit.
-    pub fn end(&mut self, kind: Kind) {
-        match kind {
-            Kind::Main => self.main = None,
-            Kind::Early => self.early_began = None,
+    /// The main task has found nothing more to commit.
+    pub const fn end_main(&mut self) {
+        self.main = None;
+    }
+
+    pub const fn end_early(&mut self, has_spare_file: bool) {
+        self.early_began = None;
+        if let Some(main) = &mut self.main {
+            main.has_room_beside &= has_spare_file;
         }
     }
 
@@ -116,6 +120,8 @@ mod tests {
         ] {
             let mut schedule = committing(latency, 1, bytes, has_spare_file, now);
             assert_eq!([schedule.on_dirty(|| now), schedule.on_dirty(|| now)], [expected, None]);
+            schedule.end_early(false);
+            assert_eq!(schedule.on_dirty(|| now), None, "the spare file has filled");
         }
     }
 
@@ -131,7 +137,7 @@ mod tests {
         let now = Instant::now();
         let mut schedule = committing(2 * MS, 1, 1000, true, now);
         schedule.on_dirty(|| now + MS);
-        schedule.end(Kind::Main);
+        schedule.end_main();
         assert_eq!(schedule.on_dirty(|| now + 9 * MS), Some(Kind::Main));
         assert_eq!(schedule.busy_since(), Some(now + MS));
     }

@@ -54,11 +54,16 @@ impl JournalContents {
     pub fn missing_from_segments(&self, log: &str) -> Result<Option<Range<Offset>>, StorageError> {
         let directory = self.log_dir.join(log);
         let mut missing: Option<Range<Offset>> = None;
+        // The segment of the previous run, and the length that a replay would have given it.
+        let mut restored = (Offset(0), 0);
         for run in self.entries.get(log).into_iter().flat_map(|entries| runs(entries)) {
+            let (segment, last) = (run[0].segment_base_offset, &run[run.len() - 1]);
+            let length = if restored.0 == segment { restored.1 } else { 0 };
             if is_log_of(&directory, &run[0])?
-                && let Some(offsets) = missing_from_segment(&directory, run)?
+                && let Some(offsets) = missing_from_segment(&directory, run, length)?
             {
                 missing = Some(missing.map_or(offsets.clone(), |earlier| earlier.start..earlier.end.max(offsets.end)));
+                restored = (segment, length.max(last.position + last.bytes.len() as u64));
             }
         }
         Ok(missing)
@@ -85,13 +90,17 @@ pub(super) fn is_log_of(directory: &Path, entry: &Entry) -> Result<bool, Storage
 
 /// The offsets from the first entry that the segment lacks to the end of the run. `None` also if the disk has lost the
 /// segment, or synced bytes that precede the run.
-fn missing_from_segment(directory: &Path, run: &[Entry]) -> Result<Option<Range<Offset>>, StorageError> {
+fn missing_from_segment(
+    directory: &Path,
+    run: &[Entry],
+    restored_length: u64,
+) -> Result<Option<Range<Offset>>, StorageError> {
     let path = file_path(directory, run[0].segment_base_offset, LOG_SUFFIX);
     let file = match fs::OpenOptions::new().read(true).open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         opened => opened.at(&path)?,
     };
-    if file.metadata().at(&path)?.len() < run[0].position {
+    if file.metadata().at(&path)?.len().max(restored_length) < run[0].position {
         return Ok(None);
     }
     for entry in run {

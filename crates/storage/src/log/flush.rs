@@ -9,7 +9,7 @@ use super::{Log, ignore_if_full};
 use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
 use crate::segment::Segment;
-use crate::{Flush, LogCheckpoint, Pacer, StorageError};
+use crate::{Flush, LogCheckpoint, PacedJob, Pacer, StorageError};
 
 /// A recovery point that is to be checkpointed: see [`crate::LogDir::checkpoint_recovery_points`].
 #[derive(Debug)]
@@ -23,7 +23,8 @@ pub struct RecoveryCheckpoint {
 impl RecoveryCheckpoint {
     /// Syncs the indexes in advance, and yields to commits. One that fails is left to the checkpoint, which reports that.
     pub fn sync_indexes(&mut self, pacer: &Pacer) {
-        self.indexes.retain(|index| pacer.step(|| (index.sync_data().is_err(), SYNC_BYTES as u64)));
+        self.indexes
+            .retain(|index| pacer.step(PacedJob::Checkpoint, || (index.sync_data().is_err(), SYNC_BYTES as u64)));
     }
 
     /// Whether this is still valid, if `current` was just taken from the partition.
@@ -83,6 +84,7 @@ impl Log {
         Some(Flush {
             journaled: if has_new_data { self.journal_append() } else { None },
             tail_resets: covers_active_segment.then(|| self.journal_tail.resets()),
+            is_awaited: self.journal_tail.is_enabled(),
             up_to: self.log_end_offset,
             truncations: self.truncation_count(),
             deletion_guard: self.deletion_guard.clone(),

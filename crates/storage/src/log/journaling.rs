@@ -30,6 +30,11 @@ pub(crate) struct JournalTail {
 }
 
 impl JournalTail {
+    /// Whether a flush follows each append.
+    pub const fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     /// Whether appends are buffered while there is memory for them.
     pub fn is_buffering(&self) -> bool {
         self.enabled_journal().is_some_and(|journal| journal.write_behind.budget.has_reserve())

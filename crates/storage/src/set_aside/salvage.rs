@@ -1,6 +1,6 @@
 //! Reads every intact batch of a directory's segments and journal files. Uses no index and changes nothing.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -14,15 +14,13 @@ use crate::{StorageError, journal};
 
 const READ_AHEAD: usize = 1 << 20;
 
-/// The batches that match their CRC, in the order of the files. Holds one batch or one journal file in memory.
+/// The batches that match their CRC, in the order of the files. Holds one batch or the journal in memory.
 #[derive(Debug)]
 pub struct Salvage {
     log: String,
     files: VecDeque<PathBuf>,
     segment: Option<SegmentFile>,
     journaled: VecDeque<SalvagedBatch>,
-    /// The base offset and CRC of each log's journaled batches. Overlapping commits hold a batch twice.
-    seen: BTreeSet<(String, i64, u32)>,
     damaged_files: Vec<PathBuf>,
 }
 
@@ -60,14 +58,7 @@ impl Salvage {
         }
         let name = name_of(directory);
         let log = strip_unique_suffix(name, STRAY_SUFFIX).unwrap_or(name).to_owned();
-        Ok(Self {
-            log,
-            files: files.into(),
-            segment: None,
-            journaled: VecDeque::new(),
-            seen: BTreeSet::new(),
-            damaged_files: Vec::new(),
-        })
+        Ok(Self { log, files: files.into(), segment: None, journaled: VecDeque::new(), damaged_files: Vec::new() })
     }
 
     /// The header of the last intact batch of a directory's segments. Reads the segment that holds it.
@@ -114,19 +105,28 @@ impl Salvage {
         }
     }
 
-    fn read_journal(&mut self, path: PathBuf) -> Result<(), StorageError> {
-        let (appends, is_damaged) = journal::decode_appends(&fs::read(&path).at(&path)?.into());
-        for (log, bytes) in appends {
-            // An entry has a checksum of its own.
-            for batch in batches(&bytes).map_while(Result::ok) {
-                if !self.seen.insert((log.clone(), batch.header.base_offset.value(), batch.header.crc)) {
-                    continue;
+    /// Reads all journal files together, because their commits interleave and overlap.
+    fn read_journal(&mut self, first: PathBuf) -> Result<(), StorageError> {
+        let mut paths = vec![first];
+        paths.extend(std::iter::from_fn(|| self.files.pop_front_if(|path| is_journal(path))));
+        let mut found = Vec::new();
+        for path in paths {
+            let (appends, is_damaged) = journal::decode_appends(&fs::read(&path).at(&path)?.into());
+            for (log, bytes) in appends {
+                // An entry has a checksum of its own.
+                for batch in batches(&bytes).map_while(Result::ok) {
+                    found.push(SalvagedBatch {
+                        log: log.clone(),
+                        header: batch.header,
+                        bytes: bytes.slice_ref(batch.bytes),
+                    });
                 }
-                let bytes = bytes.slice_ref(batch.bytes);
-                self.journaled.push_back(SalvagedBatch { log: log.clone(), header: batch.header, bytes });
             }
+            self.damaged_files.extend(is_damaged.then_some(path));
         }
-        self.damaged_files.extend(is_damaged.then_some(path));
+        found.sort_by(|one, other| (&one.log, one.header.base_offset).cmp(&(&other.log, other.header.base_offset)));
+        found.dedup_by(|one, other| one.log == other.log && one.bytes == other.bytes);
+        self.journaled = found.into();
         Ok(())
     }
 }

@@ -116,7 +116,14 @@ async fn overlapping_commits_are_restored_even_if_one_never_reached_the_disk() {
         drop((first, second, log, log_dir));
         fs::write(segment(root.path()), b"").expect("written");
 
-        assert_eq!(Salvage::of(root.path()).expect("a journal").count(), 4, "each batch once");
+        let salvaged =
+            Salvage::of(root.path()).expect("a journal").map(|batch| batch.expect("read").header.base_offset);
+        assert_eq!(Vec::from_iter(salvaged), [0, 2, 3, 6].map(Offset));
+        let findings = inspect(root.path(), Depth::Everything).expect("inspected").findings;
+        assert!(
+            findings.iter().any(|finding| finding.what.contains("below offset 7 are only in the journal")),
+            "{findings:?}"
+        );
         let loaded = recover(root.path()).await;
         assert_eq!(show(&loaded.log), "0..=1@0 2..=2@0 3..=5@0 6..=6@0");
         assert!(!loaded.log_dir.is_possibly_incomplete(&name()));

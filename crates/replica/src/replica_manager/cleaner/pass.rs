@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
-use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, Throttle};
+use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob, Throttle};
 
 use crate::cleaner_config::CleanerConfig;
 use crate::partition::{AfterFailure, Partition};
@@ -52,7 +52,7 @@ pub(super) async fn clean(
     loop {
         let owner = Arc::clone(partition);
         let (returned, progress) = task::blocking(move || {
-            let progress = owner.disk().log_dir.pacer().step(|| {
+            let progress = owner.disk().log_dir.pacer().step(PacedJob::Compaction, || {
                 let progress = step(&owner, &mut pass);
                 let bytes = if let Ok(Progress::Worked(bytes)) = progress { bytes } else { 0 };
                 (progress, bytes)
