@@ -21,3 +21,13 @@ class SlowDisks:
 
     def delay(self, node_id: int, sync_ms: int) -> None:
         self.files[node_id].write_bytes(bytes(sync_ms))
+
+
+def has_commits_in_both_journal_files(node: Broker) -> bool:
+    """An entry is live if it begins with the salt of its file's header."""
+    def has_commits(path: Path) -> bool:
+        with path.open("rb") as file:
+            start = file.read(520)
+        return any(start) and start[8:16] == start[512:]
+
+    return [has_commits(path) for path in node.data.glob("vltava-journal-?")] == [True, True]

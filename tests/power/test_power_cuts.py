@@ -10,6 +10,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import Cluster, wait_for
+from harness.slow_disk import SlowDisks, has_commits_in_both_journal_files
 from harness.startup import command
 from power.disk import MKFS_OPTIONS, Disk, is_available
 
@@ -50,7 +51,15 @@ def start(request, tmp_path):
     if request.param != "ext4" and not is_available(request.param):
         pytest.skip(f"needs mkfs.{request.param} and the loaded kernel module")
     with ExitStack() as stack:
-        yield lambda brokers: PoweredCluster(tmp_path, brokers, request.param, stack).start()
+        def start(brokers, sync_ms=0):
+            cluster = PoweredCluster(tmp_path, brokers, request.param, stack)
+            if sync_ms:
+                disks = SlowDisks(tmp_path, cluster.brokers)
+                for broker in cluster.brokers:
+                    disks.delay(broker.node_id, sync_ms)
+            return cluster.start()
+
+        yield start
 
 
 class Transactions:
@@ -122,6 +131,21 @@ def test_nothing_acknowledged_is_lost(start, request, brokers, victims):
     cluster.wait_in_sync("events")
     cluster.stop()
     assert_replicas_identical(cluster, "events", PARTITIONS)
+
+
+def test_early_commits_are_durable(start, request):
+    cluster = start(1, sync_ms=3)
+    cluster.create("events", "segment.ms=3600000")
+    producer = RunningProducer(cluster.bootstrap, "events", per_second=800, log_level=0, **{"linger.ms": 0}).start()
+    request.addfinalizer(producer.stopping.set)
+    for _ in range(request.config.getoption("--cuts")):
+        enough = len(producer.acknowledged) + random.randint(200, 1000)
+        wait_for("writes", lambda enough=enough: len(producer.acknowledged) > enough)
+        wait_for("early commits", lambda: has_commits_in_both_journal_files(cluster.broker(1)))
+        cluster.power_cycle(cluster.brokers)
+        cluster.wait_in_sync("events")
+    producer.stop()
+    print(check(producer, read_all(cluster.bootstrap, "events", PARTITIONS), []))
 
 
 def test_a_cut_loses_records_that_were_not_flushed(start):
