@@ -224,6 +224,11 @@ impl Output {
         let id = file_id(&metadata);
         if !metadata.is_file() {
             self.written = None;
+        } else if let Some(written) = self.written.as_mut().filter(|it| is_first && it.spans.end().position > 0)
+            && holds(&file, written.spans.end())?
+        {
+            // It has all lines of the last run, even if it was moved to another volume.
+            written.file = id;
         } else if self.written.as_ref().is_none_or(|written| written.file != id) {
             if is_first {
                 self.check_previous()?;

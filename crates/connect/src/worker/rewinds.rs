@@ -1,4 +1,4 @@
-//! The records that a [`Recoverable`] sink has lost, until their partitions are committed at or before them. They are
+//! The records that a [`Recoverable`] sink has lost, until they are written again and committed. They are
 //! stored in the offset file together with the sink's state, which no longer has them.
 //!
 //! The sink's offsets only stand for its records while each partition continues where the sink left it, in the same topic.
@@ -27,6 +27,8 @@ pub(super) struct Rewinds {
     pending: PartitionOffsets,
     waiting_since: Option<Instant>,
     uncommitted: PartitionOffsets,
+    /// Where the lost records end.
+    ends: PartitionOffsets,
     /// The highest offsets that this sink may have left committed.
     positions: PartitionOffsets,
     topic_ids: BTreeMap<String, String>,
@@ -39,6 +41,7 @@ impl Rewinds {
         sink.resume(stored["sink"].clone());
         Self {
             pending: PartitionOffsets::deserialize(&stored["lost"]).unwrap_or_default(),
+            ends: PartitionOffsets::deserialize(&stored["ends"]).unwrap_or_default(),
             positions: PartitionOffsets::deserialize(&stored["positions"]).unwrap_or_default(),
             topic_ids: BTreeMap::deserialize(&stored["topic_ids"]).unwrap_or_default(),
             stored,
@@ -78,7 +81,7 @@ impl Rewinds {
     /// Gives up the partitions that do not continue where the sink left them. Returns their gaps.
     pub(super) fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) -> Vec<String> {
         let lost = self.lost();
-        for offsets in [&mut self.pending, &mut self.uncommitted] {
+        for offsets in [&mut self.pending, &mut self.uncommitted, &mut self.ends] {
             offsets.retain(|partition| !partitions.contains(partition));
         }
         self.positions.retain(|partition| !partitions.contains(partition));
@@ -100,6 +103,7 @@ impl Rewinds {
                 gaps.push(gap(&partition, lost, &format!("its log now starts at offset {}", first.0)));
             }
             self.uncommitted.add(&partition.topic, partition.partition, first);
+            self.ends.raise(&partition.topic, partition.partition, *position);
             seeks.insert(partition, first.min(*position));
         }
         self.pending.retain(|partition| !seeks.contains_key(partition));
@@ -130,6 +134,11 @@ impl Rewinds {
 
     pub(super) fn on_committed(&mut self, offsets: &BTreeMap<TopicPartition, Offset>) {
         self.uncommitted.retain(|partition| !offsets.contains_key(partition));
+        for (partition, offset) in
+            offsets.iter().filter(|(partition, offset)| self.ends.get(partition) > Some(**offset))
+        {
+            self.uncommitted.add(&partition.topic, partition.partition, *offset);
+        }
         self.positions.retain(|partition| !offsets.contains_key(partition));
         self.positions.raise_all(offsets.clone());
     }
@@ -137,6 +146,7 @@ impl Rewinds {
     /// Drops the positions and topic ids that nothing depends on.
     pub(super) fn prune(&mut self, is_needed: impl Fn(&TopicPartition) -> bool) {
         let lost = self.lost();
+        self.ends.retain(|partition| lost.get(partition).is_some());
         self.positions.retain(|partition| is_needed(partition) || lost.get(partition).is_some());
         let topics: BTreeSet<_> = self.positions.iter().map(|(partition, _)| partition.topic).collect();
         self.topic_ids.retain(|topic, _| topics.contains(topic));
@@ -154,7 +164,8 @@ impl Rewinds {
         let value = if state.is_null() && lost.is_empty() {
             Value::Null
         } else {
-            json!({"sink": state, "lost": lost, "positions": self.positions, "topic_ids": self.topic_ids})
+            let Self { ends, positions, topic_ids, .. } = self;
+            json!({"sink": state, "lost": lost, "ends": ends, "positions": positions, "topic_ids": topic_ids})
         };
         if value == self.stored {
             return;
@@ -209,10 +220,20 @@ mod tests {
         assert!(rewinds.begin(&at(0, 9), &starts).0.is_empty());
         rewinds.on_assigned();
         assert_eq!(rewinds.begin(&at(0, 9), &starts).0, at(0, 5));
-        rewinds.on_committed(&at(0, 6));
+        rewinds.on_committed(&at(0, 9));
         rewinds.on_assigned();
         assert!(rewinds.begin(&at(0, 9), &starts).0.is_empty());
         assert_eq!(rewinds.begin(&at(1, 3), &starts).0, at(1, 3));
+    }
+
+    #[test]
+    fn a_partition_that_is_moved_before_its_records_are_written_again_is_a_gap() {
+        for (committed, gaps) in [(5, 1), (8, 1), (9, 0)] {
+            let mut rewinds = losing(1);
+            rewinds.begin(&at(0, 9), &at(0, 0));
+            rewinds.on_committed(&at(0, committed));
+            assert_eq!(rewinds.forget(&at(0, 0).into_keys().collect()).len(), gaps, "committed at {committed}");
+        }
     }
 
     #[test]

@@ -227,6 +227,10 @@ impl SinkTask<'_> {
         self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
         flushed?;
         offsets.extend(self.rewind_lost_records(undone).await);
+        // An empty assignment has no event.
+        if self.consumer.assignment().next().is_none() {
+            self.rewinds.on_assigned();
+        }
         let gaps = self.rewinds.expire(Instant::now(), self.consumer.generation_id().is_some());
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         if offsets != self.committed {
@@ -240,6 +244,8 @@ impl SinkTask<'_> {
             if let Err(error) = self.consumer.commit_offsets(offsets.clone()).await {
                 // The next commit includes these offsets, or the next owner delivers the records again.
                 self.context.on_error(format!("cannot commit offsets: {error}"));
+                // The commit may still have been applied.
+                self.committed.clear();
                 return Ok(());
             }
             self.committed = offsets;
