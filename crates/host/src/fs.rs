@@ -75,13 +75,19 @@ pub fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether the file has no name left and no other descriptor, so that nobody would notice a change. False if unknown.
+/// Whether nobody would notice a truncation of the file to a multiple of 2 MiB: it has no name left and no other
+/// descriptor. False if unknown.
 #[must_use]
 pub fn is_unreachable(file: &File) -> bool {
     #[cfg(not(vltava_sim))]
     {
         use std::os::unix::fs::MetadataExt as _;
-        file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) && crate::os::is_only_descriptor(file)
+        // A socket may still be sending cached pages. With larger base pages, the cache has units above 2 MiB, and a
+        // truncation within one would clear its end.
+        // SAFETY: The call takes no pointers.
+        #[allow(unsafe_code, reason = "the standard library does not report the page size")]
+        let has_small_pages = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } == 4096;
+        has_small_pages && file.metadata().is_ok_and(|it| it.nlink() == 0) && crate::os::is_only_descriptor(file)
     }
     #[cfg(vltava_sim)]
     {

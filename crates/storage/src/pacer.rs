@@ -20,12 +20,12 @@ pub(crate) use rate::Flushed;
 pub use rate::Job;
 use rate::Rate;
 
-/// A large file is freed in steps of this size. It is a multiple of every page size: a truncation within a page would
-/// clear bytes that a socket may still be sending.
-const REMOVAL_STEP_BYTES: u64 = 16 << 20;
+/// A large file is freed in steps of this size: see [`fs::is_unreachable`]. Larger ones stall a disk that discards the
+/// freed blocks.
+const REMOVAL_STEP_BYTES: u64 = 2 << 20;
 
 /// Freeing a byte costs this much less than reading or writing it.
-const REMOVAL_DISCOUNT: u64 = 32;
+const REMOVAL_DISCOUNT: u64 = 8;
 
 /// A job that cannot sleep may be this far ahead of its pace, because timers are coarse.
 const SLACK: Duration = Duration::from_millis(2);
@@ -85,7 +85,7 @@ impl Pacer {
 
     /// Removes the large files of a directory that is about to be removed.
     pub(crate) fn remove_large_files(&self, directory: &Path) -> Result<(), StorageError> {
-        let is_large = |file: fs::Metadata| !file.is_dir() && file.len() > REMOVAL_STEP_BYTES / 16;
+        let is_large = |file: fs::Metadata| !file.is_dir() && file.len() > REMOVAL_STEP_BYTES / 2;
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         let large: Vec<_> = entries.filter(|entry| entry.metadata().is_ok_and(is_large)).collect();
         large.iter().try_for_each(|entry| self.remove_file(&entry.path()))
