@@ -56,7 +56,8 @@ def skew_days(broker: Broker) -> list[int]:
 def with_clock_offset(offset: Path) -> Home:
     """A host whose clock is shifted by the contents of this file."""
     offset.write_text("+0")
-    return Home("127.0.0.1", (*FAKE_CLOCK, f"FAKETIME_TIMESTAMP_FILE={offset}", "FAKETIME_CACHE_DURATION=1", "NO_FAKE_STAT=1"))
+    return Home("127.0.0.1", (*FAKE_CLOCK, f"FAKETIME_TIMESTAMP_FILE={offset}", "FAKETIME_CACHE_DURATION=1",
+                              "NO_FAKE_STAT=1"))
 
 
 @pytest.mark.parametrize("days", [8, -8])

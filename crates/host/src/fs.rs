@@ -82,12 +82,7 @@ pub fn is_unreachable(file: &File) -> bool {
     #[cfg(not(vltava_sim))]
     {
         use std::os::unix::fs::MetadataExt as _;
-        // A socket may still be sending cached pages. With larger base pages, the cache has units above 2 MiB, and a
-        // truncation within one would clear its end.
-        // SAFETY: The call takes no pointers.
-        #[allow(unsafe_code, reason = "the standard library does not report the page size")]
-        let has_small_pages = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } == 4096;
-        has_small_pages && file.metadata().is_ok_and(|it| it.nlink() == 0) && crate::os::is_only_descriptor(file)
+        file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) && crate::os::is_only_descriptor(file)
     }
     #[cfg(vltava_sim)]
     {

@@ -45,8 +45,16 @@ pub fn start_writeback(file: &File, position: u64, bytes: u64) {
 }
 
 /// Whether no other descriptor of any process refers to the file. Only then does the kernel grant a write lease.
+///
+/// False with pages above 4 KiB. A socket may still be sending from the cache, whose units can then exceed 2 MiB, and a
+/// truncation within one would clear its end.
 pub fn is_only_descriptor(file: &File) -> bool {
     const F_SETSIG: libc::c_int = 10;
+    // SAFETY: The call takes no pointers.
+    #[allow(unsafe_code, reason = "the standard library does not report the page size")]
+    if unsafe { libc::sysconf(libc::_SC_PAGESIZE) } != 4096 {
+        return false;
+    }
     // SAFETY: These commands take an integer, and the descriptor is open.
     #[allow(unsafe_code, reason = "neither the standard library nor rustix wraps leases")]
     let set = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
