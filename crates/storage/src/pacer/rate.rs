@@ -31,6 +31,9 @@ const GROWTH: f64 = std::f64::consts::SQRT_2;
 /// What remains after a window of a rate that is no longer used.
 const DECAY: f64 = 0.9;
 
+/// A flush may take this much of catch-up for a client's appends, because it is charged later. Later appends make up for it.
+const MAX_UNSETTLED_BYTES: u64 = 8 << 20;
+
 /// See [`Job::is_impatient`]. A series of steps ends at a longer gap.
 const PATIENCE: Duration = Duration::from_secs(60);
 const MAX_GAP: Duration = Duration::from_secs(2);
@@ -94,9 +97,10 @@ struct Window {
 
 impl Job {
     /// Whether the job stops yielding after a while, because this directory's appends say nothing about its urgency.
-    /// Deletions and uploads hold up those of other directories, and a follower does not see its leader's appends.
+    /// Deletions and uploads hold up those of other directories. A follower does not see its leader's appends, and a leader
+    /// may have many followers.
     const fn is_impatient(self) -> bool {
-        matches!(self, Self::Deletion | Self::Upload | Self::CatchUpWrite)
+        matches!(self, Self::Deletion | Self::Upload | Self::CatchUpRead | Self::CatchUpWrite)
     }
 }
 
@@ -122,13 +126,17 @@ impl Rate {
         self.last_flush.is_some_and(|last| now < last + IDLE_AFTER)
     }
 
-    /// Accounts for a step of a job, and returns when the job may continue.
+    /// Accounts for a step of a job, and returns when the job may continue. A step without bytes never waits.
     pub fn charge(&mut self, job: Job, bytes: u64, step_began: Instant, now: Instant) -> Instant {
+        if bytes == 0 {
+            return now;
+        }
         self.advance(now);
         self.window.job_bytes[job as usize] += bytes;
         if job == Job::CatchUpWrite {
             // The bytes may have gone to another directory.
-            self.caught_up_bytes = (self.caught_up_bytes + bytes).min(self.appended_bytes - self.client_bytes);
+            let limit = self.appended_bytes - self.client_bytes + MAX_UNSETTLED_BYTES;
+            self.caught_up_bytes = (self.caught_up_bytes + bytes).min(limit);
         }
         let series = self.series[job as usize].filter(|series| step_began < series.due + MAX_GAP);
         let Series { began, due } = series.unwrap_or(Series { began: step_began, due: step_began });

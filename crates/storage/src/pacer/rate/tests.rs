@@ -71,7 +71,14 @@ fn harmful_work_still_outruns_the_producers() {
 
 #[test]
 fn catch_up_does_not_yield_to_its_own_flushes() {
-    assert_eq!(Disk::after_quiet_second(Flushed::BySync, 0).run(Job::CatchUpWrite, 0.0).0, 1000);
+    let mut disk = Disk::after_quiet_second(Flushed::BySync, 0);
+    assert_eq!(disk.run(Job::CatchUpWrite, 0.0).0, 1000);
+    for _ in 0..1100 {
+        disk.rate.set_appended(disk.rate.appended_bytes + MIB);
+        disk.flush(TICK);
+        disk.rate.charge(Job::CatchUpWrite, MIB, disk.now, disk.now);
+    }
+    assert!(!disk.rate.has_clients(disk.now), "each flush came before its charge");
 }
 
 #[test]
@@ -80,6 +87,7 @@ fn threads_of_a_job_share_its_rate_until_the_clients_stop() {
     let seconds =
         [Job::Upload, Job::Upload, Job::Scrub].map(|job| (rate.charge(job, 16 * MIB, now, now) - now).as_secs());
     assert_eq!(seconds, [1, 2, 1]);
+    assert_eq!(rate.charge(Job::Upload, 0, now, now), now, "an urgent step");
     let later = now + Duration::from_secs(1);
     assert_eq!(rate.charge(Job::Upload, 16 * MIB, later, later), later);
 }
