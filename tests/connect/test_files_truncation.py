@@ -5,8 +5,8 @@ import os
 import shutil
 
 import pytest
-from confluent_kafka import TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 from records import append, expect_text, file_sink, produce, wait_for_commit
 from test_errors import TEXT
 
@@ -179,6 +179,37 @@ def test_a_repeat_begins_at_the_log_start(make_worker, cluster, tmp_path, name, 
     os.truncate(sink.out, 0)
     sink.worker.start(sink.connector | {"consumer.override.auto.offset.reset": reset})
     sink.expect("retained\n", gaps=1)
+
+
+@LONG
+@pytest.mark.parametrize("reset", ["latest", "none"])
+def test_a_repeat_skips_nothing_if_the_log_start_is_unknown(make_worker, cluster, tmp_path, name, reset):
+    """The topic's other partition has no leader, so the lookup of the log starts fails."""
+    topic, admin = f"{name[:30]}-{reset}", AdminClient({"bootstrap.servers": cluster.bootstrap})
+    first, second = cluster.brokers[:2]
+    (created,) = admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first.node_id]])]).values()
+    created.result()
+    sink = Sink(make_worker, cluster, tmp_path, topic)
+    sink.write("deleted")
+    sink.write("retained")
+    sink.worker.stop()
+    (grown,) = admin.create_partitions([NewPartitions(topic, 2, [[second.node_id]])]).values()
+    grown.result()
+    committed = ConsumerGroupTopicPartitions(f"connect-{topic}-sink", [TopicPartition(topic, 1, 0)])
+    (altered,) = admin.alter_consumer_group_offsets([committed]).values()
+    altered.result()
+    (deleted,) = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
+    deleted.result()
+    os.truncate(sink.out, 0)
+    second.stop()
+    try:
+        sink.worker.start(sink.connector | {"consumer.override.auto.offset.reset": reset})
+        expect_text(sink.out, "retained\n")
+        task = sink.worker.task(f"{topic}-sink")
+        assert (task["state"], task["gaps"]) == ("RUNNING", 1)
+    finally:
+        second.start()
+        cluster.wait_ready()
 
 
 @LONG

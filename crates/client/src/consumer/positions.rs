@@ -95,6 +95,8 @@ enum State {
 pub struct Positions {
     partitions: BTreeMap<TopicPartition, Position>,
     reset: OffsetReset,
+    /// An offset that is out of range in one of these is reset to the earliest, whatever `reset` says.
+    pub resets_to_earliest: BTreeSet<TopicPartition>,
     next_serial: u64,
     results: u64,
     resets: BTreeMap<TopicPartition, PositionReset>,
@@ -107,6 +109,7 @@ impl Positions {
         Self {
             partitions: BTreeMap::new(),
             reset,
+            resets_to_earliest: BTreeSet::new(),
             next_serial: 0,
             results: 0,
             resets: BTreeMap::new(),
@@ -318,7 +321,7 @@ impl Positions {
                 }
                 Ok(())
             }
-            None => self.reset(requested),
+            None => self.reset(requested, self.reset),
         }
     }
 
@@ -352,7 +355,8 @@ impl Positions {
             return PartitionError::RefreshMetadata;
         }
         if code == ErrorCode::OffsetOutOfRange {
-            return match self.reset(requested) {
+            let is_overridden = self.resets_to_earliest.contains(&requested.partition);
+            return match self.reset(requested, if is_overridden { OffsetReset::Earliest } else { self.reset }) {
                 Ok(()) => PartitionError::Reset,
                 Err(error) => error,
             };
@@ -422,8 +426,8 @@ impl Positions {
         }
     }
 
-    fn reset(&mut self, requested: &PartitionRequest) -> Result<(), PartitionError> {
-        let timestamp = match self.reset {
+    fn reset(&mut self, requested: &PartitionRequest, policy: OffsetReset) -> Result<(), PartitionError> {
+        let timestamp = match policy {
             OffsetReset::Earliest => EARLIEST,
             OffsetReset::Latest => LATEST,
             OffsetReset::None => {
@@ -513,6 +517,19 @@ mod tests {
         positions.assign([(partition(), Start::Committed)]);
         let requested = positions.take_committed_lookups().remove(0);
         assert_eq!(positions.on_found(&requested, None), Err(PartitionError::NoOffset(partition())));
+    }
+
+    #[test]
+    fn an_offset_out_of_range_can_be_reset_to_the_earliest_under_any_policy() {
+        let view = led_by(1, 0);
+        for policy in [OffsetReset::Latest, OffsetReset::None] {
+            let mut positions = Positions::new(policy);
+            positions.assign([(partition(), Start::Offset(Offset(3)))]);
+            positions.resets_to_earliest.insert(partition());
+            let (_, requested) = fetch(&mut positions, &view).expect("ready");
+            assert_eq!(positions.on_refused(&requested, ErrorCode::OffsetOutOfRange), PartitionError::Reset);
+            assert_eq!(positions.take_leader_lookups(&view).0[&1][0].1, EARLIEST);
+        }
     }
 
     #[test]

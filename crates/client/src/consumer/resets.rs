@@ -1,6 +1,6 @@
 //! Reports of positions that the log no longer has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use vltava_types::{Offset, TopicId};
@@ -34,6 +34,12 @@ impl Consumer {
     /// The positions that were lost since the last call: the newest of each partition. Each was also logged.
     pub fn take_position_resets(&mut self) -> Vec<PositionReset> {
         self.positions.take_resets()
+    }
+
+    /// If an offset of one of these partitions is out of range, the consumer continues at the log's start, whatever
+    /// `auto.offset.reset` says. Replaces the partitions of the previous call.
+    pub fn set_resets_to_earliest(&mut self, partitions: BTreeSet<TopicPartition>) {
+        self.positions.resets_to_earliest = partitions;
     }
 
     /// Asks a broker for the ids of the assigned topics that exist. A topic that was deleted and created again has a new

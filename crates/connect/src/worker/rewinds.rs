@@ -61,6 +61,11 @@ impl Rewinds {
         self.pending.get(partition).is_some()
     }
 
+    /// The partitions with lost records that are not written again and committed yet.
+    pub(super) fn partitions(&self) -> BTreeSet<TopicPartition> {
+        self.lost().iter().map(|(partition, _)| partition).collect()
+    }
+
     pub(super) fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.positions.get(partition)
     }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::Instant;
-use vltava_client::consumer::{OffsetReset, PositionReset, ResetCause};
+use tokio::time::{Instant, sleep};
+use vltava_client::consumer::{ConsumeError, OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_types::{Offset, TopicId};
 
@@ -20,6 +21,8 @@ use crate::{Record, SinkError, SourceBatch};
 
 /// The timestamp for which ListOffsets returns a log's start.
 const EARLIEST: i64 = -2;
+
+const LOOKUP_BACKOFF: Duration = Duration::from_secs(1);
 
 struct SinkTask<'a> {
     context: &'a Context<'a>,
@@ -73,6 +76,9 @@ impl SinkTask<'_> {
     async fn copy(&mut self) -> anyhow::Result<()> {
         let mut committed_at = Instant::now();
         loop {
+            // A rewind must not make `auto.offset.reset` skip records or fail the task.
+            let rewinding = self.rewinds.partitions();
+            self.consumer.set_resets_to_earliest(rewinding.clone());
             let event = tokio::select! {
                 biased;
                 () = self.context.stopped() => return self.commit(&[]).await,
@@ -80,7 +86,9 @@ impl SinkTask<'_> {
             };
             for reset in self.consumer.take_position_resets() {
                 self.context.on_gap(describe(&reset));
-                self.forget(&BTreeSet::from([reset.partition.clone()]));
+                if reset.to < reset.from || !rewinding.contains(&reset.partition) {
+                    self.forget(&BTreeSet::from([reset.partition.clone()]));
+                }
                 // A new topic that is shorter can also look truncated, and the consumer then goes only to its end.
                 if reset.to < reset.from && (reset.cause == ResetCause::OutOfRange || reset.to == Offset(0)) {
                     self.topic_ids.remove(&reset.partition);
@@ -109,8 +117,12 @@ impl SinkTask<'_> {
                         self.topic_ids.remove(partition);
                     }
                     self.rewinds.on_assigned();
-                    self.rewind_new_topics().await;
-                    self.forget_moved(partitions.iter()).await?;
+                    let context = self.context;
+                    tokio::select! {
+                        compared = self.compare_assignment_with_retries(&partitions) => compared?,
+                        // Without a commit, whose rewind could undo a skip.
+                        () = context.stopped() => return Ok(()),
+                    }
                     false
                 }
                 ConsumerEvent::Lost(_) => false,
@@ -234,8 +246,15 @@ impl SinkTask<'_> {
         let gaps = self.rewinds.expire(Instant::now(), self.consumer.generation_id().is_some());
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         if offsets != self.committed {
-            let rewound = self.rewind_new_topics().await;
-            offsets.retain(|partition, _| !rewound.contains(&partition.topic));
+            match self.rewind_new_topics().await {
+                Ok(rewound) => offsets.retain(|partition, _| !rewound.contains(&partition.topic)),
+                // The offsets may be those of a deleted topic.
+                Err(error) => {
+                    self.context.on_error(format!("cannot commit offsets: {error}"));
+                    self.store_state().await;
+                    return Ok(());
+                }
+            }
             self.rewinds.before_commit(&offsets);
             self.store_state().await;
             if let Some(dead_letters) = &self.dead_letters {
@@ -270,9 +289,23 @@ impl SinkTask<'_> {
         self.rewinds.store(self.context, state).await;
     }
 
-    /// A rewind must not undo a skip, whether an operator or another member has made it.
-    async fn forget_moved(&mut self, assigned: impl Iterator<Item = &TopicPartition>) -> anyhow::Result<()> {
-        let known: Vec<_> = assigned.filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
+    async fn compare_assignment_with_retries(&mut self, assigned: &[TopicPartition]) -> Result<(), ConsumeError> {
+        loop {
+            match self.compare_assignment(assigned).await {
+                Err(ConsumeError::Client(cause) | ConsumeError::Group { cause, .. }) if cause.is_retriable() => {
+                    self.context.on_error(format!("cannot look up the assigned partitions; retrying: {cause}"));
+                    sleep(LOOKUP_BACKOFF).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Finds the topics that were created again, and the partitions that were moved. A rewind must not undo a skip,
+    /// whether an operator or another member has made it.
+    async fn compare_assignment(&mut self, assigned: &[TopicPartition]) -> Result<(), ConsumeError> {
+        self.rewind_new_topics().await?;
+        let known: Vec<_> = assigned.iter().filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
         if known.is_empty() {
             return Ok(());
         }
@@ -307,7 +340,7 @@ impl SinkTask<'_> {
         let topics: BTreeSet<_> = due.map(|partition| partition.topic.clone()).collect();
         let mut log_starts = BTreeMap::new();
         for topic in topics {
-            // Without an answer, `auto.offset.reset` handles an offset below the start, and that is a gap too.
+            // Without an answer, the consumer finds the log's start itself, and reports the gap as a reset.
             log_starts.extend(self.consumer.offsets(&topic, EARLIEST).await.unwrap_or_default());
         }
         let (seeks, gaps) = self.rewinds.begin(&positions, &log_starts);
@@ -319,9 +352,8 @@ impl SinkTask<'_> {
     }
 
     /// Goes back to the start of the topics that were deleted and created again, and returns their names.
-    async fn rewind_new_topics(&mut self) -> BTreeSet<String> {
-        // If no broker answers, the commit fails too and says so.
-        let current = self.consumer.topic_ids().await.unwrap_or_default();
+    async fn rewind_new_topics(&mut self) -> Result<BTreeSet<String>, ConsumeError> {
+        let current = self.consumer.topic_ids().await?;
         let recreated = self.rewinds.on_topic_ids(&current);
         self.forget(&recreated);
         let known = std::mem::take(&mut self.topic_ids);
@@ -339,7 +371,7 @@ impl SinkTask<'_> {
             self.context
                 .on_gap(format!("topic {topic} was deleted and created again, so the sink reads it from its start"));
         }
-        rewound
+        Ok(rewound)
     }
 }
 
