@@ -164,6 +164,7 @@ impl Kind {
             | MetadataRecord::Voters { .. }
             | MetadataRecord::InitialUsersStored
             | MetadataRecord::Remote(_)
+            | MetadataRecord::Balancer(_)
             | MetadataRecord::ElectionState { .. } => Self::Topology,
         }
     }

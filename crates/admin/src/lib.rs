@@ -1,7 +1,8 @@
 //! What an operator can ask of a cluster, or do to it. The command line and the console only present it.
 //!
-//! Brokers use the messages in [`mirrors`], [`redrive_checks`] and [`tiering`]. The types of this crate are not a stable interface.
+//! Brokers use the messages in [`balancer`], [`mirrors`], [`redrive_checks`] and [`tiering`]. The types of this crate are not a stable interface.
 
+pub mod balancer;
 pub mod failures;
 #[cfg(feature = "tools")]
 pub mod groups;

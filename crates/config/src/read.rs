@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use vltava_metadata::balancer::{CORDONED_LOG_DIRS, check_cordoned};
 use vltava_types::BrokerId;
 
 use crate::listeners::{
@@ -42,6 +43,9 @@ pub(super) fn read(reader: &mut Reader, host_name: &str) -> Option<BrokerConfig>
         reader.problem("listeners names no listener for clients, but process.roles contains broker".to_owned());
     }
     let log_dirs = read_log_dirs(reader);
+    if let Err(problem) = check_cordoned(&reader.values().list(CORDONED_LOG_DIRS).join(","), &log_dirs) {
+        reader.problem(problem);
+    }
     let metadata_log_dir = reader.values().text("metadata.log.dir").map_or_else(|| log_dirs[0].clone(), PathBuf::from);
     Some(BrokerConfig {
         node_id,

@@ -225,6 +225,19 @@ pub fn space(path: &Path) -> io::Result<Space> {
     }
 }
 
+/// Like [`space`], but the total leaves out the free blocks that this process may not use, as `df` does in its percentage.
+pub fn usable_space(path: &Path) -> io::Result<Space> {
+    #[cfg(not(vltava_sim))]
+    {
+        let status = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
+        let usable_blocks = status.f_blocks.saturating_sub(status.f_bfree).saturating_add(status.f_bavail);
+        Ok(Space { total_bytes: bytes(usable_blocks), available_bytes: bytes(status.f_bavail) })
+    }
+    #[cfg(vltava_sim)]
+    space(path)
+}
+
 /// Whether a range of a file can probably be read without blocking. Only a sample of its bytes is checked against the
 /// page cache. Always true for simulated files.
 #[must_use]

@@ -11,6 +11,7 @@
 //!
 //! Decoding checks every length against the remaining bytes before it allocates, and never panics.
 
+mod balancer;
 mod mirrors;
 mod remote;
 mod security;
@@ -133,6 +134,7 @@ wire_frames! {
         22 => Remote { 0: record },
         23 => ElectionState { partition, state },
         24 => IpQuota { 0: quota },
+        25 => Balancer { 0: record },
     }
 }
 
@@ -159,6 +161,8 @@ wire_frames! {
         19 => ChangeMirror { name, change },
         20 => ChangeRemote { 0: change },
         21 => AlterIpQuotas { quotas, validate_only },
+        22 => ReportLoad { 0: report },
+        23 => Balancer { 0: request },
     }
 }
 
@@ -185,6 +189,8 @@ wire_frames! {
         19 => ChangeMirror { 0: result },
         20 => ChangeRemote { 0: result },
         21 => AlterIpQuotas { 0: result },
+        22 => ReportLoad { 0: result },
+        23 => Balancer { 0: result },
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Broker sessions are described in `controller/sessions.rs`, and leader election in `controller/partition_update.rs`.
 
+mod balancing;
 mod brokers;
 mod client_metrics;
 mod configs;
@@ -40,6 +41,7 @@ use vltava_types::{BrokerId, IncarnationId};
 
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
+use balancing::Balancing;
 use handover::Handovers;
 use metric_names::MetricNames;
 use sessions::Sessions;
@@ -93,6 +95,8 @@ pub struct ControllerConfig {
     pub has_remote_storage: bool,
     /// The node's `log.*` settings, which are the defaults of topic configs.
     pub log_properties: BTreeMap<String, String>,
+    /// The node's `vltava.balancer.*` settings.
+    pub balancer_properties: BTreeMap<String, String>,
 }
 
 impl Default for ControllerConfig {
@@ -110,6 +114,7 @@ impl Default for ControllerConfig {
             max_partitions_per_request: 10_000,
             has_remote_storage: false,
             log_properties: BTreeMap::new(),
+            balancer_properties: BTreeMap::new(),
         }
     }
 }
@@ -127,6 +132,7 @@ pub struct Controller {
     next_growth_ms: Option<i64>,
     next_retry_ms: Option<i64>,
     metric_names: MetricNames,
+    balancing: Balancing,
 }
 
 impl Controller {
@@ -142,6 +148,7 @@ impl Controller {
             next_growth_ms: None,
             next_retry_ms: None,
             metric_names: MetricNames::default(),
+            balancing: Balancing::default(),
         }
     }
 
@@ -151,6 +158,7 @@ impl Controller {
         self.last_running_ms = Some(now_ms);
         self.next_balancing_ms = None;
         self.next_growth_ms = None;
+        self.balancing = Balancing::new(image, now_ms);
         // By then, heartbeats have reported which logs are offline.
         self.next_retry_ms = Some(now_ms.saturating_add(election::RETRY_INTERVAL_MS));
         let mut unfenced = vec![];
@@ -215,6 +223,8 @@ impl Controller {
                 self.change_mirror(image, name, change).map(Response::ChangeMirror)
             }
             Request::ChangeRemote(change) => self.change_remote(image, change).map(Response::ChangeRemote),
+            Request::ReportLoad(report) => self.report_load(image, report, now_ms).map(Response::ReportLoad),
+            Request::Balancer(request) => self.ask_balancer(image, request, now_ms).map(Response::Balancer),
             Request::CreateAcls(acls) => decided(image, Self::create_acls(image, acls)).map(Response::CreateAcls),
             Request::DeleteAcls(filters) => decided(image, Self::delete_acls(image, filters)).map(Response::DeleteAcls),
             Request::AlterScramCredentials(alterations) => {
@@ -236,7 +246,7 @@ impl Controller {
     /// Runs the periodic work. Call it about every 100 ms.
     ///
     /// To keep a decision small, it performs only the first of these that yields records: fence one broker whose
-    /// session has expired, retry pending elections, grow a topic, balance leaders.
+    /// session has expired, retry pending elections, grow a topic, run the balancer, elect preferred leaders.
     pub fn tick(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         self.compensate_for_pause(now_ms);
         self.sessions.set_now(now_ms);
@@ -249,6 +259,9 @@ impl Controller {
         let mut records = self.retry_pending_changes(image, now_ms);
         if records.is_empty() {
             records = self.grow_topics(image, now_ms);
+        }
+        if records.is_empty() {
+            records = self.balance_replicas(image, now_ms);
         }
         if records.is_empty() { self.balance_leaders(image, now_ms) } else { records }
     }
@@ -393,7 +406,7 @@ mod tests {
             let mut controller = Controller::new(ControllerConfig::default());
             let mut image = small_cluster(&mut controller);
             for entropy in requests.iter().chain([&noise]) {
-                for kind in 0..19 {
+                for kind in 0..23 {
                     let entropy = [&[kind], entropy.as_slice()].concat();
                     let decision = controller.handle(&image, &sample_request(&entropy), 0);
                     image.replay_all(&decision.records);

@@ -22,6 +22,9 @@ pub struct Feature {
     pub max_level: i16,
 }
 
+/// Level 1 enables the balancer, with brokers' reports of their load and the states of draining and maintenance.
+pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories. Level 2 gives
 /// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records
 /// each partition's [`crate::ElectionState`].
@@ -66,6 +69,7 @@ pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min_le
 
 /// Every feature of this release, ordered by name.
 pub const ALL: &[Feature] = &[
+    BALANCER_VERSION,
     CONTROLLER_VERSION,
     ELIGIBLE_LEADER_REPLICAS_VERSION,
     GROUP_VERSION,

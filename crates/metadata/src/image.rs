@@ -9,6 +9,7 @@ use vltava_types::{
     TopicPartition,
 };
 
+use crate::balancer::BalancerImage;
 use crate::elections::ElectionState;
 use crate::map::ImageMap;
 use crate::mirrors::MirrorsImage;
@@ -43,6 +44,9 @@ pub struct ClusterImage {
     pub mirrors: Arc<MirrorsImage>,
     pub remote: Arc<RemoteImage>,
     pub elections: Arc<ImageMap<TopicPartition, ElectionState>>,
+    pub balancer: Arc<BalancerImage>,
+    /// The replicas of each broker that has any, derived from `topics`.
+    pub replica_counts: Arc<BTreeMap<BrokerId, usize>>,
 }
 
 /// A registered node.
@@ -99,6 +103,10 @@ impl ClusterImage {
             MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
                 self.last_broker_epoch = self.last_broker_epoch.max(*broker_epoch);
                 Arc::make_mut(&mut self.brokers).remove(broker_id);
+                // The drain of a dead broker goes on.
+                if self.replica_count(*broker_id) == 0 || self.balancer.is_in_maintenance(*broker_id) {
+                    Arc::make_mut(&mut self.balancer).brokers.remove(broker_id);
+                }
             }
             MetadataRecord::BrokerEpochs { last } => self.last_broker_epoch = self.last_broker_epoch.max(*last),
             MetadataRecord::Topic { topic_id, name } => {
@@ -109,7 +117,12 @@ impl ClusterImage {
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id),
             MetadataRecord::Partition(record) => self.add_partition(record),
             MetadataRecord::PartitionChange(change) => {
-                self.partition_mut(change.topic_id, change.partition).apply(change)
+                let partition = self.partition_mut(change.topic_id, change.partition);
+                let before = change.replicas.as_ref().map(|_| partition.replicas.clone());
+                partition.apply(change);
+                if let Some((before, after)) = before.zip(change.replicas.as_ref()) {
+                    self.count_replicas(&before, after);
+                }
             }
             MetadataRecord::Config { resource, name, value } => self.set_config(resource, name, value.as_deref()),
             MetadataRecord::ProducerIds { next, .. } => self.next_producer_id = *next,
@@ -135,6 +148,7 @@ impl ClusterImage {
             MetadataRecord::ClientQuotas { entity, values } => {
                 Arc::make_mut(&mut self.client_quotas).set(entity, values);
             }
+            MetadataRecord::Balancer(record) => Arc::make_mut(&mut self.balancer).replay(record),
             MetadataRecord::Mirror(record) => Arc::make_mut(&mut self.mirrors).replay(record),
             MetadataRecord::Remote(record) => Arc::make_mut(&mut self.remote).replay(record),
             MetadataRecord::ElectionState { partition, state } if *state == ElectionState::default() => {
@@ -211,6 +225,7 @@ impl ClusterImage {
         for (partition, state) in self.elections.iter() {
             records.push(MetadataRecord::ElectionState { partition: *partition, state: state.clone() });
         }
+        records.extend(self.balancer.to_records().into_iter().map(MetadataRecord::Balancer));
         records
     }
 
@@ -270,6 +285,12 @@ impl ClusterImage {
         self.partitions().filter(move |(_, image)| image.replicas.contains(&broker_id))
     }
 
+    /// How many replicas a broker has, including those that are being added or removed.
+    #[must_use]
+    pub fn replica_count(&self, broker_id: BrokerId) -> usize {
+        self.replica_counts.get(&broker_id).copied().unwrap_or(0)
+    }
+
     /// The registration of a node.
     #[must_use]
     pub fn broker(&self, broker_id: BrokerId) -> Option<&Arc<BrokerImage>> {
@@ -321,8 +342,10 @@ impl ClusterImage {
     fn remove_topic(&mut self, topic_id: TopicId) {
         let topic = Arc::make_mut(&mut self.topics).remove(&topic_id).expect("a removed topic exists");
         Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
-        for (partition, _) in topic.indexed_partitions() {
+        for (partition, image) in topic.indexed_partitions() {
             Arc::make_mut(&mut self.elections).remove(&TopicPartition { topic_id, partition });
+            Arc::make_mut(&mut self.balancer).remove_partition(TopicPartition { topic_id, partition });
+            self.count_replicas(&image.replicas, &[]);
         }
         let resource = ConfigResource::Topic(topic_id);
         if self.configs.contains_key(&resource) {
@@ -342,6 +365,19 @@ impl ClusterImage {
         let next = PartitionIndex(i32::try_from(topic.partitions.len()).expect("partitions are numbered by i32"));
         assert_eq!(record.partition, next, "partitions are numbered without gaps");
         topic.partitions.push(Arc::new(PartitionImage::from_record(record)));
+        self.count_replicas(&[], &record.replicas);
+    }
+
+    fn count_replicas(&mut self, removed: &[BrokerId], added: &[BrokerId]) {
+        let counts = Arc::make_mut(&mut self.replica_counts);
+        added.iter().for_each(|id| *counts.entry(*id).or_default() += 1);
+        for id in removed {
+            let count = counts.get_mut(id).expect("a removed replica was counted");
+            *count -= 1;
+            if *count == 0 {
+                counts.remove(id);
+            }
+        }
     }
 
     fn partition_mut(&mut self, topic_id: TopicId, partition: PartitionIndex) -> &mut PartitionImage {

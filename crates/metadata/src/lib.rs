@@ -4,6 +4,7 @@
 //! and nothing else changes one. [`controller`] holds the decisions, as pure functions from an image and a request to
 //! records and a response. This crate never awaits, reads a clock or draws a random number.
 
+pub mod balancer;
 pub mod codec;
 mod compat;
 pub mod configs;
@@ -16,6 +17,7 @@ mod image;
 mod map;
 pub mod mirrors;
 pub mod quotas;
+mod random;
 mod record;
 pub mod recovery;
 pub mod remote;

@@ -8,6 +8,7 @@ use vltava_types::{
     TopicId, TopicPartition,
 };
 
+use crate::balancer::BalancerRecord;
 use crate::elections::ElectionState;
 use crate::mirrors::MirrorRecord;
 use crate::quotas::{IpQuota, QuotaEntity, QuotaValues};
@@ -70,6 +71,8 @@ pub enum MetadataRecord {
     /// Replaces a partition's election state, and skips the unused leader epochs below its unverified one. Needs
     /// `controller.version` 3.
     ElectionState { partition: TopicPartition, state: ElectionState },
+    /// A change to the balancer's state. Needs `balancer.version` 1.
+    Balancer(BalancerRecord),
 }
 
 /// A node as it registered with the controller.

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use vltava_host::{random, task};
+use vltava_metadata::balancer::{BalancerRequest, Plan};
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
@@ -26,6 +27,7 @@ use vltava_metadata::{ClusterImage, MetadataRecord, codec};
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
+use crate::balancing::{self, Previews};
 use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
 use crate::lease;
@@ -56,6 +58,9 @@ const PROBE_TIMEOUT: Duration = FIRST_CALL_TIMEOUT;
 /// How old the view of the quorum's members may be for routine heartbeats.
 const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How old the balancer's status in the metrics may be.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The quorum counts as absent once its acknowledgement is this overdue. It exceeds two round trips of 300 ms.
 const MAJORITY_DELAY: Duration = Duration::from_millis(750);
 
@@ -78,6 +83,8 @@ pub(crate) enum Event {
     BrokerDown(BrokerId, BrokerEpoch),
     /// The nodes have reported their supported ranges for an update.
     UpdateFeatures(PendingUpdate),
+    /// The balancer's plan for a survey of this term.
+    Planned(u64, Box<Plan>),
 }
 
 /// The last time that a Raft leader contacted this node, or any voter that responded to this node's vote request.
@@ -142,6 +149,8 @@ pub(crate) struct Leadership {
     /// When a majority had last responded, as of that observation.
     majority_at: Option<Instant>,
     reachability: Reachability,
+    previews: Previews,
+    status_published_at: Option<Instant>,
 }
 
 /// The backoff before the leader retries an entry that Raft refused to append.
@@ -179,6 +188,7 @@ impl ActiveController {
             tracing::info!(term, "this node is the active controller");
             let resignation = self.lead(term).await;
             self.leadership = Leadership::default();
+            *self.identity.balancer_status.lock() = None;
             tracing::info!(term, "this node is no longer the active controller");
             if matches!(resignation, Resignation::Stopped) {
                 return;
@@ -287,7 +297,17 @@ impl ActiveController {
             return Err(ended.map_or(Resignation::Stopped, |()| Resignation::Deposed));
         }
         let mut records = self.controller.tick(image, now_ms);
-        records.extend(membership::voters_to_record(&self.identity, image));
+        balancing::log(image, &records);
+        if records.iter().all(|record| !matches!(record, MetadataRecord::Voters { .. })) {
+            records.extend(membership::voters_to_record(&self.identity, image));
+        }
+        if let Some(survey) = records.is_empty().then(|| self.controller.survey(image, now_ms)).flatten() {
+            balancing::plan(survey, term, self.event_sender.clone());
+        }
+        if self.leadership.status_published_at.is_none_or(|at| at.elapsed() >= STATUS_INTERVAL) {
+            self.leadership.status_published_at = Some(Instant::now());
+            *self.identity.balancer_status.lock() = self.controller.balancer_status(image, now_ms);
+        }
         self.propose_if_any(term, records).await
     }
 
@@ -374,6 +394,11 @@ impl ActiveController {
                 // The caller has timed out, and would never learn the outcome.
                 continue;
             }
+            if let ControllerRequest::Balancer(BalancerRequest::Preview { drain, rebalance }) = &request {
+                let survey = self.controller.survey_for_preview(image, drain, rebalance.as_ref(), now_ms);
+                self.leadership.previews.answer(survey, reply);
+                continue;
+            }
             draw_topic_ids(&mut request);
             let decision = self.controller.handle(&scratch, &request, now_ms);
             scratch.replay_all(&decision.records);
@@ -417,6 +442,8 @@ impl ActiveController {
                 let records = self.controller.on_broker_down(image, broker_id, broker_epoch);
                 self.propose_if_any(term, records).await?;
             }
+            Event::Planned(planned_in, plan) if planned_in == term => self.controller.on_planned(*plan),
+            Event::Planned(..) => {}
             Event::UpdateFeatures(PendingUpdate { request, nodes, reply }) => {
                 let outcome = match request.decide(image, &nodes) {
                     Ok(records) if !records.is_empty() => self.propose(term, records).await.map(|_| Ok(()))?,

@@ -287,6 +287,12 @@ impl Handle {
         self.inner.identity.commits.lock().activity(&metrics, transfer_failures, Instant::now())
     }
 
+    /// What the balancer did up to a second ago, for metrics. `None` unless this node is the active controller.
+    #[must_use]
+    pub fn balancer_status(&self) -> Option<vltava_metadata::balancer::Status> {
+        self.inner.identity.balancer_status.lock().clone()
+    }
+
     /// The leader, if this node refuses it because their metadata logs contradict each other. The node then has no controller.
     #[must_use]
     pub fn refused_leader(&self) -> Option<BrokerId> {

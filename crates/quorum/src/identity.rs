@@ -19,7 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use vltava_metadata::{ClusterImage, Endpoint};
+use vltava_metadata::{ClusterImage, Endpoint, balancer};
 use vltava_peer::CallError;
 use vltava_peer::controller::ControllerCall;
 use vltava_peer::raft::Envelope;
@@ -51,6 +51,8 @@ pub(crate) struct Identity {
     pub log_store: LogStore,
     pub refused_leader: Mutex<Option<RefusedLeader>>,
     pub commits: Mutex<Commits>,
+    /// Set while this node is the active controller.
+    pub balancer_status: Mutex<Option<balancer::Status>>,
     pub transfer_failures: Mutex<TransferFailures>,
     pub voter_logs: Mutex<VoterLogs>,
     /// `cluster.id`.
@@ -80,6 +82,7 @@ impl Identity {
             log_store,
             refused_leader: Mutex::new(None),
             commits: Mutex::default(),
+            balancer_status: Mutex::default(),
             transfer_failures: Mutex::default(),
             voter_logs: Mutex::new(VoterLogs::new(state.committed)),
             configured_cluster_id,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -73,7 +73,8 @@ impl Disk {
     /// Measures the free space.
     pub fn refresh_free_space(&self) {
         // If the file system does not report its space, assume that it is not full.
-        let space = vltava_host::fs::space(self.log_dir.path()).ok();
+        let space = vltava_host::fs::usable_space(self.log_dir.path()).ok();
+        self.room.total_bytes.store(space.map_or(0, |space| space.total_bytes), Ordering::Release);
         self.room.set_measured(space.map(|space| space.available_bytes));
         self.log_if_changed(self.room.refuses_clients());
     }
@@ -113,6 +114,8 @@ impl From<Origin> for Writer {
 /// The free space of a file system: the last measurement, minus the bytes appended since.
 pub struct FreeSpace {
     free_bytes: AtomicI64,
+    /// Zero if it is not known.
+    total_bytes: AtomicU64,
     /// `vltava.disk.reserve.bytes`.
     reserve_bytes: i64,
     /// The state that was logged last.
@@ -132,6 +135,7 @@ impl FreeSpace {
     pub fn new(reserve_bytes: u64) -> Self {
         Self {
             free_bytes: AtomicI64::new(i64::MAX),
+            total_bytes: AtomicU64::new(0),
             reserve_bytes: i64::try_from(reserve_bytes).unwrap_or(i64::MAX),
             is_full: AtomicBool::new(false),
             rejected_bytes: AtomicUsize::new(0),
@@ -158,6 +162,12 @@ impl FreeSpace {
     /// Whether the disk is too full for client appends, so that other brokers should lead its partitions.
     pub(crate) fn refuses_clients(&self) -> bool {
         self.refuses_clients.load(Ordering::Acquire)
+    }
+
+    /// Whether at least `percent` of the file system is used or reserved.
+    pub(crate) fn is_fuller_than(&self, percent: u64) -> bool {
+        let free_bytes = self.free_bytes.load(Ordering::Acquire).saturating_sub(self.reserve_bytes).max(0);
+        free_bytes.unsigned_abs() < self.total_bytes.load(Ordering::Acquire) / 100 * 100_u64.saturating_sub(percent)
     }
 
     /// Records that a follower has stopped fetching until there is space.

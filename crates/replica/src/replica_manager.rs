@@ -9,7 +9,7 @@
 //! | start and stop | `loading`, `jobs`, `tasks`, `shutdown` |
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
-//! | log directories | `log_dir_failure`, `log_dir_status`, `moves` |
+//! | log directories | `log_dir_failure`, `log_dir_status`, `moves`, `load_reporter` |
 //! | cut links and slow disks | `link_monitor`, `disk_monitor`, `flush_timer`, `handover` |
 //! | unexplained data | `unclaimed`, `topic_recorder`, `set_aside` |
 //! | other nodes | `peer_requests`, `leader_positions`, `log_ends`, `isolation`, `promises`, `clock_monitor` |
@@ -31,6 +31,7 @@ mod isolation;
 mod jobs;
 mod leader_positions;
 mod link_monitor;
+mod load_reporter;
 mod loading;
 mod local_broker;
 mod log_dir_failure;
@@ -81,6 +82,7 @@ use hosted_partitions::HostedPartitions;
 use isolation::IsolationDetector;
 use jobs::Jobs;
 use link_monitor::LinkMonitor;
+use load_reporter::LoadReporter;
 use local_broker::LocalBroker;
 use log_dir_failure::LogDirFailureHandler;
 pub use log_dir_status::LogDirStatus;
@@ -235,6 +237,8 @@ impl ReplicaManager {
     pub fn on_registered(self: &Arc<Self>, broker_epoch: BrokerEpoch) {
         if self.broker.replace_epoch(broker_epoch) == BrokerEpoch::NONE {
             self.tasks.extend(self.jobs.spawn(&self.broker, &self.context, &self.log_dirs, &self.partitions));
+            let reporter = LoadReporter::new(&self.broker, &self.log_dirs, &self.partitions, &self.mover);
+            self.tasks.spawn(vltava_host::task::critical("load reports", reporter.run()));
         } else {
             self.fetchers.on_registered();
         }

@@ -51,6 +51,7 @@ pub(crate) const HIGH_WATERMARK_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct Rates {
     pub leader: u64,
     pub follower: u64,
+    pub balancer: u64,
 }
 
 /// The throttles on replication to out-of-sync replicas.
@@ -59,6 +60,10 @@ pub(crate) struct Throttle<'a> {
     pub leader: &'a Quota,
     /// Shared by the streams of this follower. It applies only if the follower issues no grants.
     pub follower: &'a Quota,
+    /// Shared by all streams of this broker.
+    pub balancer: &'a Quota,
+    /// Whether the balancer is adding this follower to a partition.
+    pub is_balanced: &'a (dyn Fn(TopicPartition) -> bool + Sync),
     pub rates: &'a (dyn Fn() -> Rates + Sync),
 }
 
@@ -70,7 +75,9 @@ impl Throttle<'_> {
         }
         let rates = (self.rates)();
         let of = |counts: bool, quota: &Quota, rate| if counts { quota.pause(rate) } else { Duration::ZERO };
-        of(sides.leader, self.leader, rates.leader).max(of(sides.follower, self.follower, rates.follower))
+        let of_user =
+            of(sides.leader, self.leader, rates.leader).max(of(sides.follower, self.follower, rates.follower));
+        of_user.max(of(sides.balancer, self.balancer, rates.balancer))
     }
 
     fn record(&self, sides: ThrottledSides, bytes: u64) {
@@ -79,6 +86,9 @@ impl Throttle<'_> {
         }
         if sides.follower {
             self.follower.record(bytes);
+        }
+        if sides.balancer {
+            self.balancer.record(bytes);
         }
     }
 }

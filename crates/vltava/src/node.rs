@@ -377,6 +377,8 @@ fn endpoint(address: &HostPort, protocol: SecurityProtocol) -> Endpoint {
 
 fn controller_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> ControllerConfig {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    let with_prefix =
+        |prefix| config.properties.clone().into_iter().filter(|(name, _)| name.starts_with(prefix)).collect();
     ControllerConfig {
         local_node: config.roles.broker.then_some((config.node_id, incarnation_id)),
         session_timeout_ms: millis(config.lifecycle.session_timeout),
@@ -388,7 +390,8 @@ fn controller_config(config: &BrokerConfig, incarnation_id: IncarnationId) -> Co
         leader_imbalance_check_interval_ms: millis(config.replication.leader_imbalance_check_interval),
         leader_imbalance_per_broker_percentage: config.replication.leader_imbalance_per_broker_percentage,
         has_remote_storage: config.values().boolean("remote.log.storage.system.enable"),
-        log_properties: config.properties.clone().into_iter().filter(|(name, _)| name.starts_with("log.")).collect(),
+        log_properties: with_prefix("log."),
+        balancer_properties: with_prefix("vltava.balancer."),
         ..ControllerConfig::default()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::Operation;
+use vltava_metadata::balancer::{CORDONED_LOG_DIRS, is_cordoned};
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -32,8 +33,11 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeLogDirsReques
     });
     let directories = context.broker.replicas.log_dirs();
     let set_aside = context.broker.replicas.set_aside_usage();
+    let cordoned =
+        context.broker.config.with_image(&context.image).broker_value(CORDONED_LOG_DIRS).value.unwrap_or_default();
     let results = directories.iter().map(|directory| {
         let mut result = describe(context.version, directory, &wanted);
+        result.is_cordoned = context.version >= 5 && is_cordoned(&cordoned, &directory.path);
         // Earlier versions have no tagged fields.
         if context.version >= 2 {
             let here = set_aside.iter().filter(|usage| usage.directory == directory.path);

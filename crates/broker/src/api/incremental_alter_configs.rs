@@ -1,6 +1,7 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
+use vltava_admin::balancer::messages::BALANCER;
 use vltava_admin::mirrors::messages::MIRRORS;
 use vltava_admin::redrive_checks::REDRIVE_CHECKS;
 use vltava_admin::reports::REPORTS;
@@ -16,7 +17,7 @@ use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::{ALTER_PERMISSIONS, Alteration, alter, check_distinct};
 use crate::api::refused::{error_fields, refuse};
-use crate::api::{mirrors, redrive_checks, reports, tiered_storage};
+use crate::api::{balancer, mirrors, redrive_checks, reports, tiered_storage};
 
 /// Kafka's `AlterConfigOp.OpType`.
 const DELETE: i8 = 1;
@@ -25,7 +26,7 @@ pub const ACCESS: Access<IncrementalAlterConfigsRequest> = Access::per_resource(
     &const {
         let ([topic, group, cluster], [manage, status]) = (*ALTER_PERMISSIONS, mirrors::PERMISSIONS);
         let [queue, source, destination] = redrive_checks::PERMISSIONS;
-        [topic, group, cluster, manage, status, queue, source, destination]
+        [topic, group, cluster, manage, status, queue, source, destination, balancer::READ_PERMISSION]
     },
 )
 .audited(changes::incremental_alter_configs);
@@ -48,6 +49,10 @@ pub async fn handle(
     }
     if request.resources.is_empty() && REDRIVE_CHECKS.is_addressed(&request.unknown_tagged_fields) {
         let unknown_tagged_fields = Box::pin(redrive_checks::handle(context, &request.unknown_tagged_fields)).await;
+        return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
+    }
+    if request.resources.is_empty() && BALANCER.is_addressed(&request.unknown_tagged_fields) {
+        let unknown_tagged_fields = Box::pin(balancer::handle(context, &request.unknown_tagged_fields)).await;
         return make!(IncrementalAlterConfigsResponse { unknown_tagged_fields });
     }
     let alterations = request.resources.iter().map(|resource| Alteration {

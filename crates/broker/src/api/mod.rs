@@ -23,6 +23,7 @@ mod alter_user_scram_credentials;
 mod answer;
 pub(crate) mod api_versions;
 mod audit;
+mod balancer;
 mod catch_up;
 mod certificate_reload;
 mod config_resource_type;

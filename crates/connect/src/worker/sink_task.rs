@@ -305,7 +305,8 @@ impl SinkTask<'_> {
     /// whether an operator or another member has made it.
     async fn compare_assignment(&mut self, assigned: &[TopicPartition]) -> Result<(), ConsumeError> {
         self.rewind_new_topics().await?;
-        let known: Vec<_> = assigned.iter().filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
+        let known: Vec<_> =
+            assigned.iter().filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
         if known.is_empty() {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //! `broker.heartbeat.interval.ms`, `broker.session.timeout.ms` and `controller.quorum.election.timeout.ms`. Settings
 //! that Vltava does not act on yet carry no documentation.
 
+mod balancer;
 mod consumer_groups;
 mod remote_storage;
 mod security;
@@ -22,6 +23,7 @@ use super::define::{
 pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
     let mut table = [
         GENERAL,
+        balancer::TABLE,
         consumer_groups::TABLE,
         remote_storage::TABLE,
         security::TABLE,
@@ -40,12 +42,8 @@ const NEED_RESTART: [&str; 2] = ["listener.security.protocol.map", "listeners"];
 const STATIC_TUNING: [&str; 2] = ["num.recovery.threads.per.data.dir", "num.replica.fetchers"];
 
 /// Dynamic in Kafka and not implemented here. These are not tuning: an operator who sets one relies on its effect.
-const NOT_TUNING: [&str; 4] = [
-    "cordoned.log.dirs",
-    "max.decompressed.message.bytes",
-    "metric.reporters",
-    "transaction.partition.verification.enable",
-];
+const NOT_TUNING: [&str; 3] =
+    ["max.decompressed.message.bytes", "metric.reporters", "transaction.partition.verification.enable"];
 
 impl ConfigDef {
     /// Whether a dynamic value of this broker config only tunes Kafka's own implementation, like `num.io.threads`. Such a
@@ -136,7 +134,7 @@ const GENERAL: &[ConfigDef] = &[
     int("controller.quota.window.num", "11", Low),
     int("controller.quota.window.size.seconds", "1", Low),
     int("controller.socket.timeout.ms", "30000", Medium),
-    list("cordoned.log.dirs", "", Medium).per_broker(),
+    list("cordoned.log.dirs", "", Medium).per_broker().honoured().doc("The log directories that get no new replicas, or * for all."),
     int("default.replication.factor", "1", Medium)
         .honoured()
         .doc("The default replication factor of new topics."),

@@ -1,17 +1,19 @@
 //! Dynamic configs of topics, brokers, groups and client metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use vltava_types::{ErrorCode, TopicId, TopicPartition};
+use vltava_types::{BrokerId, ErrorCode, TopicId, TopicPartition};
 
 use super::draft::{Draft, error};
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
 use super::{client_metrics, growth, mirrors, remote};
+use crate::balancer::{CORDONED_LOG_DIRS, THROTTLE, check_cordoned};
 use crate::configs::{
     ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
     topic_config, validate_topic_overrides,
 };
-use crate::features::SCHEMA_VERSION;
+use crate::features::{BALANCER_VERSION, SCHEMA_VERSION};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -87,6 +89,11 @@ pub(super) fn alter_resource(
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let changed: Vec<&String> = names.into_iter().filter(|name| before.get(*name) != after.get(*name)).collect();
     check_configs(resource, &after, &changed)?;
+    if let (ConfigResource::Broker(broker_id), Some(cordoned)) = (resource, after.get(CORDONED_LOG_DIRS))
+        && changed.iter().any(|name| *name == CORDONED_LOG_DIRS)
+    {
+        check_cordon(draft, *broker_id, cordoned)?;
+    }
     if let ConfigResource::Topic(topic_id) = resource {
         check_topic_features(&draft.image, &after)?;
         remote::check_configs(draft, *topic_id, &draft.image.topics[topic_id].name, &after)?;
@@ -102,6 +109,21 @@ pub(super) fn alter_resource(
         reevaluate_partitions(draft, resource);
     }
     Ok(())
+}
+
+/// A misspelt directory would stay in use.
+fn check_cordon(draft: &Draft<'_>, broker_id: BrokerId, cordoned: &str) -> Result<(), ControllerError> {
+    if BALANCER_VERSION.level(&draft.image) < 1 {
+        let message = format!("{CORDONED_LOG_DIRS} needs balancer.version 1. Run `vltava features upgrade`.");
+        return Err(error(ErrorCode::InvalidRequest, message));
+    }
+    // A report omits the directories that have failed.
+    let configured = draft.image.broker(broker_id).map_or(0, |broker| broker.log_dirs.len());
+    let Some(report) = draft.load(broker_id).filter(|report| report.directories.len() >= configured) else {
+        return Ok(());
+    };
+    let log_dirs = Vec::from_iter(report.directories.iter().map(|directory| Path::new(&directory.path)));
+    check_cordoned(cordoned, &log_dirs).map_err(|message| error(ErrorCode::InvalidRequest, message))
 }
 
 fn check_resource(draft: &Draft<'_>, resource: &ConfigResource) -> Result<(), ControllerError> {
@@ -279,6 +301,13 @@ fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option
         Some(config) if !config.applies_without_restart() => "set it in the properties file and restart the broker",
         Some(_) if name == UNCLEAN_LEADER_ELECTION && *resource != ConfigResource::ClusterDefault => {
             "it applies to a topic or to all brokers, not to one broker"
+        }
+        Some(_)
+            if name.starts_with("vltava.balancer.")
+                && name != THROTTLE
+                && *resource != ConfigResource::ClusterDefault =>
+        {
+            "it applies to all brokers, not to one"
         }
         Some(_) if name == "max.connections" && value.trim().parse() == Ok(0) => "no client could connect to undo it",
         Some(_) if name == "max.connections.per.ip.overrides" => {

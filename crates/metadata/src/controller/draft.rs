@@ -6,6 +6,7 @@ use super::log_evidence::ReportedLog;
 use super::partition_update::PartitionUpdate;
 use super::sessions::Sessions;
 use super::{ControllerConfig, ControllerError, Decision};
+use crate::balancer::{LoadReport, Settings};
 use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord};
@@ -66,6 +67,27 @@ impl<'a> Draft<'a> {
     /// Whether the broker has reported that the partition's log directory is full.
     pub(super) fn is_full(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
         self.sessions.is_full(broker_id, partition)
+    }
+
+    /// Whether the broker should lead the partition only if no other replica can.
+    pub(super) fn is_last_choice(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.is_full(broker_id, partition) || self.image.balancer.is_in_maintenance(broker_id)
+    }
+
+    /// The broker's recent report of its load.
+    pub(super) fn load(&self, broker_id: BrokerId) -> Option<&LoadReport> {
+        self.sessions.load(&self.image, broker_id).map(|report| &**report)
+    }
+
+    /// Whether all the broker's log directories are cordoned.
+    pub(super) fn is_cordoned(&self, broker_id: BrokerId) -> bool {
+        self.sessions.is_cordoned(&self.image, broker_id)
+    }
+
+    /// Whether every log directory in which the broker could put a replica is above the balancer's limit.
+    pub(super) fn lacks_space(&self, broker_id: BrokerId, settings: &Settings) -> bool {
+        let usable = self.sessions.directories(&self.image, broker_id).filter(|(_, is_cordoned)| !is_cordoned);
+        usable.map(|(it, _)| it.used_percent()).min().is_some_and(|percent| percent >= settings.max_disk_percent)
     }
 
     /// Whether the broker has reported its offline logs to this controller. The image does not record them, so the

@@ -87,7 +87,10 @@ fn grow(draft: &mut Draft<'_>, topic_id: TopicId, count: usize) {
         }
     }
     for (partition, current) in small.into_iter().take(MAX_GROWING.saturating_sub(growing)) {
-        let added = place_more(&draft.image, &current, count, &replicas);
+        let added = place_more(draft, &current, count, &replicas);
+        if added.is_empty() && draft.update(partition).target.replicas.len() == current.len() {
+            continue;
+        }
         added.iter().for_each(|replica| *replicas.entry(*replica).or_default() += 1);
         let mut target = [current, added].concat();
         let uses = |replica: &BrokerId| preferred.get(replica).copied().unwrap_or(0);

@@ -83,7 +83,8 @@ impl Handovers {
             let is_staying = target.isr.contains(id) && !target.removable_replicas().contains(id);
             is_staying && !draft.is_full(*id, partition) && !former_leaders.contains(id)
         });
-        let Some(successor) = candidates.min_by_key(|id| self.is_impaired(*id)) else {
+        let Some(successor) = candidates.min_by_key(|id| (draft.is_last_choice(*id, partition), self.is_impaired(*id)))
+        else {
             return ErrorCode::EligibleLeadersNotAvailable;
         };
         update.target.leader = Some(successor);

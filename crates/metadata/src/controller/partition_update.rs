@@ -186,8 +186,10 @@ impl PartitionUpdate {
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);
         let mut clean =
             preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
-        // A replica with a full disk is elected only if all candidates are full. In that case the leader stays.
-        let with_space = clean.clone().find(|candidate| !draft.is_full(*candidate, self.partition));
+        // A replica with a full disk or in maintenance is elected only if all candidates are. In that case the leader
+        // stays. Maintenance yields to a full disk.
+        let fit = clean.clone().find(|candidate| !draft.is_last_choice(*candidate, self.partition));
+        let with_space = fit.or_else(|| clean.clone().find(|candidate| !draft.is_full(*candidate, self.partition)));
         with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next())
     }
 

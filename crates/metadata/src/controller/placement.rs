@@ -1,41 +1,45 @@
 //! Replica placement.
 //!
-//! Placement spreads leaders evenly over the brokers, and each partition's replicas over the racks. Within these
-//! constraints it balances the replica counts. Fenced and stopping brokers are chosen last. A shuffle breaks ties, so
-//! that topics do not all start at the same broker. Its seed is the topic id, which keeps placement deterministic.
+//! Placement follows the balancer's priorities: it spreads each partition's replicas over the racks, avoids full disks, and
+//! evens out the topic's leaders and replicas, and then all replicas. Brokers that are down, draining or in maintenance are
+//! chosen last, and cordoned ones never. A shuffle breaks ties, so that topics do not all start at the same broker. Its seed
+//! is the topic id, which keeps placement deterministic.
 
 use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, ErrorCode, TopicId};
 
 use super::ControllerError;
-use super::draft::error;
-use crate::image::ClusterImage;
+use super::draft::{Draft, error};
+use crate::random::Random;
 
 /// Chooses replicas for `count` partitions, in order of preference.
 pub(super) fn place(
-    image: &ClusterImage,
-    seed: TopicId,
+    draft: &Draft<'_>,
+    topic_id: TopicId,
     count: usize,
     replication_factor: i16,
 ) -> Result<Vec<Vec<BrokerId>>, ControllerError> {
-    let mut brokers = candidates(image);
+    let mut brokers = candidates(draft, topic_id);
     let refuse = |reason: String| {
         let message = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         Err(error(ErrorCode::InvalidReplicationFactor, message))
     };
     let replicas = usize::try_from(replication_factor).unwrap_or(0);
     if replicas > brokers.len() {
-        let registered = brokers.len();
+        let registered = draft.image.brokers.values().filter(|broker| broker.is_broker).count();
+        let cordoned =
+            if registered > brokers.len() { " or some brokers have all their log directories cordoned" } else { "" };
         return refuse(format!(
             "The target replication factor of {replication_factor} cannot be reached because only {registered} \
-             broker(s) are registered."
+             broker(s) are registered{cordoned}."
         ));
     }
     if !brokers.iter().any(|broker| broker.is_active) {
         return refuse("All brokers are currently fenced.".to_owned());
     }
-    let mut random = Random::new(seed);
+    let bits = u128::from_be_bytes(topic_id.0.0);
+    let mut random = Random::new((bits >> 64) as u64 ^ bits as u64);
     let mut placed = vec![];
     for partition in 0..count {
         let round = brokers.len();
@@ -51,16 +55,19 @@ pub(super) fn place(
 /// Chooses active brokers to add to `current`, up to `count` replicas in total. Prefers the least used racks, then the
 /// lowest load. Returns fewer if there are not enough brokers.
 pub(super) fn place_more(
-    image: &ClusterImage,
+    draft: &Draft<'_>,
     current: &[BrokerId],
     count: usize,
     load: &BTreeMap<BrokerId, usize>,
 ) -> Vec<BrokerId> {
+    let image = &draft.image;
+    let is_usable =
+        |id: &BrokerId| image.is_active(*id) && !image.balancer.brokers.contains_key(id) && !draft.is_cordoned(*id);
     let rack = |broker_id: BrokerId| image.broker(broker_id).and_then(|broker| broker.rack.as_deref());
     let mut replicas = current.to_vec();
     while replicas.len() < count {
         let candidates = image.live_brokers().map(|broker| broker.broker_id);
-        let best = candidates.filter(|id| image.is_active(*id) && !replicas.contains(id)).min_by_key(|&id| {
+        let best = candidates.filter(|id| is_usable(id) && !replicas.contains(id)).min_by_key(|&id| {
             let rack_use = replicas.iter().filter(|replica| rack(**replica) == rack(id)).count();
             (rack_use, load.get(&id).copied().unwrap_or(0), id)
         });
@@ -70,10 +77,11 @@ pub(super) fn place_more(
     replicas.split_off(current.len())
 }
 
-/// Checks replicas that a client has chosen.
+/// Checks replicas that a client has chosen in place of `current`.
 pub(super) fn check_manual_assignment(
-    image: &ClusterImage,
+    draft: &Draft<'_>,
     replicas: &[BrokerId],
+    current: &[BrokerId],
     expected_count: Option<usize>,
 ) -> Result<(), ControllerError> {
     let refuse = |message: String| Err(error(ErrorCode::InvalidReplicaAssignment, message));
@@ -84,9 +92,14 @@ pub(super) fn check_manual_assignment(
         if replicas[..index].contains(replica) {
             return refuse(format!("The manual partition assignment includes the broker {replica} more than once."));
         }
-        if image.broker(*replica).is_none_or(|broker| !broker.is_broker) {
+        if draft.image.broker(*replica).is_none_or(|broker| !broker.is_broker) {
             return refuse(format!(
                 "The manual partition assignment includes broker {replica}, but no such broker is registered."
+            ));
+        }
+        if !current.contains(replica) && draft.is_cordoned(*replica) {
+            return refuse(format!(
+                "The manual partition assignment includes broker {replica}, but all its log directories are cordoned."
             ));
         }
     }
@@ -104,21 +117,42 @@ struct Candidate {
     broker_id: BrokerId,
     rack: Option<String>,
     is_active: bool,
+    /// It is draining or in maintenance.
+    is_withdrawn: bool,
+    lacks_space: bool,
+    /// Of this topic.
     leaders: usize,
     replicas: usize,
+    /// Of all topics.
+    hosted: usize,
 }
 
-fn candidates(image: &ClusterImage) -> Vec<Candidate> {
-    let brokers = image.brokers.values().filter(|broker| broker.is_broker);
-    brokers
-        .map(|broker| Candidate {
-            broker_id: broker.broker_id,
-            rack: broker.rack.clone(),
-            is_active: image.is_active(broker.broker_id),
-            leaders: 0,
-            replicas: 0,
-        })
-        .collect()
+fn candidates(draft: &Draft<'_>, topic_id: TopicId) -> Vec<Candidate> {
+    let (image, settings) = (&draft.image, draft.config.balancer_settings(&draft.image));
+    let mut of_topic: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
+    for partition in image.topic(topic_id).iter().flat_map(|topic| &topic.partitions) {
+        for (position, replica) in partition.target_replicas().enumerate() {
+            let (leaders, replicas) = of_topic.entry(replica).or_default();
+            *leaders += usize::from(position == 0);
+            *replicas += 1;
+        }
+    }
+    let brokers = image.brokers.values().filter(|broker| broker.is_broker && !draft.is_cordoned(broker.broker_id));
+    let candidates = brokers.map(|broker| {
+        let (broker_id, rack) = (broker.broker_id, broker.rack.clone());
+        let (leaders, replicas) = of_topic.get(&broker_id).copied().unwrap_or_default();
+        Candidate {
+            broker_id,
+            rack,
+            is_active: image.is_active(broker_id),
+            is_withdrawn: image.balancer.brokers.contains_key(&broker_id),
+            lacks_space: draft.lacks_space(broker_id, &settings),
+            leaders,
+            replicas,
+            hosted: image.replica_count(broker_id),
+        }
+    });
+    candidates.collect()
 }
 
 /// Chooses the replicas of one partition, the leader first. A tie goes to the first broker from position `start` on.
@@ -135,40 +169,16 @@ fn place_one(brokers: &mut [Candidate], start: usize, count: usize) -> Vec<Broke
                 let broker = &brokers[index];
                 let rack_use = rack_use.get(&broker.rack).copied().unwrap_or(0);
                 let leaders = if is_leader { broker.leaders } else { 0 };
-                (!broker.is_active, rack_use, leaders, broker.replicas)
+                // The leader ignores the other topics, or one broker would lead all topics that have one partition.
+                let hosted = if is_leader && count > 1 { 0 } else { broker.hosted };
+                (!broker.is_active, broker.is_withdrawn, rack_use, broker.lacks_space, leaders, broker.replicas, hosted)
             })
             .expect("there are at least as many brokers as replicas");
         *rack_use.entry(brokers[best].rack.clone()).or_default() += 1;
         brokers[best].leaders += usize::from(is_leader);
         brokers[best].replicas += 1;
+        brokers[best].hosted += 1;
         chosen.push(best);
     }
     chosen.into_iter().map(|index| brokers[index].broker_id).collect()
-}
-
-/// SplitMix64: small, and good enough to break ties with.
-struct Random {
-    state: u64,
-}
-
-impl Random {
-    fn new(seed: TopicId) -> Self {
-        let bits = u128::from_be_bytes(seed.0.0);
-        Self { state: (bits >> 64) as u64 ^ bits as u64 }
-    }
-
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn shuffle<T>(&mut self, values: &mut [T]) {
-        for end in (2..=values.len()).rev() {
-            let chosen = usize::try_from(self.next() % end as u64).expect("smaller than a usize");
-            values.swap(chosen, end - 1);
-        }
-    }
 }

@@ -9,6 +9,7 @@
 
 use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
+use super::balancing::on_assigned_by_operator;
 use super::draft::{Draft, error};
 use super::placement::check_manual_assignment;
 use super::{Controller, ControllerError, Decision, Reassignment};
@@ -32,6 +33,9 @@ impl Controller {
                     Some(replicas) => reassign(&mut draft, partition, replicas, allow_replication_factor_change),
                     None => cancel(&mut draft, partition),
                 };
+                if answer.is_ok() {
+                    on_assigned_by_operator(&mut draft, partition, reassignment.replicas.is_some());
+                }
                 (partition, answer)
             })
             .collect();
@@ -47,8 +51,8 @@ pub(super) fn reassign(
 ) -> Result<(), ControllerError> {
     check_exists(draft, partition)?;
     let mut update = draft.update(partition);
-    check_manual_assignment(&draft.image, target, None)?;
     let current = update.target.replicas.clone();
+    check_manual_assignment(draft, target, &current, None)?;
     let adding = std::mem::take(&mut update.target.adding_replicas);
     // The replicas from before any reassignment in progress.
     let original: Vec<BrokerId> = current.iter().copied().filter(|replica| !adding.contains(replica)).collect();
@@ -76,7 +80,7 @@ pub(super) fn reassign(
 ///
 /// An adding replica may be the leader, so it is removed as in any other reassignment. But the removal waits for only
 /// one original replica to be in sync, because the others may be the reason for the cancellation.
-fn cancel(draft: &mut Draft<'_>, partition: TopicPartition) -> Result<(), ControllerError> {
+pub(super) fn cancel(draft: &mut Draft<'_>, partition: TopicPartition) -> Result<(), ControllerError> {
     check_exists(draft, partition)?;
     let mut update = draft.update(partition);
     if !update.target.is_reassigning() {

@@ -12,6 +12,7 @@ use super::mirrors::{MirrorChange, MirrorChanged};
 use super::remote::RemoteChange;
 use super::security::{QuotaAlteration, ScramAlteration};
 use super::{FullReplicas, LogEvidence, VoterChange};
+use crate::balancer::{BalancerReply, BalancerRequest, LoadReport};
 use crate::configs::operation::ConfigOperation;
 use crate::error::ControllerError;
 use crate::quotas::IpQuota;
@@ -42,6 +43,8 @@ pub enum ControllerRequest {
     ReportFullReplicas(FullReplicas),
     ChangeMirror { name: String, change: MirrorChange },
     ChangeRemote(RemoteChange),
+    ReportLoad(LoadReport),
+    Balancer(BalancerRequest),
 }
 
 /// The response to a [`ControllerRequest`]. An outer error means that no part of the request was decided.
@@ -76,6 +79,8 @@ pub enum ControllerResponse {
     ChangeMirror(Result<MirrorChanged, ControllerError>),
     /// The offset of an image that has the change.
     ChangeRemote(Result<MetadataOffset, ControllerError>),
+    ReportLoad(Result<(), ControllerError>),
+    Balancer(Result<BalancerReply, ControllerError>),
 }
 
 impl ControllerResponse {

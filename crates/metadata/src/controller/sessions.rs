@@ -14,15 +14,23 @@
 //! one. (The exception is [`super::Controller::on_predecessor_silent`].)
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
 
-use vltava_types::{BrokerEpoch, BrokerId, MetadataOffset, TopicPartition};
+use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, MetadataOffset, TopicPartition};
 
 use super::Heartbeat;
 use super::log_evidence::ReportedLog;
+use crate::balancer::{CORDONED_LOG_DIRS, DirectoryLoad, LoadReport, is_cordoned};
 use crate::delays::DelayEstimator;
+use crate::image::ClusterImage;
+use crate::record::ConfigResource;
 
 /// How long a report of full replicas is valid unless the broker repeats it.
 const FULL_REPORT_EXPIRY_MS: i64 = 10_000;
+
+/// How long a report of a broker's load is valid. A broker whose disk hangs sends none.
+const LOAD_REPORT_EXPIRY_MS: i64 = 30_000;
 
 /// What this controller has learned about one broker registration. Times are monotonic milliseconds.
 #[derive(Debug)]
@@ -45,6 +53,8 @@ pub(super) struct Session {
     /// The partitions whose log directory on this broker was full at `full_reported_ms`.
     pub(super) full: BTreeSet<TopicPartition>,
     pub(super) full_reported_ms: i64,
+    /// The last report of its load, and when it arrived.
+    pub(super) load: Option<(Arc<LoadReport>, i64)>,
     /// The sequence number of the last decided heartbeat.
     pub(super) sequence: i64,
 }
@@ -107,6 +117,7 @@ impl Sessions {
             log_ends: BTreeMap::new(),
             full: BTreeSet::new(),
             full_reported_ms: now_ms,
+            load: None,
             sequence: 0,
         };
         self.sessions.entry(broker_id).insert_entry(session).into_mut()
@@ -162,6 +173,37 @@ impl Sessions {
             session.full.contains(&partition)
                 && self.now_ms.saturating_sub(session.full_reported_ms) < FULL_REPORT_EXPIRY_MS
         })
+    }
+
+    /// The broker's last report, unless that has expired.
+    pub(super) fn load(&self, image: &ClusterImage, broker_id: BrokerId) -> Option<&Arc<LoadReport>> {
+        let (report, at_ms) = self.get(broker_id, image.broker(broker_id)?.broker_epoch)?.load.as_ref()?;
+        (self.now_ms.saturating_sub(*at_ms) < LOAD_REPORT_EXPIRY_MS).then_some(report)
+    }
+
+    /// A broker's reported log directories, each with whether it is cordoned (KIP-1066).
+    pub(super) fn directories<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        broker_id: BrokerId,
+    ) -> impl Iterator<Item = (&'a DirectoryLoad, bool)> {
+        self.load(image, broker_id).into_iter().flat_map(move |report| {
+            let cordoned =
+                image.config(&ConfigResource::Broker(broker_id), CORDONED_LOG_DIRS).unwrap_or(&report.cordoned);
+            report.directories.iter().map(|directory| (directory, is_cordoned(cordoned, Path::new(&directory.path))))
+        })
+    }
+
+    /// Whether all of a broker's log directories are cordoned. Without a report, only a dynamic `*` shows that.
+    pub(super) fn is_cordoned(&self, image: &ClusterImage, broker_id: BrokerId) -> bool {
+        let dynamic = image.config(&ConfigResource::Broker(broker_id), CORDONED_LOG_DIRS);
+        let of_all = self.directories(image, broker_id).map(|(_, it)| it).reduce(|one, other| one && other);
+        of_all.unwrap_or_else(|| dynamic.is_some_and(|cordoned| is_cordoned(cordoned, Path::new(""))))
+    }
+
+    pub(super) fn cordoned_directories(&self, image: &ClusterImage) -> BTreeSet<DirectoryId> {
+        let directories = image.brokers.keys().flat_map(|broker_id| self.directories(image, *broker_id));
+        directories.filter(|(_, is_cordoned)| *is_cordoned).map(|(directory, _)| directory.directory_id).collect()
     }
 
     /// The partitions whose log has failed on this broker. `None` if it has not reported to this controller yet.

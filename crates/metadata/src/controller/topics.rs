@@ -1,7 +1,8 @@
 //! CreateTopics, CreatePartitions and DeleteTopics.
 
-use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
+use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition};
 
+use super::balancing::on_assigned_by_operator;
 use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
 use super::metric_names::MetricNames;
@@ -102,7 +103,7 @@ pub(super) fn create_topic_in_epoch(
     let assignments = if request.assignments.is_empty() {
         let (count, replication_factor) = check_counts(draft, request)?;
         spend(budget, count)?;
-        place(&draft.image, request.topic_id, count, replication_factor)?
+        place(draft, request.topic_id, count, replication_factor)?
     } else {
         let assignments = check_assignments(draft, request)?;
         spend(budget, assignments.len())?;
@@ -126,7 +127,7 @@ pub(super) fn create_topic_in_epoch(
         draft.push(MetadataRecord::Config { resource, name: growth::TARGET.to_owned(), value: Some(value) });
     }
     for partition in partitions {
-        draft.push(MetadataRecord::Partition(PartitionRecord { leader_epoch, ..partition }));
+        add_partition(draft, PartitionRecord { leader_epoch, ..partition }, !request.assignments.is_empty());
     }
     Ok(detail)
 }
@@ -172,7 +173,9 @@ fn check_counts(draft: &Draft<'_>, request: &CreateTopic) -> Result<(usize, i16)
         given => given,
     };
     if request.clamp_replication_factor {
-        let brokers = draft.image.live_brokers().filter(|broker| !broker.in_controlled_shutdown).count();
+        let brokers =
+            draft.image.live_brokers().filter(|it| !it.in_controlled_shutdown && !draft.is_cordoned(it.broker_id));
+        let brokers = brokers.count();
         replication_factor = replication_factor.min(i16::try_from(brokers).unwrap_or(i16::MAX)).max(1);
     }
     Ok((usize::try_from(count).unwrap_or(0), replication_factor))
@@ -194,13 +197,13 @@ fn check_assignments(draft: &Draft<'_>, request: &CreateTopic) -> Result<Vec<Vec
     }
     let mut replication_factor = None;
     for replicas in request.assignments.values() {
-        check_manual_assignment(&draft.image, replicas, replication_factor)?;
+        check_manual_assignment(draft, replicas, &[], replication_factor)?;
         replication_factor = Some(replicas.len());
     }
     Ok(request.assignments.values().cloned().collect())
 }
 
-/// Builds new partitions, each led by its first active replica.
+/// Builds new partitions, each led by its first active replica that is not in maintenance.
 fn assign(
     draft: &Draft<'_>,
     topic_id: TopicId,
@@ -221,7 +224,7 @@ fn assign(
             topic_id,
             partition,
             replicas: replicas.clone(),
-            leader: isr.first().copied(),
+            leader: isr.iter().copied().min_by_key(|id| draft.image.balancer.is_in_maintenance(*id)),
             isr,
             eligible_leader_replicas: vec![],
             last_known_eligible_replicas: vec![],
@@ -284,20 +287,26 @@ pub(super) fn add_partitions(
         }
         Some(assignments) => {
             for replicas in assignments {
-                check_manual_assignment(&draft.image, replicas, Some(replication_factor))?;
+                check_manual_assignment(draft, replicas, &[], Some(replication_factor))?;
             }
             spend(budget, added)?;
             assignments.clone()
         }
         None => {
             spend(budget, added)?;
-            place(&draft.image, topic_id, added, i16::try_from(replication_factor).unwrap_or(i16::MAX))?
+            place(draft, topic_id, added, i16::try_from(replication_factor).unwrap_or(i16::MAX))?
         }
     };
     for partition in assign(draft, topic_id, current, &assignments)? {
-        draft.push(MetadataRecord::Partition(partition));
+        add_partition(draft, partition, request.assignments.is_some());
     }
     Ok(())
+}
+
+fn add_partition(draft: &mut Draft<'_>, record: PartitionRecord, is_manual: bool) {
+    let partition = TopicPartition { topic_id: record.topic_id, partition: record.partition };
+    draft.push(MetadataRecord::Partition(record));
+    on_assigned_by_operator(draft, partition, is_manual);
 }
 
 fn delete_topic(draft: &mut Draft<'_>, selector: &TopicSelector) -> Result<(TopicId, String), ControllerError> {

@@ -63,11 +63,7 @@ impl VoterChange {
         members: &BTreeMap<BrokerId, QuorumMember>,
     ) -> Result<BTreeSet<BrokerId>, ControllerError> {
         Self::check_enabled(image)?;
-        let mut voters: BTreeSet<BrokerId> = if image.voters.is_empty() {
-            members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect()
-        } else {
-            BTreeSet::clone(&image.voters)
-        };
+        let mut voters = Self::current_voters(image, members);
         match *self {
             Self::Add { node_id, directory_id, ref ports } => {
                 if !voters.insert(node_id) {
@@ -96,6 +92,26 @@ impl VoterChange {
                 }
             }
         }
+        Self::check_majority(&voters, members)?;
+        Ok(voters)
+    }
+
+    pub(super) fn current_voters(
+        image: &ClusterImage,
+        members: &BTreeMap<BrokerId, QuorumMember>,
+    ) -> BTreeSet<BrokerId> {
+        if image.voters.is_empty() {
+            members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect()
+        } else {
+            BTreeSet::clone(&image.voters)
+        }
+    }
+
+    /// Fails unless a majority of `voters` is running.
+    pub(super) fn check_majority(
+        voters: &BTreeSet<BrokerId>,
+        members: &BTreeMap<BrokerId, QuorumMember>,
+    ) -> Result<(), ControllerError> {
         // A voter that has not joined since a recovery is no part of Raft's majority.
         let joined = Vec::from_iter(voters.iter().filter_map(|id| members.get(id)));
         let live = joined.iter().filter(|member| member.is_live).count();
@@ -107,7 +123,7 @@ impl VoterChange {
             );
             return Err(error(ErrorCode::InvalidRequest, message));
         }
-        Ok(voters)
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vltava_types::{BrokerId, ErrorCode};
 
 use super::SupportedFeatures;
+use crate::balancer::BalancerRecord;
 use crate::error::ControllerError;
 use crate::{ClusterImage, MetadataRecord};
 
@@ -44,6 +45,9 @@ impl UpdateFeatures {
                 .and_then(|()| check_support(name, update.level, image, nodes))
                 .map_err(|reason| update.refuse(name, &reason))?;
             records.push(MetadataRecord::FeatureLevel { name: name.clone(), level: update.level });
+            if name == super::BALANCER_VERSION.name && finalized == 0 {
+                records.push(MetadataRecord::Balancer(BalancerRecord::Upgraded));
+            }
         }
         Ok(if self.validate_only { vec![] } else { records })
     }

@@ -58,6 +58,8 @@ pub(crate) enum ReadSource {
 pub(crate) struct ThrottledSides {
     pub leader: bool,
     pub follower: bool,
+    /// The balancer's own, on the leader. The stream sets this.
+    pub balancer: bool,
 }
 
 impl Partition {
@@ -303,6 +305,7 @@ impl Partition {
         Some(ThrottledSides {
             leader: topic.leader_throttled_replicas.contains(partition, self.context.node_id),
             follower: topic.follower_throttled_replicas.contains(partition, follower),
+            balancer: false,
         })
     }
 

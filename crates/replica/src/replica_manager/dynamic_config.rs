@@ -1,10 +1,12 @@
 //! Broker settings that can change at run time.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
+use vltava_metadata::balancer::{CORDONED_LOG_DIRS, THROTTLE, is_cordoned};
 use vltava_metadata::configs::Configs;
 use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
 use vltava_types::{BrokerId, TimestampMs};
@@ -39,6 +41,18 @@ impl DynamicConfig {
         let image = self.applied.borrow().clone();
         let configs = Configs { image: &image, broker_id, properties: &self.config.properties };
         configs.broker_number(name).unwrap_or(i64::MAX).max(0).unsigned_abs()
+    }
+
+    /// The bytes per second that this broker may copy for the balancer's moves.
+    pub fn balancer_rate(&self) -> u64 {
+        let requested = self.applied.borrow().balancer.requested_throttle();
+        requested.unwrap_or_else(|| self.rate(THROTTLE))
+    }
+
+    /// Whether `cordoned.log.dirs` covers a log directory.
+    pub fn is_cordoned(&self, log_dir: &Path) -> bool {
+        let image = self.applied.borrow().clone();
+        is_cordoned(&self.config.with_image(&image).broker_value(CORDONED_LOG_DIRS).value.unwrap_or_default(), log_dir)
     }
 
     /// Whether retention and compaction must wait. Logs open before their first image counts as applied, and that

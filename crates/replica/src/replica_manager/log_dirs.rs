@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vltava_config::BrokerConfig;
 use vltava_host::task;
+use vltava_metadata::balancer::is_cordoned;
 use vltava_storage::{Flusher, LogDir, LogManager, StorageError};
 use vltava_types::DirectoryId;
 
@@ -42,6 +43,16 @@ pub(super) struct LogDirs {
     may_miss_directories: bool,
     /// Every directory's record lists only the directories that are present.
     has_forgotten_missing: AtomicBool,
+}
+
+/// Where a new log should go. It goes to a cordoned directory only if it was assigned before all were cordoned.
+#[derive(Default)]
+pub(super) struct Placement {
+    /// The balancer's choice.
+    pub chosen: Option<DirectoryId>,
+    /// `cordoned.log.dirs`.
+    pub cordoned: String,
+    pub max_disk_percent: u64,
 }
 
 impl LogDirs {
@@ -96,9 +107,15 @@ impl LogDirs {
         self.disks.iter().find(|disk| disk.log_dir.path() == path)
     }
 
-    /// The online directory with the fewest logs.
-    pub fn for_new_log(&self, log_counts: &BTreeMap<DirectoryId, usize>) -> Option<Arc<LogDir>> {
-        self.logs.for_new_log(log_counts)
+    /// The online directory that `placement` ranks best, and among equals the one with the fewest logs.
+    pub fn for_new_log(&self, placement: &Placement, log_counts: &BTreeMap<DirectoryId, usize>) -> Option<Arc<LogDir>> {
+        self.logs.online().into_iter().min_by_key(|log_dir| {
+            let id = log_dir.directory_id();
+            let is_full =
+                self.disk_of(log_dir).is_some_and(|disk| disk.room.is_fuller_than(placement.max_disk_percent));
+            let is_cordoned = is_cordoned(&placement.cordoned, log_dir.path());
+            (is_cordoned, placement.chosen != Some(id), is_full, log_counts.get(&id).copied().unwrap_or(0))
+        })
     }
 
     pub fn disk_failure(&self) -> Arc<Notify> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{fs, task};
+use vltava_metadata::balancer::{CORDONED_LOG_DIRS, Settings};
 use vltava_metadata::{ClusterImage, ElectionState};
 use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError, UnsyncedLog};
 use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
@@ -21,7 +22,7 @@ use super::hosted_partitions::{HostedPartitions, NotOpened};
 use super::image_diff::changed_partitions;
 use super::loading::{FoundLogs, add_or_resolve_duplicate};
 use super::local_broker::LocalBroker;
-use super::log_dirs::LogDirs;
+use super::log_dirs::{LogDirs, Placement};
 use super::log_remover::LogRemover;
 use super::topic_recorder::TopicRecorder;
 use crate::partition::{Partition, PartitionContext};
@@ -76,6 +77,7 @@ struct Replica {
     added_in: Option<LeaderEpoch>,
     /// The current leader epoch, if no other replica exists or has all committed records.
     sole_in: Option<LeaderEpoch>,
+    placement: Placement,
 }
 
 enum Opened {
@@ -223,7 +225,17 @@ impl LogOpener {
             may_have_existed: may_have_existed || known_from_last_attempt,
             sole_in: is_sole_copy.then_some(assignment.leader_epoch),
             added_in: assignment.adding_replicas.contains(&self.broker.id()).then_some(assignment.leader_epoch),
+            placement: if self.log_dirs.disks().len() == 1 { Placement::default() } else { self.placement(id, image) },
         })
+    }
+
+    fn placement(&self, id: TopicPartition, image: &ClusterImage) -> Placement {
+        let configs = self.broker.config.with_image(image);
+        Placement {
+            chosen: image.balancer.target_directory(id, self.broker.id()),
+            cordoned: configs.broker_value(CORDONED_LOG_DIRS).value.unwrap_or_default(),
+            max_disk_percent: Settings::read(&configs).max_disk_percent,
+        }
     }
 
     /// Claims the log that start-up found, or creates one.
@@ -245,7 +257,7 @@ impl LogOpener {
             None => {
                 let is_reset = self.check_creation(&replica)? == MissingLogAction::Reset;
                 self.set_unreadable_log_aside(&replica)?;
-                let log_dir = self.choose_log_dir()?;
+                let log_dir = self.choose_log_dir(&replica.placement)?;
                 if shares_sync && !replica.starts_incomplete() {
                     let created = log_dir.create_unsynced(name, replica.id.topic_id, Arc::clone(&replica.config.log));
                     let log = created.map_err(|error| self.on_creation_failed(&replica, &log_dir, &error))?;
@@ -348,10 +360,10 @@ impl LogOpener {
         }
     }
 
-    /// The directory with the fewest logs. The new log is counted there.
-    fn choose_log_dir(&self) -> Result<Arc<LogDir>, NotOpened> {
+    /// The new log is counted in the directory that this returns.
+    fn choose_log_dir(&self, placement: &Placement) -> Result<Arc<LogDir>, NotOpened> {
         let log_counts = &mut self.log_counts.lock().by_directory;
-        let log_dir = self.log_dirs.for_new_log(log_counts).ok_or(NotOpened::Unusable)?;
+        let log_dir = self.log_dirs.for_new_log(placement, log_counts).ok_or(NotOpened::Unusable)?;
         *log_counts.entry(log_dir.directory_id()).or_default() += 1;
         Ok(log_dir)
     }

@@ -51,6 +51,7 @@ pub struct FutureReplica {
 /// The target and the progress of one move.
 struct Move {
     target: Arc<Disk>,
+    is_balancing: bool,
     is_cancelled: AtomicBool,
     size_bytes: AtomicU64,
     log_end_offset: AtomicI64,
@@ -75,6 +76,15 @@ impl LogMover {
 
     /// Starts to move a replica to the directory at `path`, and cancels its move to any other directory.
     pub fn start_move(self: &Arc<Self>, id: TopicPartition, path: &Path) -> Result<(), ErrorCode> {
+        self.start(id, path, false)
+    }
+
+    /// Like [`LogMover::start_move`], within the balancer's throttle.
+    pub fn start_balancing_move(self: &Arc<Self>, id: TopicPartition, path: &Path) -> Result<(), ErrorCode> {
+        self.start(id, path, true)
+    }
+
+    fn start(self: &Arc<Self>, id: TopicPartition, path: &Path, is_balancing: bool) -> Result<(), ErrorCode> {
         let Some(target) = self.log_dirs.disk_at(path) else {
             let is_configured = self.log_dirs.configured().iter().any(|configured| configured == path);
             return Err(if is_configured { ErrorCode::KafkaStorageError } else { ErrorCode::LogDirNotFound });
@@ -85,6 +95,9 @@ impl LogMover {
         let partition = self.partitions.get(id).ok_or(ErrorCode::ReplicaNotAvailable)?;
         if !partition.is_online() {
             return Err(ErrorCode::KafkaStorageError);
+        }
+        if !Arc::ptr_eq(&partition.disk(), target) && self.config.is_cordoned(path) {
+            return Err(ErrorCode::InvalidReplicaAssignment);
         }
         let mut in_progress = self.in_progress.lock();
         if in_progress.get(&id).is_some_and(|current| Arc::ptr_eq(&current.target, target)) {
@@ -98,6 +111,7 @@ impl LogMover {
         }
         let log_move = Arc::new(Move {
             target: Arc::clone(target),
+            is_balancing,
             is_cancelled: AtomicBool::new(false),
             size_bytes: AtomicU64::new(0),
             log_end_offset: AtomicI64::new(partition.local_log_start_offset().value()),
@@ -143,8 +157,9 @@ impl LogMover {
     }
 
     /// How long moves must wait under the current limit.
-    fn throttle_time(&self) -> Duration {
-        self.quota.pause(self.config.rate("replica.alter.log.dirs.io.max.bytes.per.second"))
+    fn throttle_time(&self, log_move: &Move) -> Duration {
+        let rate = self.config.rate("replica.alter.log.dirs.io.max.bytes.per.second");
+        self.quota.pause(if log_move.is_balancing { rate.min(self.config.balancer_rate()) } else { rate })
     }
 
     /// Forgets a move that has ended, unless a newer move of the partition has superseded it.
@@ -201,7 +216,8 @@ async fn copy_and_switch(
             sleep(FULL_DISK_PAUSE).await;
             continue;
         }
-        if let Some(pause) = mover.upgrade().map(|mover| mover.throttle_time()).filter(|pause| !pause.is_zero()) {
+        if let Some(pause) = mover.upgrade().map(|mover| mover.throttle_time(log_move)).filter(|pause| !pause.is_zero())
+        {
             sleep(pause.min(THROTTLE_PAUSE)).await;
             continue;
         }

@@ -27,6 +27,8 @@ pub(super) struct PeerRequests {
     partitions: Arc<HostedPartitions>,
     /// Limits what all streams together send to replicas that are not in sync.
     leader_quota: Quota,
+    /// The same for the replicas that the balancer adds.
+    balancer_quota: Quota,
     /// The same for the streams of each follower that issues no grants.
     follower_quotas: Mutex<BTreeMap<BrokerId, Arc<Quota>>>,
 }
@@ -38,6 +40,7 @@ impl PeerRequests {
             config: config.clone(),
             partitions: Arc::clone(partitions),
             leader_quota: Quota::default(),
+            balancer_quota: Quota::default(),
             follower_quotas: Mutex::default(),
         }
     }
@@ -58,9 +61,21 @@ impl PeerRequests {
         let rates = || Rates {
             leader: self.config.rate("leader.replication.throttled.rate"),
             follower: self.config.rate_of(hello.follower, "follower.replication.throttled.rate"),
+            balancer: self.config.balancer_rate(),
+        };
+        let is_balanced = |id| {
+            let image = self.broker.committed_image();
+            image.balancer.moves.contains_key(&id)
+                && self.broker.assignment(id, &image).is_some_and(|it| it.adding_replicas.contains(&hello.follower))
         };
         let follower_quota = self.quota_of(hello.follower);
-        let throttle = Throttle { leader: &self.leader_quota, follower: &follower_quota, rates: &rates };
+        let throttle = Throttle {
+            leader: &self.leader_quota,
+            follower: &follower_quota,
+            balancer: &self.balancer_quota,
+            is_balanced: &is_balanced,
+            rates: &rates,
+        };
         let has_follower_reads = self.broker.config.replication.replica_selector == ReplicaSelector::RackAware;
         let delay = if has_follower_reads { Duration::ZERO } else { replica_stream::HIGH_WATERMARK_DELAY };
         let memory = self.broker.stream_memory.share();

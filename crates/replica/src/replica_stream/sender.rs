@@ -288,6 +288,8 @@ impl<'a> Sender<'a> {
         });
         let mut sides = throttles.unwrap_or_default();
         sides.follower &= class.is_none();
+        sides.balancer =
+            throttles.is_some() && !subscribed.is_at_end && (self.throttle.is_balanced)(subscribed.partition.id());
         let pause = self.throttle.pause(sides);
         if pause.is_zero() {
             return Some(Ready { subscribed, sides, class });

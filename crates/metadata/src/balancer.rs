@@ -1,0 +1,20 @@
+//! The balancer, which moves replicas to heal and balance the cluster (ADR 26).
+//!
+//! Brokers send [`LoadReport`]s to the controller. It takes a [`Survey`] of them and of its image, the [`planner`] turns
+//! that into a [`Plan`], and the controller starts the plan's moves as reassignments, a few at a time. Only the
+//! [`BalancerImage`] is replicated: a new controller plans again.
+
+mod messages;
+pub mod planner;
+mod settings;
+mod state;
+mod survey;
+
+pub use messages::{
+    BalancerReply, BalancerRequest, BrokerStatus, Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview,
+    ReplicaLoad, Status,
+};
+pub use settings::{CORDONED_LOG_DIRS, Mode, Settings, THROTTLE, check_cordoned, is_cordoned};
+pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance};
+pub(crate) use survey::{Basis, PlannedMove, Purpose, may_hold_last_copy};
+pub use survey::{Plan, Survey};

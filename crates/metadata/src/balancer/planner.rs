@@ -1,0 +1,175 @@
+//! Plans the moves that heal and balance a cluster. It knows brokers, disks, topics and partitions only by index.
+//!
+//! The goals are pursued in the order of [`Reason`], and none undoes an earlier one. The hard rules:
+//! - A partition keeps its number of replicas, each on another broker.
+//! - Only an active broker gains a replica, in a log directory that is not cordoned and has room for it. The space that
+//!   other moves free is never counted on, so any of a plan's moves can run without the others.
+//! - Only a repair or a drain may put a partition's replicas into fewer racks.
+//!
+//! The search is greedy. While it is cheap, it is repeated with some random choices, and the best result is kept.
+
+mod evenness;
+mod layout;
+mod leaders;
+mod repair;
+
+use super::Reason;
+use layout::Layout;
+
+/// The search is repeated until it has looked at this many candidates in total, at most [`MAX_ATTEMPTS`] times.
+const REPETITION_WORK: u64 = 200_000;
+const MAX_ATTEMPTS: u64 = 256;
+
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    pub brokers: Vec<Broker>,
+    pub partitions: Vec<Partition>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Broker {
+    pub rack: Option<String>,
+    pub role: Role,
+    pub disks: Vec<Disk>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Active,
+    /// It gains no replicas, and loses none for the sake of balance.
+    Held,
+    /// All its replicas must move, for this reason.
+    Leaving(Reason),
+}
+
+/// A log directory, after the moves in progress.
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    pub total_bytes: u64,
+    pub available_bytes: u64,
+    /// What will be freed soon. It relieves the disk, and makes no room for a new copy yet.
+    pub freeing_bytes: u64,
+    pub is_cordoned: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Partition {
+    /// Topics are numbered from 0.
+    pub topic: usize,
+    /// In order of preference.
+    pub replicas: Vec<Replica>,
+    pub bytes: u64,
+    pub bytes_per_second: u64,
+    pub mobility: Mobility,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Replica {
+    pub broker: usize,
+    /// `None` if it is not known.
+    pub disk: Option<usize>,
+    /// Its log has failed, so it must move.
+    pub is_lost: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mobility {
+    Free,
+    /// Only its lost replicas and those on leaving brokers move.
+    RepairOnly,
+    Fixed,
+}
+
+/// What to pursue beyond moving the lost replicas and those of leaving brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Goals {
+    pub relieves_disks: bool,
+    /// Racks, bytes and replica counts.
+    pub evens_replicas: bool,
+    pub evens_leaders: bool,
+    /// Whether to act on an imbalance above the tolerance. Otherwise it takes twice that, so that noise moves nothing.
+    pub is_thorough: bool,
+    pub max_disk_percent: u64,
+    /// Brokers may always differ by this much.
+    pub min_imbalance_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Outcome {
+    /// One for each partition that changes, the most important first.
+    pub moves: Vec<Move>,
+    /// The partitions that must or should move, and cannot.
+    pub unplaced: Vec<(usize, Reason, Shortage)>,
+    /// The brokers and disks that stay above the limit.
+    pub full_disks: Vec<(usize, usize)>,
+    /// The lightest and the heaviest broker, if their bytes stay further apart than the tolerance.
+    pub uneven: Option<(usize, usize)>,
+    /// The search has reached its limit of work or of moves.
+    pub is_partial: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Move {
+    pub partition: usize,
+    pub replicas: Vec<Replica>,
+    pub reason: Reason,
+    /// Of all new copies.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortage {
+    /// Every active broker has a replica already.
+    Brokers,
+    /// No suitable broker has room.
+    Space,
+}
+
+#[must_use]
+pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
+    let attempt = |seed| {
+        let mut layout = Layout::new(cluster, goals, seed);
+        repair::replace_leaving(&mut layout);
+        if goals.evens_replicas {
+            repair::spread_over_racks(&mut layout);
+        }
+        if goals.relieves_disks {
+            repair::relieve_disks(&mut layout);
+        }
+        if goals.evens_replicas {
+            evenness::even_out(&mut layout);
+        }
+        layout
+    };
+    let mut best = attempt(0);
+    if best.copied_bytes() > 0 {
+        let mut best_rank = rank(&best);
+        let work = best.work() + cluster.partitions.len() as u64;
+        for layout in (1..MAX_ATTEMPTS.min(REPETITION_WORK / work)).map(attempt) {
+            let rank = rank(&layout);
+            if rank < best_rank {
+                (best, best_rank) = (layout, rank);
+            }
+        }
+    }
+    if goals.evens_leaders {
+        leaders::even_out(&mut best);
+    }
+    let uneven = evenness::uneven_brokers(&best).filter(|_| goals.evens_replicas);
+    Outcome { uneven, ..best.into_outcome() }
+}
+
+/// How far a layout is from each goal, and then its cost. Less is better.
+fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
+    let unplaced = |is_urgent| layout.unplaced.iter().filter(|(_, reason, _)| reason.is_urgent() == is_urgent).count();
+    let overflow: u64 = layout.disks().map(|(broker, disk)| layout.overflow(broker, disk)).sum();
+    let overflow = layout.goals.relieves_disks.then_some(overflow);
+    let unevenness = layout.goals.evens_replicas.then(|| evenness::unevenness(layout));
+    (unplaced(true), unplaced(false), overflow, unevenness, layout.copied_bytes())
+}
+
+impl Disk {
+    /// For a broker that does not say how much space it has.
+    pub const UNLIMITED: Self =
+        Self { total_bytes: 1 << 56, available_bytes: 1 << 56, freeing_bytes: 0, is_cordoned: false };
+}

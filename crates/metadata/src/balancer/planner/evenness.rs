@@ -1,0 +1,167 @@
+//! Evens out the brokers' bytes, then each topic's replicas, then all replicas.
+//!
+//! Each step takes a replica from a broker to one whose load is lower by more than the tolerance. It narrows their gap,
+//! and makes no earlier measure worse. The moves therefore end, also across plans.
+
+use std::cmp::Reverse;
+
+use super::layout::{Layout, tolerance};
+use crate::balancer::Reason;
+
+/// These moves leave a disk this far below the limit, so that a little growth does not send them back.
+const HEADROOM_PERCENT: u64 = 5;
+
+pub(super) fn even_out(layout: &mut Layout<'_>) {
+    layout.update_byte_tolerance();
+    let patience = if layout.goals.is_thorough { 1 } else { 2 };
+    let all = |layout: &Layout<'_>| Vec::from_iter(layout.loads.iter().map(|load| load.partitions.clone()));
+
+    let tolerance = layout.byte_tolerance;
+    if spread(layout, |broker| layout.loads[broker].bytes) > tolerance * patience {
+        let mean = layout.active.iter().map(|it| layout.loads[*it].bytes).sum::<u64>() / layout.active.len() as u64;
+        let measure = Measure { hosted: all(layout), tolerance, reason: Reason::Bytes };
+        measure.even_out(layout, |layout, step| rank_for_bytes(layout, step, mean));
+    }
+
+    for partitions in by_topic(layout) {
+        let topic = layout.cluster.partitions[partitions[0]].topic;
+        if spread(layout, |broker| layout.topic_count(topic, broker).into()) > 1 {
+            let mut hosted = vec![vec![]; layout.loads.len()];
+            for partition in partitions {
+                layout.replicas[partition].iter().for_each(|replica| hosted[replica.broker].push(partition));
+            }
+            Measure { hosted, tolerance: 1, reason: Reason::Replicas }.even_out(layout, rank_for_counts);
+        }
+    }
+
+    let tolerance = count_tolerance(layout);
+    if spread(layout, |broker| layout.loads[broker].partitions.len() as u64) > tolerance * patience {
+        Measure { hosted: all(layout), tolerance, reason: Reason::Replicas }.even_out(layout, rank_for_counts);
+    }
+}
+
+/// How far the three measures are beyond their tolerances.
+pub(super) fn unevenness(layout: &Layout<'_>) -> [u64; 3] {
+    let of_topic = |partitions: &Vec<usize>| {
+        let topic = layout.cluster.partitions[partitions[0]].topic;
+        spread(layout, |broker| layout.topic_count(topic, broker).into()).saturating_sub(1)
+    };
+    [
+        spread(layout, |broker| layout.loads[broker].bytes).saturating_sub(layout.byte_tolerance),
+        by_topic(layout).iter().map(of_topic).sum(),
+        spread(layout, |broker| layout.loads[broker].partitions.len() as u64).saturating_sub(count_tolerance(layout)),
+    ]
+}
+
+/// The lightest and the heaviest broker, if they are far enough apart to start moves.
+pub(super) fn uneven_brokers(layout: &Layout<'_>) -> Option<(usize, usize)> {
+    let bytes = |broker: &usize| layout.loads[*broker].bytes;
+    let brokers = layout.active.iter().copied();
+    let extremes = brokers.clone().min_by_key(bytes).zip(brokers.max_by_key(bytes));
+    extremes.filter(|(least, most)| bytes(most) - bytes(least) > layout.byte_tolerance * 2)
+}
+
+struct Measure {
+    /// By broker, the partitions that count.
+    hosted: Vec<Vec<usize>>,
+    tolerance: u64,
+    reason: Reason,
+}
+
+#[derive(Clone, Copy)]
+struct Step {
+    partition: usize,
+    from: usize,
+    to: usize,
+    /// Of the lightest and the heaviest broker.
+    least_bytes: u64,
+    most_bytes: u64,
+}
+
+impl Measure {
+    /// Takes the step with the highest rank between the most distant brokers that have one, until none is left.
+    fn even_out<R: Ord>(mut self, layout: &mut Layout<'_>, rank: impl Fn(&Layout<'_>, Step) -> Option<R>) {
+        let count = layout.loads.len();
+        // The pairs of brokers without a step. Later steps could open one, which the next plan finds.
+        let mut is_exhausted = vec![false; count * count];
+        let mut brokers = layout.active.clone();
+        let percent = layout.goals.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
+        while !layout.is_exhausted() {
+            let bytes = |broker: usize| layout.loads[broker].bytes;
+            let load = |it: usize| if self.reason == Reason::Bytes { bytes(it) } else { self.hosted[it].len() as u64 };
+            brokers.sort_by_key(|broker| (layout.noise(*broker), load(*broker)));
+            let least_bytes = brokers.iter().copied().map(bytes).min().unwrap_or(0);
+            let most_bytes = brokers.iter().copied().map(bytes).max().unwrap_or(0);
+            let found = brokers.iter().rev().find_map(|&from| {
+                layout.add_work(count);
+                brokers.iter().filter(|to| load(**to) + self.tolerance < load(from)).find_map(|&to| {
+                    if is_exhausted[from * count + to] {
+                        return None;
+                    }
+                    let movable = self.hosted[from].iter().filter(|it| layout.may_move(**it, from, to));
+                    let ranked = movable.filter_map(|&partition| {
+                        let rank = rank(layout, Step { partition, from, to, least_bytes, most_bytes })?;
+                        Some((
+                            (layout.noise(count + partition), rank),
+                            partition,
+                            layout.place(partition, to, percent)?,
+                        ))
+                    });
+                    let best = ranked.max_by(|one, other| one.0.cmp(&other.0));
+                    is_exhausted[from * count + to] = best.is_none();
+                    best.map(|(_, partition, new)| (partition, from, new))
+                })
+            });
+            let Some((partition, from, new)) = found else { return };
+            self.hosted[from].retain(|hosted| *hosted != partition);
+            self.hosted[new.broker].push(partition);
+            layout.replace(partition, from, new, self.reason);
+        }
+    }
+}
+
+/// Prefers the step that removes the most imbalance for each byte that it copies.
+fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord + use<>> {
+    let Step { partition, from, to, .. } = step;
+    let (weight, tolerance) = (layout.weight(partition), layout.byte_tolerance);
+    let (heavy, light) = (layout.loads[from].bytes, layout.loads[to].bytes);
+    if weight == 0 || weight >= heavy - light {
+        return None;
+    }
+    // The band around the mean, shifted to lie between the two if racks or disks keep both on one side.
+    let low = mean.saturating_sub(tolerance / 2).clamp(light, heavy - tolerance);
+    let excess = |bytes: u64| low.saturating_sub(bytes) + bytes.saturating_sub(low + tolerance);
+    let gain = (excess(heavy) + excess(light)).saturating_sub(excess(heavy - weight) + excess(light + weight));
+    let efficiency = gain * 16 / layout.cost(partition, from).max(1);
+    Some((efficiency, layout.topic_surplus(partition, from, to) > 0, gain))
+}
+
+/// Prefers the cheapest step that makes neither the bytes nor its topic less even.
+fn rank_for_counts(layout: &Layout<'_>, step: Step) -> Option<Reverse<(u64, usize)>> {
+    let Step { partition, from, to, least_bytes, most_bytes } = step;
+    let (weight, tolerance) = (layout.weight(partition), layout.byte_tolerance);
+    let (giver, taker) = (layout.loads[from].bytes - weight, layout.loads[to].bytes + weight);
+    let is_tolerated = taker <= least_bytes.min(giver) + tolerance && most_bytes <= giver + tolerance;
+    let keeps_bytes = weight == 0 || taker <= giver + weight || is_tolerated;
+    let is_allowed = keeps_bytes && layout.topic_surplus(partition, from, to) > 0;
+    is_allowed.then(|| Reverse((layout.cost(partition, from), partition)))
+}
+
+/// The difference between the highest and the lowest load of the active brokers.
+fn spread(layout: &Layout<'_>, load: impl Fn(usize) -> u64) -> u64 {
+    let loads = layout.active.iter().map(|broker| load(*broker));
+    loads.clone().max().unwrap_or(0) - loads.min().unwrap_or(0)
+}
+
+fn count_tolerance(layout: &Layout<'_>) -> u64 {
+    tolerance(layout.active.iter().map(|broker| layout.loads[*broker].partitions.len() as u64), 1)
+}
+
+/// The partitions of each topic that has several.
+fn by_topic(layout: &Layout<'_>) -> Vec<Vec<usize>> {
+    let topic = |partition: &usize| layout.cluster.partitions[*partition].topic;
+    let mut partitions = Vec::from_iter(0..layout.replicas.len());
+    partitions.sort_by_key(topic);
+    let topics = partitions.chunk_by(|one, other| topic(one) == topic(other));
+    topics.filter(|partitions| partitions.len() > 1).map(<[usize]>::to_vec).collect()
+}

@@ -1,0 +1,272 @@
+//! The assignment as planned so far, with each broker's load.
+
+use std::cell::Cell;
+
+use super::{Cluster, Goals, Mobility, Move, Outcome, Replica, Role, Shortage};
+use crate::balancer::Reason;
+use crate::random::Random;
+
+/// The search for moves that are not urgent ends after this many candidates or moves. The next plan continues it.
+const MAX_WORK: u64 = 20_000_000;
+const MAX_MOVES: usize = 5000;
+
+/// Brokers count as even if they differ by at most this share of their mean.
+const TOLERANCE_PERCENT: u128 = 8;
+
+/// A partition below this fraction of `min_imbalance_bytes` counts as empty.
+const NEGLIGIBLE_DIVISOR: u64 = 256;
+
+/// Larger figures are not plausible, and their sums could overflow.
+const MAX_BYTES: u64 = 1 << 44;
+
+pub(super) struct Layout<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) goals: &'a Goals,
+    /// The active brokers.
+    pub(super) active: Vec<usize>,
+    /// By partition.
+    pub(super) replicas: Vec<Vec<Replica>>,
+    /// By broker.
+    pub(super) loads: Vec<Load>,
+    pub(super) unplaced: Vec<(usize, Reason, Shortage)>,
+    /// How far the bytes of two brokers may be apart.
+    pub(super) byte_tolerance: u64,
+    /// By broker. Brokers without a rack share one.
+    racks: Vec<usize>,
+    /// The replicas of each topic on each broker.
+    topic_counts: Vec<u32>,
+    mobilities: Vec<Mobility>,
+    /// The partitions that were changed, each with its first reason.
+    changed: Vec<(usize, Reason)>,
+    is_changed: Vec<bool>,
+    work: Cell<u64>,
+    /// Zero in the first attempt, which makes no random choice.
+    seed: u64,
+    steps: u64,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Load {
+    pub(super) bytes: u64,
+    pub(super) partitions: Vec<usize>,
+    /// By disk: the bytes that the plan adds and removes.
+    incoming: Vec<u64>,
+    outgoing: Vec<u64>,
+}
+
+/// How far two brokers' loads may be apart, given all loads.
+pub(super) fn tolerance(loads: impl ExactSizeIterator<Item = u64>, least: u64) -> u64 {
+    let count = loads.len().max(1) as u64;
+    ((u128::from(loads.sum::<u64>() / count) * TOLERANCE_PERCENT / 100) as u64).max(least)
+}
+
+impl<'a> Layout<'a> {
+    pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, seed: u64) -> Self {
+        let (brokers, partitions) = (&cluster.brokers, &cluster.partitions);
+        let first_in_rack = |rack| brokers.iter().position(|other| other.rack == rack).unwrap_or_default();
+        let empty = |disks| Load { incoming: vec![0; disks], outgoing: vec![0; disks], ..Load::default() };
+        let topics = partitions.iter().map(|partition| partition.topic + 1).max().unwrap_or(0);
+        let mut layout = Self {
+            cluster,
+            goals,
+            active: (0..brokers.len()).filter(|broker| brokers[*broker].role == Role::Active).collect(),
+            replicas: partitions.iter().map(|partition| partition.replicas.clone()).collect(),
+            loads: brokers.iter().map(|broker| empty(broker.disks.len())).collect(),
+            unplaced: vec![],
+            byte_tolerance: 0,
+            racks: brokers.iter().map(|broker| first_in_rack(broker.rack.clone())).collect(),
+            topic_counts: vec![0; topics * brokers.len()],
+            mobilities: partitions.iter().map(|partition| partition.mobility).collect(),
+            changed: vec![],
+            is_changed: vec![false; partitions.len()],
+            work: Cell::new(0),
+            seed,
+            steps: 0,
+        };
+        for (index, partition) in partitions.iter().enumerate() {
+            partition.replicas.iter().for_each(|replica| layout.add(index, replica.broker));
+        }
+        layout.update_byte_tolerance();
+        layout
+    }
+
+    pub(super) fn update_byte_tolerance(&mut self) {
+        let bytes = self.active.iter().map(|broker| self.loads[*broker].bytes);
+        self.byte_tolerance = tolerance(bytes, self.goals.min_imbalance_bytes.clamp(1, MAX_BYTES));
+    }
+
+    pub(super) fn is_free(&self, partition: usize) -> bool {
+        self.mobilities[partition] == Mobility::Free
+    }
+
+    pub(super) fn is_active(&self, broker: usize) -> bool {
+        self.cluster.brokers[broker].role == Role::Active
+    }
+
+    /// Records that a partition cannot move for an urgent reason, and so moves for no other.
+    pub(super) fn fix(&mut self, partition: usize) {
+        self.mobilities[partition] = Mobility::Fixed;
+    }
+
+    fn bytes(&self, partition: usize) -> u64 {
+        self.cluster.partitions[partition].bytes.min(MAX_BYTES)
+    }
+
+    /// A partition's bytes, unless they are negligible.
+    pub(super) fn weight(&self, partition: usize) -> u64 {
+        let bytes = self.bytes(partition);
+        if bytes < self.goals.min_imbalance_bytes / NEGLIGIBLE_DIVISOR { 0 } else { bytes }
+    }
+
+    /// The bytes that it adds to the plan to move a partition off `broker`. A planned copy is redirected for free.
+    pub(super) fn cost(&self, partition: usize, broker: usize) -> u64 {
+        if self.was_on(partition, broker) { self.bytes(partition) } else { 0 }
+    }
+
+    pub(super) fn topic_count(&self, topic: usize, broker: usize) -> u32 {
+        self.topic_counts[topic * self.loads.len() + broker]
+    }
+
+    /// How many more replicas of the partition's topic `from` has than `to`.
+    pub(super) fn topic_surplus(&self, partition: usize, from: usize, to: usize) -> i64 {
+        let count = |broker| i64::from(self.topic_count(self.cluster.partitions[partition].topic, broker));
+        count(from) - count(to)
+    }
+
+    /// The replicas of a partition in the rack of `broker`, apart from the one on `except`.
+    pub(super) fn rack_use(&self, partition: usize, broker: usize, except: usize) -> usize {
+        let is_near = |other: &&Replica| other.broker != except && self.racks[other.broker] == self.racks[broker];
+        self.replicas[partition].iter().filter(is_near).count()
+    }
+
+    /// Whether the broker has no replica of the partition, and had none before the plan.
+    pub(super) fn lacks(&self, partition: usize, broker: usize) -> bool {
+        self.work.set(self.work.get() + 1);
+        self.replicas[partition].iter().all(|replica| replica.broker != broker) && !self.was_on(partition, broker)
+    }
+
+    /// Whether a replica can move between two brokers without crowding a rack.
+    pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
+        self.lacks(partition, to)
+            && self.is_free(partition)
+            && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
+    }
+
+    /// A new copy on the emptiest disk of `broker`, if that stays within `percent`.
+    pub(super) fn place(&self, partition: usize, broker: usize, percent: u64) -> Option<Replica> {
+        let (disks, weight) = (&self.cluster.brokers[broker].disks, self.weight(partition));
+        let with_room =
+            disks.iter().zip(&self.loads[broker].incoming).enumerate().filter_map(|(index, (disk, added))| {
+                let available =
+                    disk.available_bytes.min(disk.total_bytes).checked_sub(added + self.bytes(partition))?;
+                let free_share = available as f64 / disk.total_bytes.max(1) as f64;
+                let fits = available > 0 && (weight == 0 || free_share * 100.0 >= (100 - percent.min(100)) as f64);
+                (fits && !disk.is_cordoned).then_some((index, free_share))
+            });
+        let (disk, _) = with_room.rev().max_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        Some(Replica { broker, disk: Some(disk), is_lost: false })
+    }
+
+    /// The brokers and disks that can be relieved.
+    pub(super) fn disks(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
+        let brokers = self.cluster.brokers.iter().enumerate().filter(|(_, broker)| broker.role == Role::Active);
+        brokers.flat_map(|(index, broker)| (0..broker.disks.len()).map(move |disk| (index, disk)))
+    }
+
+    /// By how many bytes a disk exceeds the limit once the plan is complete.
+    pub(super) fn overflow(&self, broker: usize, index: usize) -> u64 {
+        let (disk, load) = (&self.cluster.brokers[broker].disks[index], &self.loads[broker]);
+        let used = disk.total_bytes.saturating_sub(disk.available_bytes).saturating_add(load.incoming[index]);
+        let limit = u128::from(disk.total_bytes) * u128::from(self.goals.max_disk_percent.min(100)) / 100;
+        used.saturating_sub(disk.freeing_bytes).saturating_sub(load.outgoing[index]).saturating_sub(limit as u64)
+    }
+
+    /// Replaces the partition's replica on `from`. The new one takes its place in the order of preference.
+    pub(super) fn replace(&mut self, partition: usize, from: usize, new: Replica, reason: Reason) {
+        let (bytes, weight) = (self.bytes(partition), self.weight(partition));
+        let replica = self.replicas[partition].iter_mut().find(|replica| replica.broker == from);
+        let old = std::mem::replace(replica.expect("the broker has a replica"), new);
+        let load = &mut self.loads[from];
+        match old.disk {
+            Some(disk) if self.cluster.partitions[partition].replicas.contains(&old) => load.outgoing[disk] += bytes,
+            Some(disk) => load.incoming[disk] -= bytes,
+            None => {}
+        }
+        load.bytes -= weight;
+        let position = load.partitions.iter().rposition(|hosted| *hosted == partition);
+        load.partitions.swap_remove(position.expect("the broker has a replica"));
+        self.topic_counts[self.cluster.partitions[partition].topic * self.loads.len() + from] -= 1;
+        self.add(partition, new.broker);
+        self.loads[new.broker].incoming[new.disk.expect("a new copy has a disk")] += bytes;
+        self.on_changed(partition, reason);
+    }
+
+    pub(super) fn prefer(&mut self, partition: usize, leader: usize) {
+        self.replicas[partition].sort_by_key(|replica| replica.broker != leader);
+        self.on_changed(partition, Reason::Leaders);
+    }
+
+    /// A key that ranks the candidates of a step before their merits do. It is the same for all, except in a third of the
+    /// steps of a repeated search.
+    pub(super) fn noise(&self, candidate: usize) -> u64 {
+        if self.seed == 0 {
+            return 0;
+        }
+        let step = Random::new(self.seed << 32 | self.steps).next();
+        if step.is_multiple_of(3) { Random::new(step ^ candidate as u64).next() } else { 0 }
+    }
+
+    pub(super) fn work(&self) -> u64 {
+        self.work.get()
+    }
+
+    pub(super) fn add_work(&self, work: usize) {
+        self.work.set(self.work.get() + work as u64);
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.work() >= MAX_WORK || self.changed.len() >= MAX_MOVES
+    }
+
+    pub(super) fn copied_bytes(&self) -> u64 {
+        self.changed.iter().map(|(partition, _)| self.copied_bytes_of(*partition)).sum()
+    }
+
+    pub(super) fn into_outcome(self) -> Outcome {
+        let changed = self.changed.iter().filter(|(it, _)| self.replicas[*it] != self.cluster.partitions[*it].replicas);
+        let moves = changed.map(|&(partition, reason)| {
+            let (replicas, bytes) = (self.replicas[partition].clone(), self.copied_bytes_of(partition));
+            Move { partition, replicas, reason, bytes }
+        });
+        let is_full = |&(broker, disk): &(usize, usize)| self.goals.relieves_disks && self.overflow(broker, disk) > 0;
+        Outcome {
+            moves: moves.collect(),
+            full_disks: self.disks().filter(is_full).collect(),
+            uneven: None,
+            is_partial: self.is_exhausted() && (self.goals.evens_replicas || self.goals.relieves_disks),
+            unplaced: self.unplaced,
+        }
+    }
+
+    fn copied_bytes_of(&self, partition: usize) -> u64 {
+        let before = &self.cluster.partitions[partition].replicas;
+        self.replicas[partition].iter().filter(|it| !before.contains(it)).count() as u64 * self.bytes(partition)
+    }
+
+    fn was_on(&self, partition: usize, broker: usize) -> bool {
+        self.cluster.partitions[partition].replicas.iter().any(|replica| replica.broker == broker)
+    }
+
+    fn add(&mut self, partition: usize, broker: usize) {
+        self.loads[broker].bytes += self.weight(partition);
+        self.loads[broker].partitions.push(partition);
+        self.topic_counts[self.cluster.partitions[partition].topic * self.loads.len() + broker] += 1;
+    }
+
+    fn on_changed(&mut self, partition: usize, reason: Reason) {
+        self.steps += 1;
+        if !std::mem::replace(&mut self.is_changed[partition], true) {
+            self.changed.push((partition, reason));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The balancer's replicated state, and the records that change it. They need `balancer.version` 1.
+
+use std::collections::BTreeMap;
+
+use vltava_types::{BrokerId, DirectoryId, TopicPartition};
+
+use crate::map::ImageMap;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BalancerImage {
+    /// The cluster is older than its balancer, so the default mode is `advise`.
+    pub is_upgraded: bool,
+    pub is_paused: bool,
+    /// Outlasts a restart of the broker, and ends with its registration.
+    pub brokers: BTreeMap<BrokerId, BrokerState>,
+    pub rebalance: Option<Rebalance>,
+    /// The moves in progress that the balancer has started. All other reassignments are left alone.
+    pub moves: ImageMap<TopicPartition, OwnMove>,
+    /// The partitions whose replicas an operator has chosen.
+    pub pinned: ImageMap<TopicPartition, ()>,
+}
+
+/// What an operator has declared of a broker. In either state it is the last choice for new replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BrokerState {
+    /// Its replicas move to other brokers, `max_moves` partitions at a time.
+    Draining { max_moves: u16 },
+    /// It leads only if no other replica can, and keeps its replicas however long it is down.
+    Maintenance,
+}
+
+/// A rebalance that an operator has requested. It runs in every mode, and moves pinned partitions too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rebalance {
+    /// These brokers neither gain nor lose replicas.
+    pub excluded: Vec<BrokerId>,
+    pub bytes_per_second: u64,
+    pub max_moves: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnMove {
+    pub reason: Reason,
+    /// Where each new copy goes. If its broker has a replica already, that moves between log directories.
+    pub directories: Vec<(BrokerId, DirectoryId)>,
+}
+
+/// The goal that a move serves, in order of priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// A replica's broker is dead, or its log has failed.
+    Repair,
+    Drain,
+    Racks,
+    FullDisk,
+    Bytes,
+    /// Evens out the replicas of one topic, or of all.
+    Replicas,
+    Leaders,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BalancerRecord {
+    Upgraded,
+    Paused(bool),
+    Broker { broker_id: BrokerId, state: Option<BrokerState> },
+    Rebalance(Option<Rebalance>),
+    Move { partition: TopicPartition, own: Option<OwnMove> },
+    Pinned { partition: TopicPartition, is_pinned: bool },
+}
+
+impl Reason {
+    /// Whether the move takes a replica off a broker that is gone or going.
+    #[must_use]
+    pub const fn is_urgent(self) -> bool {
+        matches!(self, Self::Repair | Self::Drain)
+    }
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Repair => "repair",
+            Self::Drain => "drain",
+            Self::Racks => "racks",
+            Self::FullDisk => "full-disk",
+            Self::Bytes => "bytes",
+            Self::Replicas => "replicas",
+            Self::Leaders => "leaders",
+        }
+    }
+}
+
+impl BalancerImage {
+    /// The log directory that the balancer has chosen for a broker's copy of a partition, while that moves.
+    #[must_use]
+    pub fn target_directory(&self, partition: TopicPartition, broker_id: BrokerId) -> Option<DirectoryId> {
+        let directories = &self.moves.get(&partition)?.directories;
+        directories.iter().find(|(id, _)| *id == broker_id).map(|(_, directory)| *directory)
+    }
+
+    /// The throttle of a requested rebalance, unless an urgent move would suffer from it.
+    #[must_use]
+    pub fn requested_throttle(&self) -> Option<u64> {
+        let rebalance = self.rebalance.as_ref()?;
+        self.moves.values().all(|own| !own.reason.is_urgent()).then_some(rebalance.bytes_per_second)
+    }
+
+    #[must_use]
+    pub fn is_in_maintenance(&self, broker_id: BrokerId) -> bool {
+        self.brokers.get(&broker_id) == Some(&BrokerState::Maintenance)
+    }
+
+    pub(crate) fn replay(&mut self, record: &BalancerRecord) {
+        match record {
+            BalancerRecord::Upgraded => self.is_upgraded = true,
+            BalancerRecord::Paused(is_paused) => self.is_paused = *is_paused,
+            BalancerRecord::Broker { broker_id, state: Some(state) } => _ = self.brokers.insert(*broker_id, *state),
+            BalancerRecord::Broker { broker_id, state: None } => _ = self.brokers.remove(broker_id),
+            BalancerRecord::Rebalance(rebalance) => self.rebalance.clone_from(rebalance),
+            BalancerRecord::Move { partition, own: Some(own) } => _ = self.moves.insert(*partition, own.clone()),
+            BalancerRecord::Move { partition, own: None } => _ = self.moves.remove(partition),
+            BalancerRecord::Pinned { partition, is_pinned: true } => _ = self.pinned.insert(*partition, ()),
+            BalancerRecord::Pinned { partition, is_pinned: false } => _ = self.pinned.remove(partition),
+        }
+    }
+
+    pub(crate) fn remove_partition(&mut self, partition: TopicPartition) {
+        self.moves.remove(&partition);
+        self.pinned.remove(&partition);
+    }
+
+    pub(crate) fn to_records(&self) -> Vec<BalancerRecord> {
+        let mut records = Vec::from_iter(self.is_upgraded.then_some(BalancerRecord::Upgraded));
+        records.extend(self.is_paused.then_some(BalancerRecord::Paused(true)));
+        for (&broker_id, state) in &self.brokers {
+            records.push(BalancerRecord::Broker { broker_id, state: Some(*state) });
+        }
+        records.extend(self.rebalance.is_some().then(|| BalancerRecord::Rebalance(self.rebalance.clone())));
+        for (&partition, own) in self.moves.iter() {
+            records.push(BalancerRecord::Move { partition, own: Some(own.clone()) });
+        }
+        records.extend(self.pinned.keys().map(|&partition| BalancerRecord::Pinned { partition, is_pinned: true }));
+        records
+    }
+}

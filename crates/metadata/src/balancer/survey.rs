@@ -1,0 +1,285 @@
+//! Turns the image and the brokers' reports into the planner's input, and its result into a [`Plan`].
+
+mod obstacles;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use vltava_types::{BrokerId, DirectoryId, Offset, PartitionEpoch, TopicId, TopicPartition};
+
+use super::planner::{self, Cluster, Disk, Goals, Mobility, Replica, Role};
+use super::{Condition, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings};
+use crate::image::{ClusterImage, PartitionImage};
+use obstacles::{Blocker, Obstacles};
+
+/// A preview lists at most this many moves.
+const MAX_PREVIEWED_MOVES: usize = 50_000;
+
+/// All that a plan is made from. It is cheap to take, and [`Survey::plan`] needs no controller.
+#[derive(Debug)]
+pub struct Survey {
+    pub(crate) image: ClusterImage,
+    pub(crate) basis: Basis,
+    pub(crate) reports: BTreeMap<BrokerId, Arc<LoadReport>>,
+    /// The replicas whose logs have failed, and whether that was long enough ago to replace them.
+    pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), bool>,
+    pub(crate) is_thorough: bool,
+}
+
+/// A plan is discarded when any of this changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Basis {
+    pub settings: Settings,
+    /// Of every broker that is registered or has a replica.
+    pub conditions: BTreeMap<BrokerId, Condition>,
+    pub cordoned: BTreeSet<DirectoryId>,
+    pub purpose: Purpose,
+}
+
+/// What a plan does besides draining brokers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Purpose {
+    /// Its moves are only advice.
+    pub is_advice: bool,
+    pub repairs: bool,
+    pub relieves_disks: bool,
+    pub evens_replicas: bool,
+    pub evens_leaders: bool,
+    pub rebalance: Option<Rebalance>,
+    /// Why it does less than its mode asks for.
+    pub restraint: Option<Obstacle>,
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub(crate) basis: Basis,
+    /// The most important first.
+    pub(crate) moves: VecDeque<PlannedMove>,
+    pub(crate) obstacles: Vec<Obstacle>,
+    is_partial: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct PlannedMove {
+    pub partition: TopicPartition,
+    /// The move is void once the partition has another.
+    pub partition_epoch: PartitionEpoch,
+    pub to: Vec<BrokerId>,
+    pub directories: Vec<(BrokerId, DirectoryId)>,
+    pub reason: Reason,
+    pub bytes: u64,
+}
+
+/// What the reports say about one partition.
+#[derive(Clone, Default)]
+struct Measured {
+    bytes_per_second: u64,
+    /// Each copy with its size.
+    copies: Vec<(Replica, u64)>,
+}
+
+impl Survey {
+    /// Takes up to a second on a large cluster.
+    #[must_use]
+    pub fn plan(&self) -> Plan {
+        let Basis { settings, purpose, .. } = &self.basis;
+        let ids = Vec::from_iter(self.basis.conditions.keys().copied());
+        let partitions = Vec::from_iter(self.image.partitions());
+        let mut obstacles = Obstacles::new(self, &ids);
+        let cluster = self.cluster(&ids, &mut obstacles);
+        let goals = Goals {
+            relieves_disks: purpose.relieves_disks,
+            evens_replicas: purpose.evens_replicas,
+            evens_leaders: purpose.evens_leaders,
+            is_thorough: self.is_thorough || purpose.rebalance.is_some(),
+            max_disk_percent: settings.max_disk_percent,
+            min_imbalance_bytes: settings.min_imbalance_bytes,
+        };
+        let outcome = planner::plan(&cluster, &goals);
+        for &(index, reason, shortage) in &outcome.unplaced {
+            let blocker = Blocker::Shortage(shortage, cluster.partitions[index].replicas.len());
+            obstacles.add(partitions[index].0, reason, blocker);
+        }
+        let moves = outcome.moves.iter().map(|planned| {
+            let (partition, image) = partitions[planned.partition];
+            let new = planned.replicas.iter().filter(|it| !cluster.partitions[planned.partition].replicas.contains(it));
+            let directory = |new: &Replica| {
+                let id = ids[new.broker];
+                Some((id, self.reports.get(&id)?.directories.get(new.disk?)?.directory_id))
+            };
+            PlannedMove {
+                partition,
+                partition_epoch: image.partition_epoch,
+                to: planned.replicas.iter().map(|replica| ids[replica.broker]).collect(),
+                directories: new.filter_map(directory).collect(),
+                reason: planned.reason,
+                bytes: planned.bytes,
+            }
+        });
+        let (moves, obstacles) = (moves.collect(), obstacles.finish(&outcome));
+        Plan { basis: self.basis.clone(), moves, obstacles, is_partial: outcome.is_partial }
+    }
+
+    /// [`Survey::plan`] for an operator to read.
+    #[must_use]
+    pub fn preview(&self) -> Preview {
+        let Plan { moves, obstacles, is_partial, .. } = self.plan();
+        let shown = moves.iter().take(MAX_PREVIEWED_MOVES).map(|planned| {
+            let TopicPartition { topic_id, partition } = planned.partition;
+            let topic = &self.image.topics[&topic_id];
+            MoveStatus {
+                topic: topic.name.clone(),
+                partition,
+                from: topic.partition(partition).into_iter().flat_map(|image| image.target_replicas()).collect(),
+                to: planned.to.clone(),
+                reason: planned.reason,
+                bytes: planned.bytes,
+                copied_bytes: 0,
+                remaining_ms: None,
+                obstacle: None,
+            }
+        });
+        Preview { moves: shown.collect(), obstacles, is_partial: is_partial || moves.len() > MAX_PREVIEWED_MOVES }
+    }
+
+    /// The cluster as it will be after the moves in progress, so that no report needs to be newer than they are.
+    fn cluster(&self, ids: &[BrokerId], obstacles: &mut Obstacles<'_>) -> Cluster {
+        let mut cluster = Cluster { brokers: ids.iter().map(|id| self.broker(*id)).collect(), partitions: vec![] };
+        let mut measured = self.measure(ids, &mut cluster).into_iter();
+        for (topic, topic_image) in self.image.topics.values().enumerate() {
+            for ((index, image), Measured { bytes_per_second, copies }) in
+                topic_image.indexed_partitions().zip(&mut measured)
+            {
+                let id = TopicPartition { topic_id: topic_image.topic_id, partition: index };
+                let bytes = copies.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
+                let replicas = Vec::from_iter(image.target_replicas().map(|it| self.replica(id, it, ids, &copies)));
+                let is_at = |one: &Replica, other: &Replica| (one.broker, one.disk) == (other.broker, other.disk);
+                for replica in &replicas {
+                    let Some(disk) = replica.disk else { continue };
+                    let held = copies.iter().find(|(copy, _)| is_at(copy, replica)).map_or(0, |(_, bytes)| *bytes);
+                    let disk = &mut cluster.brokers[replica.broker].disks[disk];
+                    disk.available_bytes = disk.available_bytes.saturating_sub(bytes - held);
+                }
+                for (copy, bytes) in copies.iter().filter(|(copy, _)| !replicas.iter().any(|it| is_at(it, copy))) {
+                    let disk = &mut cluster.brokers[copy.broker].disks[copy.disk.expect("it was reported on a disk")];
+                    disk.freeing_bytes = disk.freeing_bytes.saturating_add(*bytes);
+                }
+                let why_leaving = |replica: &Replica| match cluster.brokers[replica.broker].role {
+                    Role::Leaving(reason) => Some(reason),
+                    Role::Active | Role::Held => replica.is_lost.then_some(Reason::Repair),
+                };
+                let need = replicas.iter().filter_map(why_leaving).min();
+                let staying = replicas.iter().filter(|it| why_leaving(it).is_none()).map(|it| ids[it.broker]);
+                let blocker = self.blocker(id, image, staying, need);
+                let is_pinned = self.image.balancer.pinned.contains_key(&id) && self.basis.purpose.rebalance.is_none();
+                let is_moving = image.is_reassigning() || self.image.balancer.moves.contains_key(&id);
+                let mobility = match blocker {
+                    Some(blocker) => {
+                        let rebalanced = self.basis.purpose.rebalance.as_ref().map(|_| Reason::Replicas);
+                        need.or(rebalanced).into_iter().for_each(|reason| obstacles.add(id, reason, blocker));
+                        Mobility::Fixed
+                    }
+                    None if is_pinned || is_moving => Mobility::RepairOnly,
+                    None if need.is_none() && image.isr.len() < image.replicas.len() => Mobility::RepairOnly,
+                    None => Mobility::Free,
+                };
+                cluster.partitions.push(planner::Partition { topic, replicas, bytes, bytes_per_second, mobility });
+            }
+        }
+        cluster
+    }
+
+    fn broker(&self, id: BrokerId) -> planner::Broker {
+        let purpose = &self.basis.purpose;
+        let is_excluded = purpose.rebalance.as_ref().is_some_and(|rebalance| rebalance.excluded.contains(&id));
+        let role = match self.basis.conditions[&id] {
+            Condition::Active if !is_excluded => Role::Active,
+            Condition::Draining => Role::Leaving(Reason::Drain),
+            Condition::Dead if purpose.repairs => Role::Leaving(Reason::Repair),
+            _ => Role::Held,
+        };
+        // Only a preview takes a broker without a report for an active one.
+        let disks = self.reports.get(&id).map_or(vec![Disk::UNLIMITED], |report| {
+            let disks = report.directories.iter().map(|directory| Disk {
+                total_bytes: directory.total_bytes,
+                available_bytes: directory.available_bytes,
+                freeing_bytes: directory.freeing_bytes,
+                is_cordoned: self.basis.cordoned.contains(&directory.directory_id),
+            });
+            disks.collect()
+        });
+        planner::Broker { rack: self.image.broker(id).and_then(|broker| broker.rack.clone()), role, disks }
+    }
+
+    /// One entry for each partition of the image, in its order. The replicas of deleted topics count as being freed.
+    fn measure(&self, ids: &[BrokerId], cluster: &mut Cluster) -> Vec<Measured> {
+        let mut count = 0;
+        let mut ranges: BTreeMap<TopicId, _> = BTreeMap::new();
+        for topic in self.image.topics.values() {
+            ranges.insert(topic.topic_id, count..count + topic.partitions.len());
+            count += topic.partitions.len();
+        }
+        let mut measured = vec![Measured::default(); count];
+        for (broker, report) in ids.iter().enumerate().filter_map(|(index, id)| Some((index, self.reports.get(id)?))) {
+            for (disk, directory) in report.directories.iter().enumerate() {
+                for replica in &directory.replicas {
+                    let TopicPartition { topic_id, partition } = replica.partition;
+                    let index = ranges.get(&topic_id).zip(usize::try_from(partition.value()).ok());
+                    let Some(index) = index.and_then(|(range, partition)| range.clone().nth(partition)) else {
+                        let freeing = &mut cluster.brokers[broker].disks[disk].freeing_bytes;
+                        *freeing = freeing.saturating_add(replica.size_bytes);
+                        continue;
+                    };
+                    let Measured { bytes_per_second, copies } = &mut measured[index];
+                    // The sum stays the same when the leader changes.
+                    *bytes_per_second = bytes_per_second.saturating_add(replica.bytes_per_second);
+                    copies.push((Replica { broker, disk: Some(disk), is_lost: false }, replica.size_bytes));
+                }
+            }
+        }
+        measured
+    }
+
+    fn replica(&self, partition: TopicPartition, id: BrokerId, ids: &[BrokerId], copies: &[(Replica, u64)]) -> Replica {
+        let broker = ids.binary_search(&id).expect("every broker with a replica has a condition");
+        let directories = self.reports.get(&id).map_or(&[][..], |report| &report.directories);
+        let target = self.image.balancer.target_directory(partition, id);
+        let disk = target
+            .and_then(|target| directories.iter().position(|directory| directory.directory_id == target))
+            .or_else(|| copies.iter().find(|(copy, _)| copy.broker == broker)?.0.disk)
+            .or((directories.len() == 1).then_some(0));
+        let is_lost = self.basis.purpose.repairs && self.offline.get(&(id, partition)) == Some(&true);
+        Replica { broker, disk, is_lost }
+    }
+
+    /// Why a partition cannot move at all. `need` is the reason for which some of its replicas are leaving.
+    fn blocker(
+        &self,
+        id: TopicPartition,
+        partition: &PartitionImage,
+        mut staying: impl Iterator<Item = BrokerId>,
+        need: Option<Reason>,
+    ) -> Option<Blocker> {
+        let is_down = |it: &BrokerId| !self.image.is_active(*it) || self.offline.contains_key(&(*it, id));
+        let is_measured =
+            |it: &BrokerId| self.reports.contains_key(it) || self.basis.conditions[it] == Condition::Active;
+        if partition.leader.is_none() {
+            Some(Blocker::NoLeader)
+        } else if partition.is_reassigning() && !self.image.balancer.moves.contains_key(&id) {
+            Some(Blocker::Reassigning)
+        } else if let Some(down) = staying.find(is_down) {
+            Some(Blocker::Down(down))
+        } else if need == Some(Reason::Repair) && may_hold_last_copy(&self.image, id, partition) {
+            Some(Blocker::LastCopy)
+        } else {
+            (!partition.isr.iter().any(is_measured)).then_some(Blocker::Unreported)
+        }
+    }
+}
+
+/// Whether a replica outside the ISR may have acknowledged records that the leader lacks.
+pub(crate) fn may_hold_last_copy(image: &ClusterImage, id: TopicPartition, partition: &PartitionImage) -> bool {
+    let has_absent_contender = partition.last_known_eligible_replicas.iter().any(|it| !image.is_active(*it));
+    let lacks_records = image.elections.get(&id).is_some_and(|state| state.missing_below > Offset(0));
+    partition.leader_recovering || has_absent_contender || lacks_records
+}

@@ -1,0 +1,108 @@
+//! Words why a plan leaves a goal unmet. Partitions with the same cause share an [`Obstacle`].
+
+use std::collections::BTreeMap;
+
+use vltava_types::{BrokerId, TopicPartition};
+
+use super::Survey;
+use crate::balancer::planner::{Outcome, Shortage};
+use crate::balancer::{Condition, Obstacle, Reason};
+
+const MAX_NAMED_PARTITIONS: usize = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Blocker {
+    NoLeader,
+    /// By an operator.
+    Reassigning,
+    /// A replica that would stay.
+    Down(BrokerId),
+    LastCopy,
+    Unreported,
+    /// With the partition's number of replicas.
+    Shortage(Shortage, usize),
+}
+
+pub(super) struct Obstacles<'a> {
+    survey: &'a Survey,
+    ids: &'a [BrokerId],
+    /// The first partitions, and the number of all.
+    blocked: BTreeMap<(Reason, Blocker), (Vec<String>, u64)>,
+}
+
+impl<'a> Obstacles<'a> {
+    pub(super) const fn new(survey: &'a Survey, ids: &'a [BrokerId]) -> Self {
+        Self { survey, ids, blocked: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, id: TopicPartition, reason: Reason, blocker: Blocker) {
+        let (names, count) = self.blocked.entry((reason, blocker)).or_default();
+        *count += 1;
+        if names.len() < MAX_NAMED_PARTITIONS {
+            names.push(format!("{}-{}", self.survey.image.topics[&id.topic_id].name, id.partition));
+        }
+    }
+
+    pub(super) fn finish(mut self, outcome: &Outcome) -> Vec<Obstacle> {
+        let (survey, ids) = (self.survey, self.ids);
+        let mut obstacles = Vec::from_iter(survey.basis.purpose.restraint.clone());
+        for ((reason, blocker), (partitions, partition_count)) in std::mem::take(&mut self.blocked) {
+            let is_lasting = matches!(blocker, Blocker::Shortage(..));
+            obstacles.push(Obstacle { reason, text: self.describe(blocker), partitions, partition_count, is_lasting });
+        }
+        if outcome.is_partial {
+            return obstacles;
+        }
+        let pinned = match survey.image.balancer.pinned.len() {
+            count if count == 0 || survey.basis.purpose.rebalance.is_some() => String::new(),
+            count => format!(", or run `vltava balancer unpin`: an operator has placed {count} partitions"),
+        };
+        for &(broker, disk) in &outcome.full_disks {
+            let Some(report) = survey.reports.get(&ids[broker]) else { continue };
+            let (id, path, limit) =
+                (ids[broker], &report.directories[disk].path, survey.basis.settings.max_disk_percent);
+            let text = format!(
+                "{path} on broker {id} stays above {limit} %, because no other log directory can take its replicas; \
+                 add disks or brokers, or lower retention{pinned}"
+            );
+            obstacles.push(Obstacle::general(Reason::FullDisk, text, true));
+        }
+        if let Some((light, heavy)) = outcome.uneven {
+            let text = format!(
+                "broker {} keeps more bytes than broker {}, because of racks, disk space or the size of partitions; \
+                 add partitions or disks{pinned}",
+                ids[heavy], ids[light]
+            );
+            obstacles.push(Obstacle::general(Reason::Bytes, text, true));
+        }
+        obstacles
+    }
+
+    fn describe(&self, blocker: Blocker) -> String {
+        match blocker {
+            Blocker::NoLeader => "there is no leader to copy from; see `vltava doctor`".to_owned(),
+            Blocker::Reassigning => "another reassignment is in progress; see `vltava reassign list`".to_owned(),
+            Blocker::Down(id) => format!("the replica on broker {id} is down; restart the broker, or drain it too"),
+            Blocker::LastCopy => {
+                "the replica that is gone may have records that the leader lacks; restart its broker, \
+                                  or give them up with `vltava brokers drain`"
+                    .to_owned()
+            }
+            Blocker::Unreported => "no in-sync replica has reported its size; see `vltava doctor`".to_owned(),
+            Blocker::Shortage(Shortage::Brokers, replicas) => {
+                let active = self.survey.basis.conditions.values().filter(|it| **it == Condition::Active).count();
+                format!("each has {replicas} replicas, and only {active} brokers are active; add a broker")
+            }
+            Blocker::Shortage(Shortage::Space, _) => "no suitable log directory has room; add disks or brokers, lower \
+                                                      retention, or raise vltava.balancer.max.disk.percent"
+                .to_owned(),
+        }
+    }
+}
+
+impl Obstacle {
+    /// One that concerns no particular partition.
+    pub(crate) const fn general(reason: Reason, text: String, is_lasting: bool) -> Self {
+        Self { reason, text, partitions: vec![], partition_count: 0, is_lasting }
+    }
+}

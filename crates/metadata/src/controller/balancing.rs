@@ -1,0 +1,223 @@
+//! The controller's part of the balancer: when to plan, and for which purpose ([`crate::balancer`]).
+//!
+//! All its clocks start when this controller is elected, so a change of controller can delay a repair, and never hastens one.
+
+mod conditions;
+mod moves;
+mod requests;
+mod status;
+
+use std::collections::BTreeMap;
+
+use vltava_types::{BrokerId, MetadataOffset, TopicPartition};
+
+use super::draft::Draft;
+use super::{Controller, ControllerConfig};
+use crate::balancer::{
+    BalancerRecord, Basis, BrokerState, Condition, Mode, Obstacle, Plan, Purpose, Reason, Rebalance, Settings, Survey,
+};
+use crate::configs::Configs;
+use crate::features::BALANCER_VERSION;
+use crate::image::ClusterImage;
+use crate::record::MetadataRecord;
+use moves::Progress;
+pub(super) use moves::on_assigned_by_operator;
+
+/// The least time between two plans, and between two that an operator's request is waiting for.
+const MIN_PLAN_GAP_MS: i64 = 250;
+const REQUESTED_PLAN_GAP_MS: i64 = 2000;
+
+/// How long a plan waits for reports that are newer than an election or an operator's request.
+const REPORT_WAIT_MS: i64 = 5000;
+
+/// With more than this share of the brokers down, the cause is more likely the network than the brokers.
+const MAX_DOWN_PERCENT: usize = 40;
+
+/// What this controller has observed and planned. None of it is replicated.
+#[derive(Debug, Default)]
+pub(super) struct Balancing {
+    /// Since when each node has not been active, and each log has been offline.
+    down_since_ms: BTreeMap<BrokerId, i64>,
+    offline_since_ms: BTreeMap<(BrokerId, TopicPartition), i64>,
+    /// The brokers' conditions, and when they last changed.
+    conditions: BTreeMap<BrokerId, Condition>,
+    changed_ms: i64,
+    /// Plans wait for reports of an image at this offset, until this time.
+    awaited_reports: (MetadataOffset, i64),
+    plan: Option<Plan>,
+    /// Whether that plan had any move. Another follows it at once.
+    has_more: bool,
+    is_planning: bool,
+    /// The plan that is being made is to be discarded.
+    is_outdated: bool,
+    surveyed_ms: Option<i64>,
+    /// An imbalance was large enough to start moves, which go on until it is within the tolerance.
+    is_settling: bool,
+    progress: BTreeMap<TopicPartition, Progress>,
+    completed_moves: u64,
+}
+
+impl Balancing {
+    pub(super) fn new(image: &ClusterImage, now_ms: i64) -> Self {
+        let mut balancing = Self { changed_ms: now_ms, ..Self::default() };
+        balancing.await_reports(image.offset, now_ms);
+        balancing
+    }
+
+    fn await_reports(&mut self, offset: MetadataOffset, now_ms: i64) {
+        (self.awaited_reports, self.plan) = ((offset, now_ms.saturating_add(REPORT_WAIT_MS)), None);
+    }
+}
+
+impl Controller {
+    /// The input of the next plan, if one is due. Call it after [`Controller::tick`], run [`Survey::plan`] on another
+    /// thread, and pass the result to [`Controller::on_planned`].
+    pub fn survey(&mut self, image: &ClusterImage, now_ms: i64) -> Option<Survey> {
+        let balancing = &self.balancing;
+        let age_ms = balancing.surveyed_ms.map_or(i64::MAX, |at_ms| now_ms.saturating_sub(at_ms));
+        if BALANCER_VERSION.level(image) < 1 || balancing.is_planning || age_ms < MIN_PLAN_GAP_MS {
+            return None;
+        }
+        let settings = self.config.balancer_settings(image);
+        let due_ms = match &balancing.plan {
+            None => 0,
+            Some(plan) if plan.basis.purpose.is_advice || !plan.moves.is_empty() => settings.interval_ms,
+            Some(_) if balancing.has_more && image.balancer.moves.is_empty() => 0,
+            Some(_) if is_requested(image) => REQUESTED_PLAN_GAP_MS.min(settings.interval_ms),
+            Some(_) => settings.interval_ms,
+        };
+        if age_ms < due_ms || (settings.mode == Mode::Off && !is_requested(image)) || self.awaits_reports(image, now_ms)
+        {
+            return None;
+        }
+        self.observe_brokers(image, &settings, now_ms);
+        let basis = self.basis(image, now_ms);
+        (self.balancing.is_planning, self.balancing.surveyed_ms) = (true, Some(now_ms));
+        Some(self.take_survey(image, basis, now_ms))
+    }
+
+    pub fn on_planned(&mut self, plan: Plan) {
+        let balancing = &mut self.balancing;
+        if !std::mem::take(&mut balancing.is_planning) | std::mem::take(&mut balancing.is_outdated) {
+            return;
+        }
+        if plan.basis.purpose.evens_replicas && !plan.basis.purpose.is_advice {
+            balancing.is_settling = plan.moves.iter().any(|planned| planned.reason >= Reason::Bytes);
+        }
+        balancing.has_more = !plan.moves.is_empty();
+        balancing.plan = Some(plan);
+    }
+
+    /// Ends and starts moves, and replaces a dead voter.
+    pub(super) fn balance_replicas(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
+        if BALANCER_VERSION.level(image) < 1 {
+            return vec![];
+        }
+        let settings = self.config.balancer_settings(image);
+        self.observe_brokers(image, &settings, now_ms);
+        let basis = self.basis(image, now_ms);
+        self.balancing.plan.take_if(|plan| plan.basis != basis);
+
+        let mut draft = Draft::new(image, &self.config, &self.sessions);
+        self.balancing.end_moves(&mut draft, &self.handovers, &settings, now_ms);
+        // A drain outlasts its broker's registration while replicas are left.
+        for &broker_id in image.balancer.brokers.keys().filter(|id| !basis.conditions.contains_key(id)) {
+            draft.push(MetadataRecord::Balancer(BalancerRecord::Broker { broker_id, state: None }));
+        }
+        if image.balancer.is_paused {
+            return draft.into_records();
+        }
+        self.balancing.start_moves(&mut draft);
+        let is_complete = self.balancing.plan.is_some() && !self.balancing.has_more && image.balancer.moves.is_empty();
+        let is_unreported = basis.conditions.values().any(|condition| *condition == Condition::Unreported);
+        if image.balancer.rebalance.is_some() && is_complete && !is_unreported {
+            draft.push(MetadataRecord::Balancer(BalancerRecord::Rebalance(None)));
+        }
+        if settings.mode == Mode::Continuous {
+            self.replace_dead_voter(image, &settings, now_ms).into_iter().for_each(|record| draft.push(record));
+        }
+        draft.into_records()
+    }
+
+    fn basis(&self, image: &ClusterImage, now_ms: i64) -> Basis {
+        let (settings, conditions) = (self.config.balancer_settings(image), self.balancing.conditions.clone());
+        let is_stable = now_ms.saturating_sub(self.balancing.changed_ms) >= settings.interval_ms;
+        let purpose = match settings.mode {
+            Mode::Continuous => self.unasked_purpose(image, &conditions, is_stable),
+            Mode::Advise if !is_requested(image) => {
+                Purpose { is_advice: true, ..self.unasked_purpose(image, &conditions, is_stable) }
+            }
+            Mode::Advise | Mode::Off => Purpose::default(),
+        };
+        let purpose = purpose.with_rebalance(image.balancer.rebalance.clone());
+        Basis { settings, conditions, cordoned: self.sessions.cordoned_directories(image), purpose }
+    }
+
+    /// What `continuous` does. `is_stable` says that no broker's condition has changed lately.
+    fn unasked_purpose(
+        &self,
+        image: &ClusterImage,
+        conditions: &BTreeMap<BrokerId, Condition>,
+        is_stable: bool,
+    ) -> Purpose {
+        // A broker that is gone and has no replica is retired.
+        let is_retired = |id: &BrokerId| !image.is_active(*id) && image.replica_count(*id) == 0;
+        let brokers = Vec::from_iter(conditions.iter().filter(|(id, _)| !is_retired(id)));
+        let down = brokers.iter().filter(|(_, it)| matches!(it, Condition::Down | Condition::Dead)).count();
+        if down > 1 && down * 100 > brokers.len() * MAX_DOWN_PERCENT {
+            let text = format!(
+                "{down} of {} brokers are down, so nothing moves; restart them, or run `vltava brokers drain` for those \
+                 that are lost",
+                brokers.len()
+            );
+            return Purpose { restraint: Some(Obstacle::general(Reason::Repair, text, false)), ..Purpose::default() };
+        }
+        let is_absent = |it: &Condition| matches!(it, Condition::Down | Condition::Unreported | Condition::Maintenance);
+        let restraint = match brokers.iter().find(|(_, condition)| is_absent(condition)) {
+            Some((id, Condition::Maintenance)) => Some(format!("balancing waits while broker {id} is in maintenance")),
+            Some((id, condition)) => Some(format!("balancing waits while broker {id} is {}", condition.name())),
+            None if is_stable => None,
+            None => Some("balancing waits until no broker has changed for vltava.balancer.interval.ms".to_owned()),
+        };
+        Purpose {
+            repairs: true,
+            relieves_disks: true,
+            evens_replicas: restraint.is_none(),
+            evens_leaders: restraint.is_none() && self.config.auto_leader_rebalance_enable,
+            restraint: restraint.map(|text| Obstacle::general(Reason::Bytes, text, false)),
+            ..Purpose::default()
+        }
+    }
+
+    fn take_survey(&self, image: &ClusterImage, basis: Basis, now_ms: i64) -> Survey {
+        let is_lost = |since_ms: i64| now_ms.saturating_sub(since_ms) >= basis.settings.dead_broker_timeout_ms;
+        let offline = self.balancing.offline_since_ms.iter().map(|(replica, since_ms)| (*replica, is_lost(*since_ms)));
+        let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
+        let (offline, reports) = (offline.collect(), reports.collect());
+        Survey { image: image.clone(), basis, reports, offline, is_thorough: self.balancing.is_settling }
+    }
+}
+
+impl ControllerConfig {
+    pub(super) fn balancer_settings(&self, image: &ClusterImage) -> Settings {
+        Settings::read(&Configs { image, broker_id: BrokerId::NONE, properties: &self.balancer_properties })
+    }
+}
+
+impl Purpose {
+    fn with_rebalance(self, rebalance: Option<Rebalance>) -> Self {
+        if rebalance.is_none() {
+            return self;
+        }
+        let restraint = self.restraint.filter(|restraint| restraint.reason.is_urgent());
+        Self { relieves_disks: true, evens_replicas: true, evens_leaders: true, rebalance, restraint, ..self }
+    }
+}
+
+/// Whether an operator waits for a rebalance or a drain.
+fn is_requested(image: &ClusterImage) -> bool {
+    let is_draining = |(id, state): (&BrokerId, &BrokerState)| {
+        matches!(state, BrokerState::Draining { .. }) && image.replica_count(*id) > 0
+    };
+    image.balancer.rebalance.is_some() || image.balancer.brokers.iter().any(is_draining)
+}

@@ -1,0 +1,113 @@
+//! Judges the brokers' conditions from the image, their sessions and their reports, and replaces dead voters.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use vltava_types::BrokerId;
+
+use crate::balancer::{BrokerState, Condition, LoadReport, Settings};
+use crate::controller::brokers::check_broker_epoch;
+use crate::controller::{Controller, ControllerError, Decision, VoterChange};
+use crate::image::ClusterImage;
+use crate::record::MetadataRecord;
+
+impl Controller {
+    pub(in crate::controller) fn report_load(
+        &mut self,
+        image: &ClusterImage,
+        report: &LoadReport,
+        now_ms: i64,
+    ) -> Decision<Result<(), ControllerError>> {
+        let response = check_broker_epoch(image, report.broker_id, report.broker_epoch).map(|_| {
+            let session = self.sessions.get_or_begin(report.broker_id, report.broker_epoch, image.offset, now_ms);
+            session.load = Some((Arc::new(report.clone()), now_ms));
+        });
+        Decision { records: vec![], response }
+    }
+
+    /// Updates the clocks and the conditions.
+    pub(super) fn observe_brokers(&mut self, image: &ClusterImage, settings: &Settings, now_ms: i64) {
+        let voters = self.quorum.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| id);
+        let nodes = image.brokers.keys().chain(image.replica_counts.keys()).chain(voters).chain(image.voters.iter());
+        let is_down = |id: &&BrokerId| image.broker(**id).is_none_or(|it| it.fenced || it.in_controlled_shutdown);
+        // The timeout of a broker in maintenance starts when that ends.
+        let down = nodes.filter(is_down).filter(|id| !image.balancer.is_in_maintenance(**id));
+        self.balancing.down_since_ms = since(&self.balancing.down_since_ms, down.copied(), now_ms);
+        let live = image.live_brokers().map(|it| it.broker_id).filter(|id| !image.balancer.is_in_maintenance(*id));
+        let offline = live.flat_map(|id| self.sessions.offline(id).into_iter().flatten().map(move |it| (id, *it)));
+        self.balancing.offline_since_ms = since(&self.balancing.offline_since_ms, offline, now_ms);
+
+        let conditions = self.conditions(image, settings, now_ms);
+        if conditions != self.balancing.conditions {
+            (self.balancing.conditions, self.balancing.changed_ms) = (conditions, now_ms);
+        }
+    }
+
+    /// Of every broker that is registered or has a replica.
+    pub(super) fn conditions(
+        &self,
+        image: &ClusterImage,
+        settings: &Settings,
+        now_ms: i64,
+    ) -> BTreeMap<BrokerId, Condition> {
+        let condition = |id: BrokerId| match image.balancer.brokers.get(&id) {
+            Some(BrokerState::Draining { .. }) => Condition::Draining,
+            Some(BrokerState::Maintenance) => Condition::Maintenance,
+            None if !image.is_active(id) && self.dead_in_ms(id, settings, now_ms) == Some(0) => Condition::Dead,
+            None if !image.is_active(id) => Condition::Down,
+            None if self.sessions.is_cordoned(image, id) => Condition::Cordoned,
+            None if self.sessions.load(image, id).is_none() => Condition::Unreported,
+            None => Condition::Active,
+        };
+        let registered = image.brokers.values().filter(|broker| broker.is_broker).map(|broker| &broker.broker_id);
+        registered.chain(image.replica_counts.keys()).map(|id| (*id, condition(*id))).collect()
+    }
+
+    /// `None` unless the node is down.
+    pub(super) fn dead_in_ms(&self, id: BrokerId, settings: &Settings, now_ms: i64) -> Option<u64> {
+        let down_ms = now_ms.saturating_sub(*self.balancing.down_since_ms.get(&id)?);
+        Some(settings.dead_broker_timeout_ms.saturating_sub(down_ms).max(0).unsigned_abs())
+    }
+
+    pub(super) fn awaits_reports(&self, image: &ClusterImage, now_ms: i64) -> bool {
+        let (offset, until_ms) = self.balancing.awaited_reports;
+        let is_behind = |id| self.sessions.load(image, id).is_none_or(|report| report.applied < offset);
+        now_ms < until_ms && image.live_brokers().any(|broker| is_behind(broker.broker_id))
+    }
+
+    /// Gives a dead voter's place to a running node with the controller role. Prefers a rack with few voters.
+    pub(super) fn replace_dead_voter(
+        &self,
+        image: &ClusterImage,
+        settings: &Settings,
+        now_ms: i64,
+    ) -> Option<MetadataRecord> {
+        let mut voters = VoterChange::current_voters(image, &self.quorum);
+        let is_dead = |id: &BrokerId| {
+            self.dead_in_ms(*id, settings, now_ms) == Some(0) && self.quorum.get(id).is_none_or(|it| !it.is_live)
+        };
+        let dead = voters.iter().copied().find(is_dead)?;
+        voters.remove(&dead);
+        let rack = |id: &BrokerId| image.broker(*id).and_then(|broker| broker.rack.as_deref());
+        let spares = self.quorum.iter().filter(|(id, member)| {
+            let is_controller = image.broker(**id).is_some_and(|broker| !broker.is_broker)
+                || self.sessions.load(image, **id).is_some_and(|report| report.is_controller);
+            let is_available = image.is_unfenced(**id) && !image.balancer.brokers.contains_key(id);
+            is_controller && is_available && member.is_live && member.is_caught_up && !voters.contains(id)
+        });
+        let spare =
+            spares.map(|(id, _)| *id).min_by_key(|id| voters.iter().filter(|it| rack(it) == rack(id)).count())?;
+        voters.insert(spare);
+        let is_possible = VoterChange::check_enabled(image).and(VoterChange::check_majority(&voters, &self.quorum));
+        is_possible.is_ok().then(|| MetadataRecord::Voters { voters: voters.into_iter().collect() })
+    }
+}
+
+/// When each of `current` began, given the earlier answer.
+fn since<K: Ord>(before: &BTreeMap<K, i64>, current: impl Iterator<Item = K>, now_ms: i64) -> BTreeMap<K, i64> {
+    let began = |key: K| {
+        let began_ms = before.get(&key).copied().unwrap_or(now_ms);
+        (key, began_ms)
+    };
+    current.map(began).collect()
+}

@@ -1,0 +1,245 @@
+//! Starts the plan's moves as reassignments, and ends or cancels those in progress.
+
+use vltava_types::{BrokerId, TopicPartition};
+
+use super::Balancing;
+use crate::balancer::{BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, may_hold_last_copy};
+use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
+use crate::controller::handover::Handovers;
+use crate::controller::partition_update::Election;
+use crate::controller::reassignment::{cancel, reassign};
+use crate::features::BALANCER_VERSION;
+use crate::image::{ClusterImage, PartitionImage};
+use crate::record::MetadataRecord;
+
+/// Bounds the size of one decision.
+const MAX_STARTS: usize = 200;
+
+/// A move is cancelled if its target's disk fills beyond this, or beyond the configured limit if that is higher.
+const MAX_TARGET_PERCENT: u64 = 95;
+
+/// A move counts as stalled once it has come no closer to its end for this long.
+const STALL_MS: i64 = 60_000;
+
+/// How a move has advanced since this controller first measured it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Progress {
+    first_remaining_bytes: u64,
+    began_ms: i64,
+    least_remaining_bytes: u64,
+    advanced_ms: i64,
+}
+
+/// Records that an operator has chosen a partition's replicas, or has cancelled its reassignment.
+pub(in crate::controller) fn on_assigned_by_operator(draft: &mut Draft<'_>, partition: TopicPartition, pins: bool) {
+    if draft.image.balancer.moves.contains_key(&partition) {
+        forget(draft, partition);
+    }
+    if pins && BALANCER_VERSION.level(&draft.image) >= 1 && !draft.image.balancer.pinned.contains_key(&partition) {
+        draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition, is_pinned: true }));
+    }
+}
+
+/// Cancels an own move, unless that would need an unclean election. Returns whether it did.
+pub(super) fn cancel_move(draft: &mut Draft<'_>, partition: TopicPartition) -> bool {
+    let is_cancelled = !partition_of(&draft.image, partition).is_reassigning() || cancel(draft, partition).is_ok();
+    if is_cancelled {
+        forget(draft, partition);
+    }
+    is_cancelled
+}
+
+impl Balancing {
+    /// Forgets the moves that are complete, and cancels those that cannot complete or should not.
+    pub(super) fn end_moves(&mut self, draft: &mut Draft<'_>, handovers: &Handovers, settings: &Settings, now_ms: i64) {
+        let image = draft.image.clone();
+        self.progress.retain(|partition, _| image.balancer.moves.contains_key(partition));
+        for (&id, own) in image.balancer.moves.iter() {
+            let partition = partition_of(&image, id);
+            let copying = Vec::from_iter(copies_in_progress(draft, id, partition, own));
+            let is_doomed = copying.iter().any(|broker| self.is_doomed(draft, id, *broker, settings, now_ms));
+            if !partition.is_reassigning() && copying.is_empty() {
+                self.completed_moves += 1;
+                forget(draft, id);
+                elect_preferred_leader(draft, handovers, id, own.reason);
+            } else if is_doomed || (own.reason == Reason::Repair && may_hold_last_copy(&image, id, partition)) {
+                if cancel_move(draft, id) {
+                    self.plan = None;
+                }
+            } else {
+                let (bytes, copied_bytes) = measure(draft, id, own);
+                let remaining = bytes - copied_bytes;
+                self.progress.entry(id).or_insert(Progress::new(remaining, now_ms)).update(remaining, now_ms);
+            }
+        }
+    }
+
+    /// Urgent moves do not wait for the others' places, and a move that cannot advance takes none.
+    pub(super) fn start_moves(&mut self, draft: &mut Draft<'_>) {
+        let Some(plan) = self.plan.as_mut().filter(|plan| !plan.basis.purpose.is_advice && !plan.moves.is_empty())
+        else {
+            return;
+        };
+        let image = &draft.image;
+        let advancing = image.balancer.moves.iter().filter(|(id, _)| obstacle(image, **id).is_none());
+        let mut running = Vec::from_iter(advancing.map(|(_, own)| own.reason));
+        for _ in 0..MAX_STARTS {
+            let has_place = |next: &mut PlannedMove| {
+                let rivals = running.iter().filter(|reason| reason.is_urgent() || !next.reason.is_urgent());
+                rivals.count() < max_moves(&draft.image, next.reason, &plan.basis.settings)
+            };
+            let Some(next) = plan.moves.pop_front_if(has_place) else { break };
+            if start(draft, &next, plan.basis.purpose.rebalance.is_some()) {
+                running.push(next.reason);
+            }
+        }
+    }
+
+    /// Whether a copy to this broker should be given up.
+    fn is_doomed(
+        &self,
+        draft: &Draft<'_>,
+        id: TopicPartition,
+        broker: BrokerId,
+        settings: &Settings,
+        now_ms: i64,
+    ) -> bool {
+        let image = &draft.image;
+        let patience_ms = settings.dead_broker_timeout_ms.min(MAX_ABSENCE_MS);
+        let since_ms = self.down_since_ms.get(&broker).or_else(|| self.offline_since_ms.get(&(broker, id)));
+        let target = image.balancer.target_directory(id, broker);
+        let is_unusable = draft.load(broker).is_some_and(|report| {
+            let directory = report.directories.iter().find(|it| Some(it.directory_id) == target);
+            let is_full = |percent| percent >= MAX_TARGET_PERCENT && percent > settings.max_disk_percent;
+            // An empty replica fills nothing.
+            directory
+                .map_or(target.is_some(), |it| is_full(it.used_percent()) && measure_one(draft, id, broker) > 1 << 20)
+        });
+        since_ms.is_some_and(|since_ms| now_ms.saturating_sub(*since_ms) >= patience_ms)
+            || image.balancer.brokers.contains_key(&broker)
+            || is_unusable
+    }
+}
+
+impl Progress {
+    const fn new(remaining_bytes: u64, now_ms: i64) -> Self {
+        Self {
+            first_remaining_bytes: remaining_bytes,
+            began_ms: now_ms,
+            least_remaining_bytes: remaining_bytes,
+            advanced_ms: now_ms,
+        }
+    }
+
+    const fn update(&mut self, remaining_bytes: u64, now_ms: i64) {
+        if remaining_bytes < self.least_remaining_bytes {
+            (self.least_remaining_bytes, self.advanced_ms) = (remaining_bytes, now_ms);
+        }
+    }
+
+    /// `None` until the move has advanced.
+    pub(super) fn bytes_per_second(&self, now_ms: i64) -> Option<u64> {
+        let gained = self.first_remaining_bytes - self.least_remaining_bytes;
+        Some(gained.saturating_mul(1000) / (now_ms - self.began_ms).max(1).unsigned_abs()).filter(|rate| *rate > 0)
+    }
+
+    pub(super) const fn is_stalled(&self, now_ms: i64) -> bool {
+        now_ms - self.advanced_ms >= STALL_MS
+    }
+}
+
+/// Why a move in progress cannot advance.
+pub(super) fn obstacle(image: &ClusterImage, id: TopicPartition) -> Option<String> {
+    let partition = partition_of(image, id);
+    if partition.leader.is_none() {
+        return Some("there is no leader to copy from".to_owned());
+    }
+    let down = partition.target_replicas().find(|broker| !image.is_active(*broker))?;
+    Some(format!("a target replica is on fenced or unregistered broker {down}"))
+}
+
+/// The bytes of a move's new copies, and how many of them are copied.
+pub(super) fn measure(draft: &Draft<'_>, id: TopicPartition, own: &OwnMove) -> (u64, u64) {
+    let partition = partition_of(&draft.image, id);
+    let size = partition.isr.iter().map(|member| measure_one(draft, id, *member)).max().unwrap_or(0);
+    let copied = own.directories.iter().map(|(broker, _)| match partition.adding_replicas.contains(broker) {
+        true if !partition.isr.contains(broker) => measure_one(draft, id, *broker).min(size),
+        true => size,
+        false => 0,
+    });
+    (size.saturating_mul(own.directories.len() as u64), copied.fold(0, u64::saturating_add))
+}
+
+fn measure_one(draft: &Draft<'_>, id: TopicPartition, broker: BrokerId) -> u64 {
+    draft.load(broker).and_then(|report| report.find(id)).map_or(0, |(_, replica)| replica.size_bytes)
+}
+
+/// The brokers that are still copying, from the leader or between their log directories.
+fn copies_in_progress<'a>(
+    draft: &'a Draft<'_>,
+    id: TopicPartition,
+    partition: &'a PartitionImage,
+    own: &'a OwnMove,
+) -> impl Iterator<Item = BrokerId> + 'a {
+    let is_in_progress = move |(broker, directory): &&(BrokerId, _)| {
+        if partition.adding_replicas.contains(broker) {
+            return !partition.isr.contains(broker);
+        }
+        let found = draft.load(*broker).and_then(|report| report.find(id));
+        partition.replicas.contains(broker) && found.is_some_and(|(current, _)| current.directory_id != *directory)
+    };
+    own.directories.iter().filter(is_in_progress).map(|(broker, _)| *broker)
+}
+
+/// Starts a move unless its partition has changed since the plan. Returns whether it did.
+fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bool {
+    let &PlannedMove { partition: id, reason, .. } = planned;
+    let is_pinned = draft.image.balancer.pinned.contains_key(&id);
+    let current = draft.image.partition(id.topic_id, id.partition);
+    if current.is_none_or(|current| current.partition_epoch != planned.partition_epoch)
+        || (is_pinned && !reason.is_urgent() && !is_requested)
+        || reassign(draft, id, &planned.to, true).is_err()
+    {
+        return false;
+    }
+    if is_pinned && !reason.is_urgent() {
+        draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition: id, is_pinned: false }));
+    }
+    let earlier = draft.image.balancer.moves.get(&id).into_iter().flat_map(|own| &own.directories);
+    let directories = earlier.filter(|(broker, _)| planned.to.contains(broker)).chain(&planned.directories);
+    let own = OwnMove { reason, directories: directories.copied().collect() };
+    draft.push(MetadataRecord::Balancer(BalancerRecord::Move { partition: id, own: Some(own) }));
+    true
+}
+
+/// A reassignment keeps a leader that is still a replica.
+fn elect_preferred_leader(draft: &mut Draft<'_>, handovers: &Handovers, id: TopicPartition, reason: Reason) {
+    let is_wanted = draft.config.auto_leader_rebalance_enable || draft.image.balancer.rebalance.is_some();
+    let mut update = draft.update(id);
+    if is_wanted && !reason.is_urgent() && update.target.preferred_leader().is_some_and(|it| !handovers.is_impaired(it))
+    {
+        update.election = Election::Preferred;
+        draft.apply(update);
+    }
+}
+
+fn max_moves(image: &ClusterImage, reason: Reason, settings: &Settings) -> usize {
+    let of_drains = image.balancer.brokers.iter().filter_map(|(id, state)| match state {
+        BrokerState::Draining { max_moves } if image.replica_count(*id) > 0 => Some(*max_moves),
+        _ => None,
+    });
+    let requested = match reason {
+        Reason::Repair => None,
+        Reason::Drain => of_drains.max(),
+        _ => image.balancer.rebalance.as_ref().map(|rebalance| rebalance.max_moves),
+    };
+    requested.map_or(settings.max_moves, usize::from)
+}
+
+fn forget(draft: &mut Draft<'_>, partition: TopicPartition) {
+    draft.push(MetadataRecord::Balancer(BalancerRecord::Move { partition, own: None }));
+}
+
+pub(super) fn partition_of(image: &ClusterImage, id: TopicPartition) -> &PartitionImage {
+    image.partition(id.topic_id, id.partition).expect("a move is forgotten with its topic")
+}

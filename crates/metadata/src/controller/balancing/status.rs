@@ -1,0 +1,97 @@
+//! What the balancer is doing, for operators and metrics.
+
+use vltava_types::{BrokerId, TopicPartition};
+
+use super::is_requested;
+use super::moves::{measure, obstacle, partition_of};
+use crate::balancer::{BrokerStatus, Condition, DirectoryLoad, Mode, MoveStatus, OwnMove, Settings, Status, THROTTLE};
+use crate::controller::Controller;
+use crate::controller::draft::Draft;
+use crate::features::BALANCER_VERSION;
+use crate::image::ClusterImage;
+
+impl Controller {
+    /// `None` until the cluster has finalized `balancer.version` 1.
+    #[must_use]
+    pub fn balancer_status(&self, image: &ClusterImage, now_ms: i64) -> Option<Status> {
+        (BALANCER_VERSION.level(image) >= 1).then(|| self.status(image, now_ms))
+    }
+
+    pub(super) fn status(&self, image: &ClusterImage, now_ms: i64) -> Status {
+        let (settings, plan) = (self.config.balancer_settings(image), self.balancing.plan.as_ref());
+        let draft = Draft::new(image, &self.config, &self.sessions);
+        let running =
+            Vec::from_iter(image.balancer.moves.iter().map(|(id, own)| self.move_status(&draft, *id, own, now_ms)));
+        let (advice, acting) = match plan {
+            Some(plan) if plan.basis.purpose.is_advice => (Some(plan), None),
+            plan => (None, plan),
+        };
+        let waiting = acting.iter().flat_map(|plan| &plan.moves);
+        let waiting_bytes = waiting.clone().map(|planned| planned.bytes).fold(0, u64::saturating_add);
+        let remaining_bytes =
+            running.iter().map(|it| it.bytes - it.copied_bytes).fold(waiting_bytes, u64::saturating_add);
+        let rates = self.balancing.progress.values().filter_map(|progress| progress.bytes_per_second(now_ms));
+        let conditions = self.conditions(image, &settings, now_ms).into_iter();
+        Status {
+            mode: settings.mode,
+            is_paused: image.balancer.is_paused,
+            is_rebalancing: image.balancer.rebalance.is_some(),
+            is_planned: plan.is_some() || (settings.mode == Mode::Off && !is_requested(image)),
+            brokers: conditions.map(|(id, it)| self.broker_status(image, id, it, &settings, now_ms)).collect(),
+            running,
+            waiting_moves: waiting.count() as u64,
+            waiting_bytes,
+            advised_moves: advice.map_or(0, |plan| plan.moves.len() as u64),
+            remaining_ms: remaining_bytes.saturating_mul(1000).checked_div(rates.fold(0, u64::saturating_add)),
+            obstacles: plan.map(|plan| plan.obstacles.clone()).unwrap_or_default(),
+            completed_moves: self.balancing.completed_moves,
+        }
+    }
+
+    fn move_status(&self, draft: &Draft<'_>, id: TopicPartition, own: &OwnMove, now_ms: i64) -> MoveStatus {
+        let (image, progress) = (&draft.image, self.balancing.progress.get(&id));
+        let (partition, (bytes, copied_bytes)) = (partition_of(image, id), measure(draft, id, own));
+        let offline = || {
+            let broker = partition.target_replicas().find(|broker| draft.is_offline(*broker, id))?;
+            Some(format!("a target replica is offline on broker {broker}"))
+        };
+        let stalled = || {
+            let is_stalled = partition.is_reassigning() && progress?.is_stalled(now_ms);
+            is_stalled.then(|| format!("it is not gaining on its producers; raise {THROTTLE}, or move fewer at a time"))
+        };
+        let obstacle = obstacle(image, id).or_else(offline).or_else(stalled);
+        let rate = progress.filter(|_| obstacle.is_none()).and_then(|progress| progress.bytes_per_second(now_ms));
+        MoveStatus {
+            topic: image.topics[&id.topic_id].name.clone(),
+            partition: id.partition,
+            from: partition.replicas.iter().copied().filter(|it| !partition.adding_replicas.contains(it)).collect(),
+            to: partition.target_replicas().collect(),
+            reason: own.reason,
+            bytes,
+            copied_bytes,
+            remaining_ms: rate.map(|rate| (bytes - copied_bytes).saturating_mul(1000) / rate),
+            obstacle,
+        }
+    }
+
+    fn broker_status(
+        &self,
+        image: &ClusterImage,
+        broker_id: BrokerId,
+        condition: Condition,
+        settings: &Settings,
+        now_ms: i64,
+    ) -> BrokerStatus {
+        let directories = self.sessions.load(image, broker_id).map(|report| &report.directories);
+        let replicas = directories.map(|directories| directories.iter().flat_map(|directory| &directory.replicas));
+        BrokerStatus {
+            broker_id,
+            rack: image.broker(broker_id).and_then(|broker| broker.rack.clone()),
+            condition,
+            replicas: image.replica_count(broker_id) as u64,
+            bytes: replicas.map(|replicas| replicas.map(|replica| replica.size_bytes).fold(0, u64::saturating_add)),
+            disk_percent: directories.and_then(|all| all.iter().map(DirectoryLoad::used_percent).max()),
+            dead_in_ms: self.dead_in_ms(broker_id, settings, now_ms).filter(|_| condition == Condition::Down),
+        }
+    }
+}
