@@ -1,3 +1,8 @@
 //! Asks the controller's balancer what it does, and tells it what to do.
 
+#[cfg(feature = "tools")]
+mod client;
 pub mod messages;
+
+#[cfg(feature = "tools")]
+pub use client::Client;
