@@ -1,11 +1,13 @@
 //! Scripted tests and property tests of the controller.
 
+mod balancer;
 mod brokers;
 mod damage;
 mod full_disks;
 mod handover;
 mod last_known;
 mod partitions;
+mod planner;
 mod properties;
 mod remote;
 mod rules;

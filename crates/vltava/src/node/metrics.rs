@@ -3,6 +3,7 @@
 //! The broker's counters are in [`vltava_broker::metrics`]. Everything else is read from the node at each scrape, so
 //! that an idle partition costs nothing between scrapes.
 
+mod balancer;
 mod kafka_names;
 mod mirrors;
 mod out;
@@ -82,6 +83,7 @@ impl Collector for Scrape {
         let Some(view) = &self.0 else { return Ok(()) };
         let cluster = ClusterState::read(view);
         quorum(out, view, &cluster)?;
+        balancer::encode(out, view.quorum.balancer_status().as_ref())?;
         certificates(out, view)?;
         let broker = view.broker.as_ref().map(|running| &*running.broker);
         let broker = broker.map(|broker| (broker, ReplicaState::read(broker, &cluster.image)));

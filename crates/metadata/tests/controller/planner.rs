@@ -1,0 +1,232 @@
+//! The balancer's planner, beside an exhaustive search of small clusters. `VLTAVA_PLANNER_SEEDS` raises their number.
+
+use std::collections::BTreeSet;
+
+use vltava_metadata::balancer::Reason;
+use vltava_metadata::balancer::planner::{
+    Broker, Cluster, Disk, Goals, Mobility, Outcome, Partition, Replica, Role, plan,
+};
+
+const MIB: u64 = 1 << 20;
+
+const GOALS: Goals = Goals {
+    relieves_disks: true,
+    evens_replicas: true,
+    evens_leaders: true,
+    is_thorough: true,
+    max_disk_percent: 80,
+    min_imbalance_bytes: MIB,
+};
+
+/// The brokers of each partition.
+type Layout = Vec<Vec<usize>>;
+
+/// A linear congruential generator.
+pub struct Dice(pub u64);
+
+impl Dice {
+    pub fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % end
+    }
+}
+
+fn random_cluster(dice: &mut Dice, brokers: usize, partitions: usize) -> Cluster {
+    let (racks, mut cluster) = (dice.below(4), Cluster::default());
+    for _ in 0..partitions {
+        let mut free = Vec::from_iter(0..brokers);
+        let replica = |_| Replica { broker: free.remove(dice.below(free.len())), disk: Some(0), is_lost: false };
+        let replicas: Vec<Replica> = (0..2).map(replica).collect();
+        cluster.partitions.push(Partition {
+            topic: dice.below(2),
+            replicas: replicas[..=dice.below(2)].to_vec(),
+            bytes: (1 + dice.below(100) as u64) * MIB,
+            bytes_per_second: dice.below(3) as u64 * MIB,
+            mobility: if dice.below(8) == 0 { Mobility::RepairOnly } else { Mobility::Free },
+        });
+    }
+    let leaving = dice.below(brokers * 3);
+    for broker in 0..brokers {
+        let used = bytes_on(&cluster, &layout_of(&cluster), broker);
+        let available_bytes = if dice.below(4) == 0 { dice.below(150) as u64 } else { 10_000 } * MIB;
+        let disk = Disk { total_bytes: used + available_bytes, available_bytes, freeing_bytes: 0, is_cordoned: false };
+        let role = if broker == leaving { Role::Leaving(Reason::Repair) } else { Role::Active };
+        cluster.brokers.push(Broker {
+            rack: (racks > 1).then(|| (broker % racks).to_string()),
+            role,
+            disks: vec![disk],
+        });
+    }
+    cluster
+}
+
+fn layout_of(cluster: &Cluster) -> Layout {
+    cluster.partitions.iter().map(|it| it.replicas.iter().map(|replica| replica.broker).collect()).collect()
+}
+
+fn bytes_on(cluster: &Cluster, layout: &Layout, broker: usize) -> u64 {
+    cluster.partitions.iter().zip(layout).filter(|(_, it)| it.contains(&broker)).map(|(it, _)| it.bytes).sum()
+}
+
+/// What each broker must copy to reach `layout`.
+fn copies(cluster: &Cluster, layout: &Layout) -> Vec<u64> {
+    let mut copies = vec![0; cluster.brokers.len()];
+    for (partition, brokers) in cluster.partitions.iter().zip(layout) {
+        let new = brokers.iter().filter(|broker| partition.replicas.iter().all(|it| it.broker != **broker));
+        new.for_each(|broker| copies[*broker] += partition.bytes);
+    }
+    copies
+}
+
+fn racks_of(cluster: &Cluster, brokers: &[usize]) -> usize {
+    BTreeSet::from_iter(brokers.iter().map(|broker| &cluster.brokers[*broker].rack)).len()
+}
+
+/// The hard rule that a partition breaks by moving from `before` to `after`.
+fn broken_rule(cluster: &Cluster, partition: &Partition, before: &[usize], after: &[usize]) -> Option<&'static str> {
+    let is_leaving = |broker: &usize| cluster.brokers[*broker].role != Role::Active;
+    if BTreeSet::from_iter(after).len() != before.len() || after.len() != before.len() {
+        Some("it keeps its number of replicas")
+    } else if after.iter().any(|broker| is_leaving(broker) && !before.contains(broker)) {
+        Some("a leaving broker gains nothing")
+    } else if partition.mobility != Mobility::Free && before.iter().any(|it| !is_leaving(it) && !after.contains(it)) {
+        Some("a pinned replica stays")
+    } else {
+        let has_lost_racks = racks_of(cluster, after) < racks_of(cluster, before) && !before.iter().any(is_leaving);
+        has_lost_racks.then_some("it keeps its racks")
+    }
+}
+
+/// Whether no copy fills a disk beyond `percent`, even if nothing is freed first.
+fn fits(cluster: &Cluster, layout: &Layout, percent: u64) -> bool {
+    cluster.brokers.iter().zip(copies(cluster, layout)).all(|(broker, copied)| {
+        let Disk { total_bytes, available_bytes, .. } = broker.disks[0];
+        copied == 0 || (total_bytes - available_bytes + copied) * 100 <= total_bytes * percent
+    })
+}
+
+/// How far a layout is from each goal but the leaders'. Zero is within the tolerance.
+fn distances(cluster: &Cluster, layout: &Layout) -> [u64; 6] {
+    let active = Vec::from_iter((0..cluster.brokers.len()).filter(|it| cluster.brokers[*it].role == Role::Active));
+    let spread = |load: &dyn Fn(usize) -> u64| {
+        active.iter().map(|it| load(*it)).max().unwrap() - active.iter().map(|it| load(*it)).min().unwrap()
+    };
+    let count = |topic: Option<usize>, broker| {
+        let of_topic =
+            cluster.partitions.iter().zip(layout).filter(|(it, _)| topic.is_none_or(|topic| it.topic == topic));
+        of_topic.filter(|(_, brokers)| brokers.contains(&broker)).count() as u64
+    };
+    let bytes = |broker| bytes_on(cluster, layout, broker);
+    let overflow =
+        |broker: &usize| bytes(*broker).saturating_sub(cluster.brokers[*broker].disks[0].total_bytes * 8 / 10);
+    let mean = active.iter().map(|it| bytes(*it)).sum::<u64>() / active.len() as u64;
+    [
+        layout.iter().flatten().filter(|broker| !active.contains(broker)).count() as u64,
+        layout.iter().map(|brokers| (brokers.len() - racks_of(cluster, brokers)) as u64).sum(),
+        active.iter().map(overflow).sum(),
+        spread(&bytes).saturating_sub((mean * 8 / 100).max(MIB)),
+        (0..2).map(|topic| spread(&|broker| count(Some(topic), broker)).saturating_sub(1)).sum(),
+        spread(&|broker| count(None, broker)).saturating_sub(1),
+    ]
+}
+
+/// The fewest bytes that reach a layout which keeps the hard rules, and is in no respect further from the goals.
+fn fewest_bytes(cluster: &Cluster, reached: [u64; 6], planned_bytes: u64) -> u64 {
+    fn search(cluster: &Cluster, reached: [u64; 6], layout: &mut Layout, next: usize, best: &mut u64) {
+        let bytes: u64 = copies(cluster, layout).iter().sum();
+        if bytes >= *best || !fits(cluster, layout, 90) {
+            return;
+        }
+        let Some(partition) = cluster.partitions.get(next) else {
+            if distances(cluster, layout).iter().zip(reached).all(|(distance, reached)| *distance <= reached) {
+                *best = bytes;
+            }
+            return;
+        };
+        let before = layout[next].clone();
+        for set in 0..1u32 << cluster.brokers.len() {
+            let after = Vec::from_iter((0..cluster.brokers.len()).filter(|broker| set >> broker & 1 == 1));
+            if broken_rule(cluster, partition, &before, &after).is_none() {
+                layout[next] = after;
+                search(cluster, reached, layout, next + 1, best);
+            }
+        }
+        layout[next] = before;
+    }
+    let mut best = planned_bytes;
+    search(cluster, reached, &mut layout_of(cluster), 0, &mut best);
+    best
+}
+
+/// Carries out a plan, and checks the hard rules.
+fn carry_out(cluster: &Cluster, outcome: &Outcome) -> Cluster {
+    let mut after = cluster.clone();
+    outcome.moves.iter().for_each(|it| after.partitions[it.partition].replicas.clone_from(&it.replicas));
+    let (from, to) = (layout_of(cluster), layout_of(&after));
+    for (index, partition) in cluster.partitions.iter().enumerate() {
+        assert_eq!(broken_rule(cluster, partition, &from[index], &to[index]), None, "{index} of {cluster:?}");
+    }
+    assert!(fits(cluster, &to, 90), "{cluster:?}");
+    assert_eq!(copies(cluster, &to).iter().sum::<u64>(), outcome.moves.iter().map(|it| it.bytes).sum());
+    for (index, broker) in after.brokers.iter_mut().enumerate() {
+        broker.disks[0].available_bytes = broker.disks[0].total_bytes - bytes_on(cluster, &to, index);
+    }
+    after
+}
+
+fn seeds(default: u64) -> std::ops::Range<u64> {
+    0..std::env::var("VLTAVA_PLANNER_SEEDS").map_or(default, |count| count.parse().unwrap())
+}
+
+#[test]
+fn a_plan_keeps_the_hard_rules_and_moves_at_most_a_fifth_more_than_the_fewest_bytes() {
+    let (mut planned_total, mut fewest_total, mut too_costly) = (0, 0, vec![]);
+    for seed in seeds(100) {
+        let dice = &mut Dice(seed);
+        let (brokers, partitions) = (3 + dice.below(2), 4 + dice.below(3));
+        let cluster = random_cluster(dice, brokers, partitions);
+        let outcome = plan(&cluster, &GOALS);
+        let reached = distances(&cluster, &layout_of(&carry_out(&cluster, &outcome)));
+        let planned = outcome.moves.iter().map(|it| it.bytes).sum();
+        let fewest = fewest_bytes(&cluster, reached, planned);
+        too_costly.extend((planned * 5 > fewest * 6).then_some((seed, planned / MIB, fewest / MIB)));
+        (planned_total, fewest_total) = (planned_total + planned, fewest_total + fewest);
+    }
+    println!("{} MiB planned, {} MiB at the least", planned_total / MIB, fewest_total / MIB);
+    assert!(planned_total > 0);
+    assert_eq!(too_costly, []);
+}
+
+#[test]
+fn plans_follow_each_other_only_a_few_times() {
+    for seed in seeds(30) {
+        let dice = &mut Dice(seed);
+        let (brokers, partitions) = (3 + dice.below(6), 5 + dice.below(40));
+        let mut cluster = random_cluster(dice, brokers, partitions);
+        let has_ended = (0..10).any(|_| {
+            let outcome = plan(&cluster, &GOALS);
+            cluster = carry_out(&cluster, &outcome);
+            outcome.moves.is_empty()
+        });
+        assert!(has_ended, "seed {seed}");
+    }
+}
+
+#[test]
+fn racks_of_unequal_size_are_even_within() {
+    let broker = |rack: &str| Broker { rack: Some(rack.to_owned()), role: Role::Active, disks: vec![Disk::UNLIMITED] };
+    let partition = |index: usize| Partition {
+        topic: index,
+        replicas: [0, 1].map(|broker| Replica { broker, disk: Some(0), is_lost: false }).to_vec(),
+        bytes: (10 + index as u64 % 7) * MIB,
+        bytes_per_second: 0,
+        mobility: Mobility::Free,
+    };
+    let cluster =
+        Cluster { brokers: ["a", "b", "b", "b"].map(broker).to_vec(), partitions: (0..60).map(partition).collect() };
+    let layout = layout_of(&carry_out(&cluster, &plan(&cluster, &GOALS)));
+    let bytes = [1, 2, 3].map(|broker| bytes_on(&cluster, &layout, broker));
+    assert!(bytes.iter().max().unwrap() * 100 <= bytes.iter().min().unwrap() * 110, "{bytes:?}");
+    let leaders = [0, 1, 2, 3].map(|broker| layout.iter().filter(|brokers| brokers[0] == broker).count());
+    assert_eq!(leaders, [15; 4]);
+}
