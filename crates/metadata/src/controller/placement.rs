@@ -26,12 +26,15 @@ pub(super) fn place(
         Err(error(ErrorCode::InvalidReplicationFactor, message))
     };
     let replicas = usize::try_from(replication_factor).unwrap_or(0);
-    if replicas > brokers.len() {
-        let registered = draft.image.brokers.values().filter(|broker| broker.is_broker).count();
-        let cordoned =
-            if registered > brokers.len() { " or some brokers have all their log directories cordoned" } else { "" };
+    let usable = brokers.len();
+    let has_cordoned = draft.image.brokers.values().filter(|broker| broker.is_broker).count() > usable;
+    if has_cordoned && !brokers.iter().any(|broker| broker.is_active) {
+        return refuse("All brokers are currently fenced, or have all their log directories cordoned.".to_owned());
+    }
+    if replicas > usable {
+        let cordoned = if has_cordoned { " or some brokers have all their log directories cordoned" } else { "" };
         return refuse(format!(
-            "The target replication factor of {replication_factor} cannot be reached because only {registered} \
+            "The target replication factor of {replication_factor} cannot be reached because only {usable} \
              broker(s) are registered{cordoned}."
         ));
     }
