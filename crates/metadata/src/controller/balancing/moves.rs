@@ -69,7 +69,10 @@ impl Balancing {
             } else {
                 let (bytes, copied_bytes) = measure(draft, id, own);
                 let remaining = bytes - copied_bytes;
-                self.progress.entry(id).or_insert(Progress::new(remaining, now_ms)).update(remaining, now_ms);
+                // A new controller knows no size until the brokers report, and zero would stay the least remainder.
+                if bytes > 0 {
+                    self.progress.entry(id).or_insert(Progress::new(remaining, now_ms)).update(remaining, now_ms);
+                }
             }
         }
     }
