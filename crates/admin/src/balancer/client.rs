@@ -1,9 +1,17 @@
 //! Sends requests to the balancer, through any broker.
 
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 use vltava_client::Admin;
 
-use super::messages::{BALANCER, Preview, Rebalance, Request, Status};
+use super::messages::{BALANCER, Broker, Preview, Rebalance, Request, Status};
+use crate::failures::Failures;
 use crate::rpc::{Channel, Failure};
+
+/// Lets the last attempt bring its own error, which is the more exact one.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Each request is retried within the time limit of the [`Admin`]. On a cluster without a balancer, it fails with
 /// `BALANCER.unsupported()`.
@@ -19,15 +27,46 @@ impl Client {
 
     /// For every request but [`Request::Preview`].
     pub async fn ask(&mut self, request: &Request) -> Result<Status, Failure> {
-        self.channel.call(request).await
+        self.call(request).await
     }
 
     /// What this drain or rebalance would move. With neither, what the mode `continuous` would move.
     pub async fn preview(&mut self, drain: Vec<i32>, rebalance: Option<Rebalance>) -> Result<Preview, Failure> {
-        self.channel.call(&Request::Preview { drain, rebalance }).await
+        self.call(&Request::Preview { drain, rebalance }).await
+    }
+
+    /// Sends the request for these brokers unless one is unknown, and returns them as they are afterwards.
+    pub async fn change_brokers(
+        &mut self,
+        ids: &[i32],
+        request: fn(Vec<i32>) -> Request,
+    ) -> anyhow::Result<Vec<Broker>> {
+        self.ask(&Request::Describe).await?.check_known(&ids.iter().copied().collect())?;
+        let brokers = self.ask(&request(ids.to_vec())).await?.brokers;
+        Ok(brokers.into_iter().filter(|broker| ids.contains(&broker.id)).collect())
+    }
+
+    /// Returns the topics that are unpinned, and those that were refused.
+    pub async fn unpin(&mut self, topics: Vec<String>) -> Result<(Vec<String>, Failures), Failure> {
+        let (mut unpinned, mut failures) = (vec![], Failures::to("unpin"));
+        for topic in topics {
+            match self.ask(&Request::Unpin { topics: vec![topic.clone()] }).await {
+                Ok(_) => unpinned.push(topic),
+                Err(failure) if failure.is_retriable => return Err(failure),
+                Err(failure) => failures.add(topic, failure),
+            }
+        }
+        Ok((unpinned, failures))
     }
 
     pub const fn admin(&mut self) -> &mut Admin {
         &mut self.channel.admin
+    }
+
+    /// A broker waits some seconds for the controller, whatever the time limit is.
+    async fn call<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, Failure> {
+        self.admin().restart_time_limit();
+        let answer = timeout(self.admin().time_left() + GRACE_PERIOD, self.channel.call(request)).await;
+        answer.unwrap_or_else(|_| Err(Failure::retriable("the controller did not answer in time")))
     }
 }

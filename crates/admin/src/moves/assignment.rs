@@ -21,7 +21,7 @@ pub struct Assignment {
     pub leaderless: BTreeSet<Partition>,
     /// Only for partitions that have any.
     pub(super) offline_replicas: BTreeMap<Partition, Vec<i32>>,
-    pub(super) topic_ids: BTreeMap<String, TopicId>,
+    pub(crate) topic_ids: BTreeMap<String, TopicId>,
 }
 
 /// A partition's replicas, including its reassignment in progress.
@@ -75,14 +75,7 @@ impl Assignment {
 
     /// Fails unless all of `ids` are registered.
     pub fn check_registered(&self, ids: &BTreeSet<i32>) -> anyhow::Result<()> {
-        let unknown: Vec<&i32> = ids.iter().filter(|id| !self.brokers.iter().any(|b| b.broker_id == **id)).collect();
-        let verb = if unknown.len() == 1 { "is" } else { "are" };
-        anyhow::ensure!(
-            unknown.is_empty(),
-            "there {verb} no {} in this cluster; see `vltava brokers`",
-            brokers(unknown)
-        );
-        Ok(())
+        check_known(ids, |id| self.brokers.iter().any(|broker| broker.broker_id == id))
     }
 
     /// Whether the partition gains a replica that it is to keep. A cancelled move gains none.
@@ -93,6 +86,14 @@ impl Assignment {
     pub fn is_live(&self, id: i32) -> bool {
         self.brokers.iter().any(|broker| broker.broker_id == id && !broker.is_fenced)
     }
+}
+
+/// Names all of `ids` that are not known.
+pub fn check_known(ids: &BTreeSet<i32>, is_known: impl Fn(i32) -> bool) -> anyhow::Result<()> {
+    let unknown: Vec<&i32> = ids.iter().filter(|id| !is_known(**id)).collect();
+    let verb = if unknown.len() == 1 { "is" } else { "are" };
+    anyhow::ensure!(unknown.is_empty(), "there {verb} no {} in this cluster; see `vltava brokers`", brokers(unknown));
+    Ok(())
 }
 
 impl Hosted {

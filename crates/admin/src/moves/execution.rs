@@ -4,22 +4,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
-use tokio::time::{Instant, sleep};
+use anyhow::anyhow;
+use tokio::time::sleep;
 use vltava_client::Admin;
-use vltava_client::admin::{Partition, QuorumState};
+use vltava_client::admin::Partition;
 use vltava_types::ErrorCode;
 
 use super::tracker::{Round, Tracker, name, names};
-use super::{Assignment, Move};
+use super::{Assignment, Limits, Move, POLL_INTERVAL, Stall};
 use crate::failures::{Failures, cannot, together};
 use crate::{Monitor, Notices};
 
-pub const LOST_QUORUM: &str = "warning: the metadata quorum is lost: what is shown is stale, and nothing can change \
-                               until a majority of the voters runs; see `vltava doctor`";
+/// A drain or a rebalance in progress, whether this process or the controller moves the replicas.
+#[allow(async_fn_in_trait, reason = "no generic caller needs a `Send` future")]
+pub trait Run {
+    type Connection;
 
-/// The pause between two checks of the reassignments in progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+    /// Returns when all moves are complete, or when none could advance for too long.
+    async fn move_all(&mut self, connection: &mut Self::Connection, monitor: &mut dyn Monitor) -> anyhow::Result<()>;
+
+    /// Cancels the moves in progress, so that none continues unattended. Their partitions keep their old replicas. Call
+    /// this however [`Run::move_all`] ends, also if it is cancelled.
+    async fn clean_up(&mut self, connection: &mut Self::Connection, notices: &mut dyn Notices) -> anyhow::Result<()>;
+
+    /// Joins the results of both steps.
+    fn outcome(&self, moved: anyhow::Result<()>, cleaned: anyhow::Result<()>) -> anyhow::Result<()>;
+}
 
 /// What differs between a drain and a rebalance.
 #[allow(async_fn_in_trait, reason = "no generic caller needs a `Send` future")]
@@ -42,85 +52,18 @@ pub trait Operation {
     ) -> anyhow::Result<()>;
 }
 
-#[derive(Clone, Copy)]
-pub struct Limits {
-    pub at_a_time: u16,
-    /// The longest time in which no move can advance. It first runs from `began`.
-    pub max_stall: Duration,
-    pub began: Instant,
-    pub quorum_wait: Duration,
-    /// The caller has found and reported this.
-    pub is_quorum_lost: bool,
-}
-
-/// Call [`Execution::clean_up`] however [`Execution::move_all`] ends, also if it is cancelled.
+/// Starts the moves from this process.
 pub struct Execution<O> {
-    limits: Limits,
+    at_a_time: u16,
     operation: O,
     tracker: Tracker,
-    /// Without a quorum nothing can be cleaned up.
-    is_quorum_lost: bool,
+    stall: Stall,
 }
 
 impl<O: Operation> Execution<O> {
     pub fn new(operation: O, plan: Vec<Move>, assignment: &Assignment, limits: Limits) -> Self {
-        Self { limits, operation, tracker: Tracker::new(plan, assignment), is_quorum_lost: limits.is_quorum_lost }
-    }
-
-    /// Joins the results of both steps with the moves that were refused.
-    pub fn outcome(self, moved: anyhow::Result<()>, cleaned: anyhow::Result<()>) -> anyhow::Result<()> {
-        let cleaned = cleaned.map_err(|error| {
-            anyhow!("moves or throttles may be left ({error:#}); run the command again, or see `vltava doctor`")
-        });
-        let mut failures = Failures::to("move");
-        self.tracker.failed().iter().for_each(|(partition, cause)| failures.add(name(partition), cause));
-        together([failures.finish(), moved, cleaned])
-    }
-
-    /// Returns when all moves are complete, or when none could advance for too long.
-    pub async fn move_all(&mut self, admin: &mut Admin, monitor: &mut dyn Monitor) -> anyhow::Result<()> {
-        let Limits { began: mut advanced_at, max_stall: limit, is_quorum_lost: mut has_warned, .. } = self.limits;
-        let mut reported = BTreeSet::new();
-        loop {
-            admin.restart_time_limit();
-            let mut wait = self.limits.quorum_wait;
-            if self.is_quorum_lost {
-                wait = wait.min(limit.saturating_sub(advanced_at.elapsed()));
-            }
-            match admin.check_quorum(wait).await {
-                QuorumState::Unanswered => {}
-                state => self.is_quorum_lost = state == QuorumState::Lost,
-            }
-            if self.is_quorum_lost {
-                if !std::mem::replace(&mut has_warned, true) {
-                    monitor.notice(LOST_QUORUM.to_owned())?;
-                }
-                if advanced_at.elapsed() >= limit {
-                    bail!("nothing could be moved for {} s", limit.as_secs());
-                }
-                sleep(POLL_INTERVAL).await;
-                continue;
-            }
-            let assignment = Assignment::read(admin).await?;
-            let round = self.decide(&assignment, monitor)?;
-            monitor.left((round.left + self.tracker.failed().len()) as u64)?;
-            if round.left == 0 {
-                return Ok(monitor.finish()?);
-            }
-            for (obstacle, partitions) in
-                round.blocked.iter().filter(|(obstacle, _)| reported.insert((*obstacle).clone()))
-            {
-                monitor.notice(format!("waiting to move {}: {obstacle}", names(partitions)))?;
-            }
-            if !round.is_stuck() {
-                advanced_at = Instant::now();
-            } else if advanced_at.elapsed() >= limit {
-                return Err(stuck(&round, limit));
-            }
-            self.operation.prepare(admin, &assignment, &round.start).await?;
-            self.start(admin, round.start).await?;
-            sleep(POLL_INTERVAL).await;
-        }
+        let (tracker, stall) = (Tracker::new(plan, assignment), Stall::new(limits));
+        Self { at_a_time: limits.at_a_time, operation, tracker, stall }
     }
 
     fn decide(&mut self, assignment: &Assignment, monitor: &mut dyn Monitor) -> io::Result<Round> {
@@ -132,7 +75,7 @@ impl<O: Operation> Execution<O> {
         if let Some(plan) = self.operation.replan(assignment) {
             self.tracker.replan(plan);
         }
-        Ok(self.tracker.next_round(assignment, &self.operation.awaited(assignment), self.limits.at_a_time.into()))
+        Ok(self.tracker.next_round(assignment, &self.operation.awaited(assignment), self.at_a_time.into()))
     }
 
     async fn start(&mut self, admin: &mut Admin, moves: Vec<Move>) -> anyhow::Result<()> {
@@ -150,11 +93,48 @@ impl<O: Operation> Execution<O> {
         }
         Ok(())
     }
+}
 
-    /// Cancels this command's moves in progress, so that none continues unattended. Their partitions keep their old
-    /// replicas.
-    pub async fn clean_up(&mut self, admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
-        if self.is_quorum_lost {
+impl<O: Operation> Run for Execution<O> {
+    type Connection = Admin;
+
+    fn outcome(&self, moved: anyhow::Result<()>, cleaned: anyhow::Result<()>) -> anyhow::Result<()> {
+        let cleaned = cleaned.map_err(|error| {
+            anyhow!("moves or throttles may be left ({error:#}); run the command again, or see `vltava doctor`")
+        });
+        let mut failures = Failures::to("move");
+        self.tracker.failed().iter().for_each(|(partition, cause)| failures.add(name(partition), cause));
+        together([failures.finish(), moved, cleaned])
+    }
+
+    async fn move_all(&mut self, admin: &mut Admin, monitor: &mut dyn Monitor) -> anyhow::Result<()> {
+        let mut reported = BTreeSet::new();
+        loop {
+            self.stall.await_quorum(admin, monitor).await?;
+            let assignment = Assignment::read(admin).await?;
+            let round = self.decide(&assignment, monitor)?;
+            monitor.left((round.left + self.tracker.failed().len()) as u64)?;
+            if round.left == 0 {
+                return Ok(monitor.finish()?);
+            }
+            for (obstacle, partitions) in
+                round.blocked.iter().filter(|(obstacle, _)| reported.insert((*obstacle).clone()))
+            {
+                monitor.notice(format!("waiting to move {}: {obstacle}", names(partitions)))?;
+            }
+            if !round.is_stuck() {
+                self.stall.on_advanced();
+            } else if self.stall.is_over(Duration::ZERO) {
+                return Err(self.stall.give_up(names(round.blocked.values().flatten())));
+            }
+            self.operation.prepare(admin, &assignment, &round.start).await?;
+            self.start(admin, round.start).await?;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn clean_up(&mut self, admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
+        if self.stall.is_quorum_lost {
             anyhow::ensure!(!self.tracker.has_started(), "nothing can be cancelled now");
             return Ok(());
         }
@@ -180,10 +160,4 @@ impl<O: Operation> Execution<O> {
         }
         failures.finish()
     }
-}
-
-fn stuck(round: &Round, limit: Duration) -> anyhow::Error {
-    let blocked = names(round.blocked.values().flatten());
-    let seconds = limit.as_secs();
-    anyhow!("gave up on {blocked} after {seconds} s without progress; see `vltava doctor`, then run the command again")
 }

@@ -4,7 +4,6 @@
 //! reads the throttles back from the cluster, so running it again resumes an interrupted run.
 
 mod existing_throttles;
-mod plan;
 mod throttle;
 
 use std::collections::BTreeSet;
@@ -13,10 +12,10 @@ use vltava_client::Admin;
 use vltava_client::admin::ElectionType;
 use vltava_types::ErrorCode;
 
+use super::plan::{self, Plan, Sizes};
 use super::{Assignment, Execution, Limits, Move, names};
 use crate::Notices;
 use crate::failures::cannot;
-use plan::{Broker, State, plan};
 pub use throttle::Throttle;
 
 pub struct Rebalance {
@@ -41,17 +40,16 @@ impl Rebalance {
             notices.notice(format!("broker {id} is left out: another command is moving replicas off it"))?;
             excluded.insert(id);
         }
-        let brokers = brokers(&assignment, &excluded);
-        for Broker { id, .. } in brokers.iter().filter(|broker| broker.state == State::Fenced) {
+        for id in assignment.brokers.iter().filter(|broker| broker.is_fenced).map(|broker| broker.broker_id) {
             notices.notice(format!("broker {id} is fenced: it gets no replicas, and its partitions stay"))?;
         }
-        let mut movable = assignment.hosted.clone();
-        movable.retain(|partition, _| !assignment.leaderless.contains(partition));
         if !assignment.leaderless.is_empty() {
             let leaderless = names(&assignment.leaderless);
             notices.notice(format!("partitions without a leader are left out: {leaderless}; see `vltava doctor`"))?;
         }
-        let moves = plan(&movable, &brokers);
+        let sizes = Sizes::read(admin, &assignment).await;
+        let Plan { moves, obstacles } = plan::rebalance(&assignment, &sizes, &excluded);
+        obstacles.iter().try_for_each(|obstacle| notices.notice(format!("warning: {obstacle}")))?;
         Ok(Self { moves, assignment, throttle })
     }
 
@@ -78,21 +76,8 @@ fn draining(assignment: &Assignment, throttle: &Throttle) -> BTreeSet<i32> {
     others.flat_map(|(_, hosted)| hosted.removing.iter().copied()).collect()
 }
 
-fn brokers(assignment: &Assignment, excluded: &BTreeSet<i32>) -> Vec<Broker> {
-    let brokers = assignment.brokers.iter().map(|broker| Broker {
-        id: broker.broker_id,
-        rack: broker.rack.as_ref().map(ToString::to_string),
-        state: match (broker.is_fenced, excluded.contains(&broker.broker_id)) {
-            (true, _) => State::Fenced,
-            (false, true) => State::Excluded,
-            (false, false) => State::Live,
-        },
-    });
-    brokers.collect()
-}
-
 /// A reassignment changes the preferred leader, but keeps a leader that is still a replica.
-async fn elect_preferred_leaders(admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
+pub(crate) async fn elect_preferred_leaders(admin: &mut Admin, notices: &mut dyn Notices) -> anyhow::Result<()> {
     admin.restart_time_limit();
     let outcomes = admin.elect_leaders(ElectionType::Preferred, None).await.map_err(cannot("elect leaders"))?;
     let mut unavailable = 0;

@@ -191,7 +191,8 @@ pub fn names<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> String 
     some_of(partitions.into_iter().map(name))
 }
 
-fn obstacle(assignment: &Assignment, partition: &Partition, to: &[i32]) -> Option<Obstacle> {
+/// Why a move to these replicas cannot advance.
+pub fn obstacle(assignment: &Assignment, partition: &Partition, to: &[i32]) -> Option<Obstacle> {
     if assignment.leaderless.contains(partition) {
         return Some(Obstacle::NoLeader);
     }

@@ -2,11 +2,13 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use vltava_admin::balancer::messages::Request;
 use vltava_host::clock;
 use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 use vltava_types::Uuid;
 
+use super::balancer::{StateArguments, set_state};
 use super::drain::{self, DrainArguments};
 use super::rebalance::{self, RebalanceArguments};
 use super::report::Report;
@@ -29,8 +31,12 @@ enum BrokersCommand {
     List(ListArguments),
     /// Move all replicas off brokers that are being removed, and wait until that is done. Run it again to resume.
     Drain(DrainArguments),
-    /// Spread replicas and leaders evenly over the live brokers, and wait until that is done. Run it again to resume.
+    /// Spread bytes, replicas and leaders evenly over the live brokers, and wait until that is done. Run it again to resume.
     Rebalance(RebalanceArguments),
+    /// Move the leaderships off brokers, and keep their replicas in place however long they are down.
+    Maintenance(StateArguments),
+    /// End the drain or the maintenance of brokers.
+    Activate(StateArguments),
 }
 
 #[derive(Debug, Args)]
@@ -45,6 +51,12 @@ pub async fn brokers(arguments: BrokersArguments, console: &mut Console<'_>) -> 
         Some(BrokersCommand::List(arguments)) => list(&arguments.common, console).await,
         Some(BrokersCommand::Drain(arguments)) => drain::run(arguments, console).await,
         Some(BrokersCommand::Rebalance(arguments)) => rebalance::run(arguments, console).await,
+        Some(BrokersCommand::Maintenance(arguments)) => {
+            set_state(arguments, |brokers| Request::Maintain { brokers }, console).await
+        }
+        Some(BrokersCommand::Activate(arguments)) => {
+            set_state(arguments, |brokers| Request::Activate { brokers }, console).await
+        }
     }
 }
 

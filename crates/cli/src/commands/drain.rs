@@ -1,11 +1,14 @@
 //! `vltava brokers drain`: moves all replicas off brokers that are being removed, and reports when they can be stopped.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use tokio::time::Instant;
+use vltava_admin::balancer::{Client, Goal};
 use vltava_admin::moves::drain::Drain;
 use vltava_admin::moves::{Assignment, Execution};
 
-use super::moves::{execute, limits, report};
+use super::moves::{execute, limits, plan_in_controller, report};
 use super::{Common, Outcome};
 use crate::console::Console;
 
@@ -25,18 +28,27 @@ pub struct DrainArguments {
 }
 
 pub async fn run(arguments: DrainArguments, console: &mut Console<'_>) -> Outcome {
-    let began = Instant::now();
-    let leaving = arguments.brokers.iter().copied().collect();
-    let drain = Drain(&leaving);
-    let mut admin = arguments.common.admin(console).await?;
-    let assignment = Assignment::read(&mut admin).await?;
-    assignment.check_registered(&leaving)?;
-    // Plan first, so that an impossible drain fails before anything moves.
-    let moves = drain.plan(&assignment)?;
-    if arguments.dry_run {
-        return arguments.common.show(&report(&moves), console);
+    let DrainArguments { common, brokers, dry_run, at_a_time } = arguments;
+    let (began, leaving) = (Instant::now(), BTreeSet::from_iter(brokers));
+    let mut client = Client::new(common.admin(console).await?);
+    let limits = limits(&common, at_a_time, began);
+    // Plan first, so that an impossible drain fails before anything changes.
+    if let Some(mut task) =
+        plan_in_controller(&mut client, Goal::Drain(leaving.clone()), limits, dry_run, console).await?
+    {
+        if dry_run {
+            return common.show(&report(&task.moves), console);
+        }
+        execute(&mut task, &mut client, console).await?;
+        return task.finish(&mut client, console).await.map(drop);
     }
-    let limits = limits(&arguments.common, arguments.at_a_time, began);
-    execute(Execution::new(drain, moves, &assignment, limits), &mut admin, console).await?;
-    drain.finish(&mut admin, console).await
+    let admin = client.admin();
+    let assignment = Assignment::read(admin).await?;
+    let drain = Drain::new(admin, &assignment, leaving).await?;
+    let moves = drain.plan(&assignment)?;
+    if dry_run {
+        return common.show(&report(&moves), console);
+    }
+    execute(&mut Execution::new(&drain, moves, &assignment, limits), admin, console).await?;
+    drain.finish(admin, console).await
 }

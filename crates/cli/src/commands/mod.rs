@@ -1,6 +1,7 @@
 //! Vltava's own commands, such as `vltava topics list`. They print tables, JSON or YAML.
 
 mod acls;
+mod balancer;
 mod brokers;
 mod common;
 mod configs;
@@ -94,8 +95,11 @@ pub enum Command {
     Features(features::Arguments),
     /// Show the metadata quorum.
     Quorum(brokers::QuorumArguments),
-    /// List, drain or rebalance the brokers of a cluster.
+    /// List, drain or rebalance the brokers of a cluster, or put them into maintenance.
     Brokers(brokers::BrokersArguments),
+    /// Show, pause and resume the moves with which the cluster heals and balances itself.
+    #[command(subcommand)]
+    Balancer(balancer::Command),
     /// Examine the cluster, and list what is wrong or at risk with the commands that fix it.
     Doctor(doctor::Arguments),
     /// Show the log directories of brokers and the replicas in them.
@@ -135,6 +139,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> u8 {
         Command::Features(arguments) => features::run(arguments, console).await,
         Command::Quorum(arguments) => brokers::quorum(arguments, console).await,
         Command::Brokers(arguments) => brokers::brokers(arguments, console).await,
+        Command::Balancer(command) => balancer::run(command, console).await,
         Command::Doctor(arguments) => match doctor::run(&arguments, console).await {
             Ok(code) => return code,
             Err(error) => Err(error),

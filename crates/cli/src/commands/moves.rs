@@ -3,8 +3,8 @@
 use anyhow::anyhow;
 use serde_json::json;
 use tokio::time::Instant;
-use vltava_admin::moves::{Execution, Limits, Move, Operation};
-use vltava_client::Admin;
+use vltava_admin::balancer::{Client, Goal, Task};
+use vltava_admin::moves::{Limits, Move, Run};
 
 use super::report::Report;
 use super::{Common, Outcome};
@@ -17,24 +17,31 @@ pub fn limits(common: &Common, at_a_time: u16, began: Instant) -> Limits {
     Limits { at_a_time, began, max_stall, quorum_wait, is_quorum_lost: common.has_reported_lost_quorum() }
 }
 
-/// SIGINT, SIGTERM or SIGHUP cancels the moves. A second signal abandons the cancellation.
-pub async fn execute(
-    mut execution: Execution<impl Operation>,
-    admin: &mut Admin,
+/// `None` if this process has to plan: the cluster has no balancer, or a dry run cannot reach the controller.
+pub async fn plan_in_controller(
+    client: &mut Client,
+    goal: Goal,
+    limits: Limits,
+    is_dry_run: bool,
     console: &mut Console<'_>,
-) -> Outcome {
+) -> anyhow::Result<Option<Task>> {
+    if is_dry_run && limits.is_quorum_lost { Ok(None) } else { Task::plan(client, goal, limits, console).await }
+}
+
+/// SIGINT, SIGTERM or SIGHUP cancels the moves. A second signal abandons the cancellation.
+pub async fn execute<R: Run>(run: &mut R, connection: &mut R::Connection, console: &mut Console<'_>) -> Outcome {
     let mut signals = Signals::new()?;
     let mut monitor = ConsoleMonitor(Progress::new("partitions moved", 0), console);
     let moved = tokio::select! {
-        moved = execution.move_all(admin, &mut monitor) => moved,
+        moved = run.move_all(connection, &mut monitor) => moved,
         () = signals.next() => Err(anyhow!("interrupted; run the command again to continue")),
     };
     drop(monitor);
     let cleaned = tokio::select! {
-        cleaned = execution.clean_up(admin, console) => cleaned,
+        cleaned = run.clean_up(connection, console) => cleaned,
         () = signals.interruption() => Err(anyhow!("interrupted")),
     };
-    execution.outcome(moved, cleaned)
+    run.outcome(moved, cleaned)
 }
 
 /// What `--dry-run` shows.

@@ -1,11 +1,14 @@
-//! `vltava brokers rebalance`: spreads replicas and preferred leaders evenly over the live brokers.
+//! `vltava brokers rebalance`: spreads bytes, replicas and preferred leaders evenly over the live brokers.
 
 use clap::Args;
 use tokio::time::Instant;
+use vltava_admin::balancer::{Client, Goal, messages};
 use vltava_admin::moves::rebalance::Rebalance;
 
 use super::{Common, Outcome, moves};
 use crate::console::Console;
+
+const COMPLETE: &str = "the rebalance is complete";
 
 #[derive(Debug, Args)]
 pub struct RebalanceArguments {
@@ -20,20 +23,32 @@ pub struct RebalanceArguments {
     /// How many partitions are moved at a time.
     #[arg(long, default_value_t = 20, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     at_a_time: u16,
-    /// Brokers that neither gain nor lose replicas, such as drained ones that still run.
+    /// Brokers that neither gain nor lose replicas in this rebalance.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     exclude: Vec<i32>,
 }
 
 pub async fn run(arguments: RebalanceArguments, console: &mut Console<'_>) -> Outcome {
+    let RebalanceArguments { common, dry_run, throttle, at_a_time, exclude } = arguments;
     let began = Instant::now();
-    let mut admin = arguments.common.admin(console).await?;
-    let rebalance = Rebalance::plan(&mut admin, &arguments.exclude, arguments.throttle, console).await?;
-    if arguments.dry_run {
-        return arguments.common.show(&moves::report(&rebalance.moves), console);
+    let mut client = Client::new(common.admin(console).await?);
+    let limits = moves::limits(&common, at_a_time, began);
+    let (excluded, bytes_per_second) = (exclude.clone(), throttle.unsigned_abs());
+    let goal = Goal::Rebalance(messages::Rebalance { excluded, bytes_per_second, max_moves: at_a_time });
+    if let Some(mut task) = moves::plan_in_controller(&mut client, goal, limits, dry_run, console).await? {
+        if dry_run {
+            return common.show(&moves::report(&task.moves), console);
+        }
+        moves::execute(&mut task, &mut client, console).await?;
+        let caveat = if task.finish(&mut client, console).await? { "" } else { ", as far as the cluster allows" };
+        return Ok(console.complain(format_args!("{COMPLETE}{caveat}"))?);
     }
-    let limits = moves::limits(&arguments.common, arguments.at_a_time, began);
-    moves::execute(rebalance.begin(&mut admin, limits, console).await?, &mut admin, console).await?;
-    Rebalance::finish(&mut admin, console).await?;
-    Ok(console.complain("the rebalance is complete")?)
+    let admin = client.admin();
+    let rebalance = Rebalance::plan(admin, &exclude, throttle, console).await?;
+    if dry_run {
+        return common.show(&moves::report(&rebalance.moves), console);
+    }
+    moves::execute(&mut rebalance.begin(admin, limits, console).await?, admin, console).await?;
+    Rebalance::finish(admin, console).await?;
+    Ok(console.complain(COMPLETE)?)
 }

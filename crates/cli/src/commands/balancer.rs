@@ -1,0 +1,177 @@
+//! `vltava balancer`: what the controller moves, and why.
+
+use clap::{Args, Subcommand};
+use indicatif::{HumanBytes, HumanDuration};
+use serde_json::json;
+use vltava_admin::balancer::messages::{Broker, Move, Request, Status};
+use vltava_admin::balancer::{Client, PAUSED};
+
+use super::report::{Format, Report, yaml_value};
+use super::{Common, Outcome};
+use crate::console::Console;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the mode, the brokers' conditions, the moves in progress, and what cannot move.
+    Status(Common),
+    /// Show what the mode `continuous` would move now, and why. Changes nothing.
+    Plan(Common),
+    /// Start no more moves. Those in progress complete.
+    Pause(Common),
+    /// End a pause.
+    Resume(Common),
+    /// Let the balancer move partitions whose replicas an operator has chosen.
+    Unpin(UnpinArguments),
+}
+
+#[derive(Debug, Args)]
+pub struct UnpinArguments {
+    #[command(flatten)]
+    common: Common,
+    /// The topics of those partitions.
+    #[arg(required = true)]
+    topics: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct StateArguments {
+    #[command(flatten)]
+    common: Common,
+    /// The brokers' ids.
+    #[arg(required = true)]
+    brokers: Vec<i32>,
+}
+
+pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
+    match command {
+        Command::Status(common) => status(&common, console).await,
+        Command::Plan(common) => plan(&common, console).await,
+        Command::Pause(common) => switch(&common, &Request::Pause, console).await,
+        Command::Resume(common) => switch(&common, &Request::Resume, console).await,
+        Command::Unpin(arguments) => unpin(arguments, console).await,
+    }
+}
+
+/// `brokers maintenance` and `brokers activate`.
+pub async fn set_state(
+    StateArguments { common, brokers }: StateArguments,
+    request: fn(Vec<i32>) -> Request,
+    console: &mut Console<'_>,
+) -> Outcome {
+    let changed = Client::new(common.admin(console).await?).change_brokers(&brokers, request).await?;
+    common.show(&brokers_report(&changed), console)
+}
+
+async fn status(common: &Common, console: &mut Console<'_>) -> Outcome {
+    let status = Client::new(common.admin(console).await?).ask(&Request::Describe).await?;
+    match common.output {
+        Format::Table => console.text(overview(&status, console.colours))?,
+        Format::Json => console.line(serde_json::to_string_pretty(&status)?)?,
+        Format::Yaml => {
+            for (name, value) in json!(status).as_object().into_iter().flatten() {
+                console.line(format_args!("{name}: {}", yaml_value(value)))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn plan(common: &Common, console: &mut Console<'_>) -> Outcome {
+    let preview = Client::new(common.admin(console).await?).preview(vec![], None).await?;
+    let mut report = Report::new(&["topic", "partition", "from", "to", "reason", "bytes"]);
+    for Move { topic, partition, from, to, reason, bytes, .. } in &preview.moves {
+        report.push(vec![json!(topic), json!(partition), json!(from), json!(to), json!(reason), json!(bytes)]);
+    }
+    common.show(&report, console)?;
+    preview.obstacles.iter().try_for_each(|obstacle| console.complain(format_args!("warning: {obstacle}")))?;
+    if preview.is_partial {
+        console.complain("more moves follow when these are complete")?;
+    }
+    Ok(())
+}
+
+async fn switch(common: &Common, request: &Request, console: &mut Console<'_>) -> Outcome {
+    let status = Client::new(common.admin(console).await?).ask(request).await?;
+    let mut report = Report::new(&["mode", "paused", "running_moves"]);
+    report.push(vec![json!(status.mode), json!(status.is_paused), json!(status.running.len())]);
+    common.show(&report, console)
+}
+
+async fn unpin(UnpinArguments { common, topics }: UnpinArguments, console: &mut Console<'_>) -> Outcome {
+    let (unpinned, failures) = Client::new(common.admin(console).await?).unpin(topics).await?;
+    let mut report = Report::new(&["topic", "pinned"]);
+    unpinned.iter().for_each(|topic| report.push(vec![json!(topic), json!(false)]));
+    common.show_partial(&report, failures, console)
+}
+
+/// Sections that are separated by empty lines.
+fn overview(status: &Status, colours: bool) -> String {
+    let mut sections = vec![summary(status), brokers_report(&status.brokers).show(Format::Table, colours)];
+    if !status.running.is_empty() {
+        sections.push(moves_report(&status.running).show(Format::Table, colours));
+    }
+    if !status.obstacles.is_empty() {
+        sections.push(status.obstacles.iter().map(|it| format!("{}: {it}\n", it.reason)).collect());
+    }
+    sections.join("\n")
+}
+
+fn summary(status: &Status) -> String {
+    let mut moves = format!("moves: {} running", status.running.len());
+    moves += &match (status.is_planned, status.waiting_moves) {
+        (false, _) => ", planning".to_owned(),
+        (true, 0) => String::new(),
+        (true, waiting) => format!(", {waiting} waiting ({})", HumanBytes(status.waiting_bytes)),
+    };
+    moves += &format!(", {} completed by this controller", status.completed_moves);
+    let advised = status.advised_moves;
+    let lines = [
+        Some(format!("mode: {}", status.mode)),
+        Some(moves),
+        time(status.remaining_ms).map(|time| format!("time left: about {time}")),
+        (advised > 0).then(|| format!("advised moves: {advised}; see `vltava balancer plan`")),
+        status.is_rebalancing.then(|| "a requested rebalance is in progress".to_owned()),
+        status.is_paused.then(|| PAUSED.to_owned()),
+    ];
+    lines.into_iter().flatten().map(|line| line + "\n").collect()
+}
+
+fn brokers_report(brokers: &[Broker]) -> Report {
+    let columns = ["broker", "rack", "condition", "replicas", "bytes", "disk_percent", "dead_in_seconds"];
+    let mut report =
+        Report::new(&columns).with_alarm(|name, value| name == "condition" && (value == "down" || value == "dead"));
+    for broker in brokers {
+        report.push(vec![
+            json!(broker.id),
+            json!(broker.rack),
+            json!(broker.condition),
+            json!(broker.replicas),
+            json!(broker.bytes),
+            json!(broker.disk_percent),
+            json!(broker.dead_in_ms.map(|ms| ms.div_ceil(1000))),
+        ]);
+    }
+    report
+}
+
+fn moves_report(moves: &[Move]) -> Report {
+    let columns = ["topic", "partition", "from", "to", "reason", "copied", "time_left", "obstacle"];
+    let mut report = Report::new(&columns).with_alarm(|name, value| name == "obstacle" && !value.is_null());
+    for running in moves {
+        report.push(vec![
+            json!(running.topic),
+            json!(running.partition),
+            json!(running.from),
+            json!(running.to),
+            json!(running.reason),
+            json!(format!("{} of {}", HumanBytes(running.copied_bytes), HumanBytes(running.bytes))),
+            json!(time(running.remaining_ms)),
+            json!(running.obstacle),
+        ]);
+    }
+    report
+}
+
+fn time(ms: Option<u64>) -> Option<String> {
+    ms.map(|ms| HumanDuration(std::time::Duration::from_millis(ms)).to_string())
+}
