@@ -137,6 +137,10 @@ REQUESTS: list[Intended] = [
         reason="It enables changes of voters, like Kafka's kraft.version, and reports of full disks.",
     ),
     Intended(
+        subject="ApiVersions", path=r"\w+Features\[balancer\.version\]", kafka="absent",
+        reason="Kafka has no balancer.",
+    ),
+    Intended(
         subject="AddRaftVoter|RemoveRaftVoter", kafka="UNSUPPORTED_VERSION",
         vltava="REQUEST_TIMED_OUT|VOTER_NOT_FOUND|DUPLICATE_VOTER",
         reason="Vltava can change a quorum that was formed from controller.quorum.voters. Kafka cannot.",
