@@ -37,6 +37,7 @@ ARGUMENTS = {
     "quotas set": ["--user alice producer_byte_rate=1"], "quotas unset": ["--user alice"],
     "reassign move": ["t 0 --replicas 1,2"], "reassign cancel": ["t 0"], "elect": ["preferred"],
     "features downgrade": ["transaction.version=1"], "brokers drain": ["3"], "producers": ["t"],
+    "brokers maintenance": ["3"], "brokers activate": ["3"], "balancer unpin": ["t"],
     "schemas get": ["s"], "schemas compatibility": ["s"], "schemas delete": ["s"],
     "schemas register": ["s string.avsc"], "schemas check": ["s string.avsc"],
     "set-aside adopt": ["ITEM --topic t"],
@@ -153,7 +154,7 @@ def test_a_lost_quorum(tmp_path, lines):
         cluster.wait_in_sync("t", "partial", "doomed")
         shell.run("produce t x")
         shell.run("produce partial kept --partition 0")
-        lines += ["produce partial x --partition 0", "consume partial"]
+        lines += ["produce partial x --partition 0", "consume partial", "brokers rebalance --dry-run"]
         healthy = shell.run("brokers --output json")
         assert healthy.stderr == ""
         with (shell.background("produce t --timeout 4") as writer,
@@ -186,8 +187,9 @@ def test_a_lost_quorum(tmp_path, lines):
         if done.returncode == 0 or line == "doctor":
             assert isinstance(json.loads(done.stdout), list), done
     assert VIEWS <= {line for line, done in results.items() if done.returncode == 0}
+    assert results.pop("brokers rebalance --dry-run").returncode == 0
     changes = ("produce", "consume", "perf", "topics create", "topics delete", "configs set",
-               "brokers re", "brokers dr", "set-aside")
+               "brokers re", "brokers dr", "brokers ma", "brokers ac", "balancer", "set-aside")
     assert [line for line, done in results.items() if line.startswith(changes) and done.returncode == 0] == []
     assert json.loads(results["brokers"].stdout)[0].keys() == json.loads(healthy.stdout)[0].keys()
     assert json.loads(results["doctor"].stdout)[0]["check"] == "quorum" and results["doctor"].returncode == 1
@@ -221,6 +223,8 @@ def test_a_user_who_may_not_describe_the_quorum_sees_no_warning(tmp_path):
         shell = Shell(cluster.bootstrap, "--command-config", str(cluster.access("bob").write(tmp_path / "bob")))
         assert "CLUSTER_AUTHORIZATION_FAILED" in shell.run("quorum", code=1).stderr
         assert shell.run("brokers --timeout 600").stderr == ""
+        assert "needs Describe on the cluster" in shell.run("brokers rebalance", code=1).stderr
+        assert "needs Alter on the cluster" in shell.run("balancer pause", code=1).stderr
 
 
 def relay(client: socket.socket, port: int) -> None:

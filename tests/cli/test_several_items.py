@@ -48,6 +48,7 @@ def test_the_topics_that_exist_are_shown(shell, line):
     ("groups reset g -t nope -t t -t neither --to 0 --execute", "neither, nope"),
     ("streams reset application -t nope -t t -t neither --execute", "neither, nope"),
     ("brokers drain 8 1 9", "brokers 8, 9"),
+    ("brokers maintenance 8 1 9", "brokers 8, 9"),
     ("brokers rebalance --exclude 8,9", "brokers 8, 9"),
     ("log-dirs --broker 8 --broker 9", "broker 8, broker 9"),
     ("producers t --partition 7", "t-7"),

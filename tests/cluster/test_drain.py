@@ -9,14 +9,24 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.processes import binary, wait_for
+from harness.startup import command, rows
 
 TOPIC = "drained"
 PARTITIONS = 12
+THROTTLE = "vltava.balancer.throttle.bytes.per.second"
 
 
 def drain(cluster, *arguments: str) -> subprocess.CompletedProcess:
-    command = [binary(), "brokers", "drain", "--bootstrap-server", cluster.bootstrap, *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=180)
+    return subprocess.run(drain_command(cluster, *arguments), capture_output=True, text=True, timeout=180)
+
+
+def drain_command(cluster, *arguments: str) -> list:
+    return [binary(), "brokers", "drain", "--bootstrap-server", cluster.bootstrap, *arguments]
+
+
+def draining(cluster) -> list[int]:
+    status = json.loads(command(cluster.running()[0], "balancer", "status", "--output", "json"))
+    return [broker["id"] for broker in status["brokers"] if broker["condition"] == "draining"]
 
 
 def hosted(cluster, broker: int) -> list[int]:
@@ -48,6 +58,7 @@ def test_a_drained_broker_can_go(make_cluster, report):
     assert "broker 4 votes in the metadata quorum" in drained.stderr
     wait_for("everybody to know", lambda: not hosted(cluster, 4))
     assert all(len(partition["replicas"]) == 3 for partition in cluster.topic(TOPIC).values())
+    assert draining(cluster) == [4]
 
     cluster.broker(4).stop()
     stopped = time.monotonic()
@@ -64,8 +75,8 @@ def test_what_would_break_a_replication_factor_is_refused(cluster):
     for arguments in (["3"], ["3", "--dry-run"], ["2", "3"]):
         refused = drain(cluster, *arguments)
         assert refused.returncode == 1, refused
-        assert f"{TOPIC}-0 has 3 replicas" in refused.stderr and "add a broker" in refused.stderr
-    assert cluster.topic(TOPIC) == before
+        assert f"{TOPIC}-0, {TOPIC}-1: each has 3 replicas" in refused.stderr and "add a broker" in refused.stderr
+    assert cluster.topic(TOPIC) == before and draining(cluster) == []
     unknown = drain(cluster, "9")
     assert unknown.returncode == 1 and "there is no broker 9" in unknown.stderr
 
@@ -75,12 +86,48 @@ def test_a_drain_that_was_broken_off_goes_on(make_cluster):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     admin.create_topics([NewTopic(TOPIC, PARTITIONS, 2)])[TOPIC].result(30)
     cluster.wait_in_sync(TOPIC)
-    command = [binary(), "brokers", "drain", "--bootstrap-server", cluster.bootstrap, "4", "--at-a-time", "1"]
-    broken_off = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    time.sleep(0.7)
+    broken_off = subprocess.Popen(drain_command(cluster, "4", "--at-a-time", "1"), stderr=subprocess.DEVNULL)
+    wait_for("the drain to begin", lambda: draining(cluster) == [4])
     broken_off.kill()
     broken_off.wait()
     assert drain(cluster, "4").returncode == 0
     wait_for("everybody to know", lambda: not hosted(cluster, 4))
     again = drain(cluster, "4")
     assert again.returncode == 0 and "no replica is left on 4" in again.stderr
+
+
+def test_a_drain_outlasts_the_death_of_its_broker_which_was_the_controller(make_cluster):
+    cluster = make_cluster(min_insync_replicas="1", vltava_balancer_max_disk_percent="100")
+    create_topic(cluster, TOPIC, 3, replicas=2)
+    leaving = cluster.broker(cluster.controller())
+    other = cluster.others(leaving)[0]
+    command(other, "perf", "produce", TOPIC, "--records", "120", "--size", "100000")
+    command(other, "configs", "set", "broker", "default", f"{THROTTLE}=1000")
+    line = drain_command(cluster, str(leaving.node_id), "--timeout", "60")
+    with subprocess.Popen(line, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            wait_for("a move", lambda: rows(other, "reassign", "list"))
+            leaving.kill()
+            wait_for("another controller", lambda: cluster.controller() != leaving.node_id)
+            command(other, "configs", "unset", "broker", "default", THROTTLE)
+            said = process.communicate(timeout=120)[1]
+        finally:
+            process.kill()
+    assert process.returncode == 0 and f"no replica is left on {leaving.node_id}" in said, said
+    wait_for("everybody to know", lambda: not hosted(cluster, leaving.node_id))
+    cluster.wait_in_sync(TOPIC)
+    assert sum(row["records"] for row in rows(other, "offsets", TOPIC)) == 120
+
+
+def test_a_dead_broker_is_drained(make_cluster):
+    cluster = make_cluster(min_insync_replicas="1")
+    create_topic(cluster, TOPIC, 3, replicas=2)
+    count = len(hosted(cluster, 3))
+    assert count > 0
+    cluster.broker(3).kill()
+    wait_for("broker 3 to be fenced", lambda: 3 not in cluster.live_brokers(cluster.broker(1)))
+    drained = drain(cluster, "3")
+    assert drained.returncode == 0 and f"{count} of {count} partitions moved" in drained.stderr, drained
+    wait_for("everybody to know", lambda: not hosted(cluster, 3))
+    command(cluster.broker(1), "kafka-cluster", "unregister", "--id", "3")
+    wait_for("the drain to be forgotten", lambda: draining(cluster) == [])

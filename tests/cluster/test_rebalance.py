@@ -1,13 +1,18 @@
-"""Scaling out: `vltava brokers rebalance` spreads partitions onto a broker that has none."""
+"""Scaling out: `vltava brokers rebalance` spreads partitions onto a broker that has none.
+
+On Apache Kafka, which has no balancer, the command plans and moves by itself.
+"""
 
 import json
 import subprocess
 from collections import Counter
 
+import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, ResourceType
 
 from harness.history import EAGER
+from harness.kafka import KafkaCluster
 from harness.log_files import assert_replicas_identical
 from harness.processes import Cluster, binary, wait_for
 
@@ -43,8 +48,16 @@ def throttles(admin: AdminClient) -> dict[str, str]:
     }
 
 
-def test_an_interrupted_rebalance_finishes_and_leaves_no_throttle(cluster):
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+@pytest.fixture
+def kafka(tmp_path):
+    cluster = KafkaCluster(tmp_path, 3, min_insync_replicas="1")
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
+
+
+def kill_a_slow_rebalance(cluster: Cluster, admin: AdminClient) -> None:
     create_on_two_brokers(cluster, admin)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", **EAGER})
     for number in range(PARTITIONS * 20):
@@ -59,11 +72,12 @@ def test_an_interrupted_rebalance_finishes_and_leaves_no_throttle(cluster):
     with subprocess.Popen(command(cluster, "brokers", "rebalance", "--throttle", "1000", "--at-a-time", "2")) as slow:
         try:
             wait_for("two moves", lambda: sum(move["adding"] == [3] for move in rows(cluster, "reassign", "list")) == 2)
-            wait_for("the throttle", lambda: throttles(admin).get("3 follower.replication.throttled.rate") == "1000")
         finally:
             slow.kill()
     assert rows(cluster, "reassign", "list"), "the throttle holds the moves back"
 
+
+def resume_the_rebalance(cluster: Cluster, admin: AdminClient) -> str:
     resumed = run(cluster, "brokers", "rebalance")
     assert resumed.returncode == 0 and "partitions moved" in resumed.stderr, resumed
     assert "left out" not in resumed.stderr
@@ -71,11 +85,54 @@ def test_an_interrupted_rebalance_finishes_and_leaves_no_throttle(cluster):
     cluster.wait_in_sync(TOPIC)
     partitions = cluster.topic(TOPIC).values()
     assert Counter(broker for partition in partitions for broker in partition["replicas"]) == {1: 4, 2: 4, 3: 4}
-    assert Counter(partition["leader"] for partition in partitions) == {1: 2, 2: 2, 3: 2}
+    wait_for("even leaders", lambda: Counter(p["leader"] for p in cluster.topic(TOPIC).values()) == {1: 2, 2: 2, 3: 2})
     assert rows(cluster, "brokers", "rebalance", "--dry-run") == []
     assert sum(partition["records"] for partition in rows(cluster, "offsets", TOPIC)) == PARTITIONS * 20
+    return resumed.stderr
+
+
+def test_a_killed_rebalance_finishes_and_sets_no_throttle(make_cluster):
+    cluster = make_cluster(vltava_balancer_max_disk_percent="100")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    kill_a_slow_rebalance(cluster, admin)
+    assert not throttles(admin)
+    assert resume_the_rebalance(cluster, admin).endswith("the rebalance is complete\n")
     cluster.stop()
     assert_replicas_identical(cluster, TOPIC, PARTITIONS)
+
+
+def test_a_rebalance_names_the_goal_that_it_cannot_reach(make_cluster):
+    cluster = make_cluster(2, vltava_balancer_min_imbalance_bytes="1000", vltava_balancer_max_disk_percent="100")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[1]])])[TOPIC].result(30)
+    assert run(cluster, "perf", "produce", TOPIC, "--records", "10", "--size", "100000").returncode == 0
+    done = run(cluster, "brokers", "rebalance")
+    assert done.returncode == 0 and "warning: broker 1 keeps more bytes than broker 2" in done.stderr, done
+    assert done.stderr.endswith("the rebalance is complete, as far as the cluster allows\n")
+
+
+@pytest.mark.long
+def test_the_command_rebalances_and_drains_a_cluster_without_a_balancer(kafka):
+    admin = AdminClient({"bootstrap.servers": kafka.bootstrap, **EAGER})
+    assert "this cluster has no balancer" in run(kafka, "balancer", "status").stderr
+    kill_a_slow_rebalance(kafka, admin)
+    wait_for("the throttle", lambda: throttles(admin).get("3 follower.replication.throttled.rate") == "1000")
+    said = resume_the_rebalance(kafka, admin)
+    assert "the throttle of broker 3 will be removed" in said and f"throttle of topic {TOPIC} will be removed" in said
+
+    refused = run(kafka, "brokers", "drain", "2", "3")
+    assert refused.returncode == 1 and "add a broker" in refused.stderr, refused
+    assert len(rows(kafka, "brokers", "drain", "3", "--dry-run")) == 4
+    drained = run(kafka, "brokers", "drain", "3", "--at-a-time", "2")
+    assert drained.returncode == 0 and "4 of 4 partitions moved" in drained.stderr, drained
+    wait_for("everybody to know", lambda: all(3 not in p["replicas"] for p in kafka.topic(TOPIC).values()))
+
+    slow = command(kafka, "brokers", "rebalance", "--throttle", "1", "--at-a-time", "4")
+    with subprocess.Popen(slow, stderr=subprocess.PIPE, text=True) as interrupted:
+        wait_for("a move", lambda: rows(kafka, "reassign", "list"))
+        interrupted.terminate()
+        assert "cancelled the moves in progress" in interrupted.communicate(timeout=60)[1]
+    wait_for("the clean-up", lambda: not throttles(admin) and not rows(kafka, "reassign", "list"))
 
 
 def test_fenced_draining_and_excluded_brokers_get_nothing(make_cluster):
@@ -95,6 +152,8 @@ def test_fenced_draining_and_excluded_brokers_get_nothing(make_cluster):
     assert unknown.returncode == 1 and "there is no broker 9" in unknown.stderr
     cluster.broker(4).stop()
     wait_for("broker 4 to be fenced", lambda: targets() == {3})
-    # A move off broker 3 that stays in progress, because its target is down.
-    assert run(cluster, "reassign", "move", "drained", "0", "--replicas", "4").returncode == 0
-    wait_for("broker 3 to count as draining", lambda: targets() == set())
+    drained = run(cluster, "brokers", "drain", "3")
+    assert drained.returncode == 0, drained
+    assert targets() == set()
+    assert run(cluster, "brokers", "activate", "3").returncode == 0
+    assert targets() == {3}
