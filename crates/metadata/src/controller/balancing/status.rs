@@ -31,6 +31,8 @@ impl Controller {
         let remaining_bytes =
             running.iter().map(|it| it.bytes - it.copied_bytes).fold(waiting_bytes, u64::saturating_add);
         let rates = self.balancing.progress.values().filter_map(|progress| progress.bytes_per_second(now_ms));
+        let remaining_ms = remaining_bytes.saturating_mul(1000).checked_div(rates.fold(0, u64::saturating_add));
+        let remaining_ms = remaining_ms.filter(|_| running.iter().all(|it| it.obstacle.is_none()));
         let conditions = self.conditions(image, &settings, now_ms).into_iter();
         Status {
             mode: settings.mode,
@@ -42,7 +44,7 @@ impl Controller {
             waiting_moves: waiting.count() as u64,
             waiting_bytes,
             advised_moves: advice.map_or(0, |plan| plan.moves.len() as u64),
-            remaining_ms: remaining_bytes.saturating_mul(1000).checked_div(rates.fold(0, u64::saturating_add)),
+            remaining_ms,
             obstacles: plan.map(|plan| plan.obstacles.clone()).unwrap_or_default(),
             completed_moves: self.balancing.completed_moves,
         }
