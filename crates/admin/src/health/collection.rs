@@ -17,6 +17,8 @@ use vltava_protocol::messages::describe_configs_response::{DescribeConfigsResour
 use vltava_types::{ErrorCode, Uuid};
 
 use super::facts::{Broker, Cause, Check, Facts, Gap, PartitionState, Quorum, TopicConfig, Voter};
+use crate::balancer;
+use crate::balancer::messages::BALANCER;
 use crate::lookup::topic_name;
 use crate::mirrors::MirrorAdmin;
 use crate::mirrors::status::MirrorStatus;
@@ -81,16 +83,22 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
     let mirrors = mirrors(admin.fork());
     let tiering = Box::pin(tiering(admin.fork()));
     let reports = Box::pin(reports::Survey::new(admin.fork(), &facts).run(target));
-    let (visits, mirrors, tiering, reports, ()) = tokio::join!(visits, mirrors, tiering, reports, async {
-        reassignments(admin, &mut facts).await;
-        configs(admin, &mut facts).await;
-        schemas(admin, &mut facts).await;
-    });
+    let balancer = Box::pin(balancer(admin.fork(), matches!(facts.quorum, Quorum::Available(_))));
+    let (visits, mirrors, tiering, reports, balancer, ()) =
+        tokio::join!(visits, mirrors, tiering, reports, balancer, async {
+            reassignments(admin, &mut facts).await;
+            configs(admin, &mut facts).await;
+            schemas(admin, &mut facts).await;
+        });
     (facts.servers, facts.controllers) = (reports.servers, reports.controllers);
     facts.gaps.extend(reports.gaps);
     match mirrors {
         Ok(mirrors) => facts.mirrors = mirrors,
         Err(cause) => facts.add_gap(Check::Mirrors, "", cause),
+    }
+    match balancer {
+        Ok(status) => facts.balancer = status,
+        Err(cause) => facts.add_gap(Check::Balancer, "", cause),
     }
     let mut open = vec![];
     for visit in visits {
@@ -182,7 +190,8 @@ async fn brokers(admin: &mut Admin, facts: &mut Facts) -> String {
     };
     for broker in cluster.brokers {
         let address = format!("{}:{}", broker.host, broker.port);
-        facts.brokers.insert(broker.broker_id, Broker { address, is_fenced: broker.is_fenced, ..Broker::default() });
+        let (rack, is_fenced) = (broker.rack.map(|rack| rack.to_string()), broker.is_fenced);
+        facts.brokers.insert(broker.broker_id, Broker { address, rack, is_fenced, ..Broker::default() });
     }
     cluster.cluster_id.to_string()
 }
@@ -216,6 +225,19 @@ async fn mirrors(admin: Admin) -> Result<Vec<MirrorStatus>, Cause> {
     match tokio::time::timeout(admin.time_left() / 2, MirrorAdmin::list(admin)).await.map_err(|_| Cause::TimedOut)? {
         Err(failure) if failure == crate::mirrors::messages::MIRRORS.unsupported() => Ok(vec![]),
         listed => listed.map_err(|failure| Cause::Failed(failure.message)),
+    }
+}
+
+/// The request needs what the quorum's check needs: a controller, and Describe on the cluster. That check reports their lack.
+async fn balancer(admin: Admin, is_quorum_checked: bool) -> Result<Option<balancer::messages::Status>, Cause> {
+    if !is_quorum_checked {
+        return Ok(None);
+    }
+    let (limit, mut client) = (admin.time_left() / 2, balancer::Client::new(admin));
+    let status = tokio::time::timeout(limit, client.ask(&balancer::messages::Request::Describe)).await;
+    match status.map_err(|_| Cause::TimedOut)? {
+        Err(failure) if failure == BALANCER.unsupported() => Ok(None),
+        status => status.map(Some).map_err(|failure| Cause::Failed(failure.message)),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Turns facts into findings. Pure: no I/O and no clock.
 
 mod backup;
+mod balancer;
 mod maintenance;
 mod nodes;
 mod partitions;
@@ -33,10 +34,12 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         reports::clocks,
         partitions::replication,
         redundancy::single_copies,
+        redundancy::racks,
         schemas::topic,
         partitions::transactions,
         queues,
         partitions::reassignments,
+        balancer::findings,
         partitions::mirrors,
         maintenance::certificates,
         maintenance::throttles,
@@ -76,6 +79,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         | Check::Queues
         | Check::Mirrors
         | Check::Reassignments
+        | Check::Balancer
         | Check::Throttles
         | Check::Upgrade => "",
     };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vltava_client::admin::{FeatureLevels, Partition, ShareOffsets};
 use vltava_security::tls::CertificateInfo;
 
+use crate::balancer;
 use crate::mirrors::status::MirrorStatus;
 use crate::reports::Report;
 use crate::tiering::Status;
@@ -26,6 +27,8 @@ pub struct Facts {
     pub transactions: Vec<Transaction>,
     pub client_certificates: Vec<CertificateInfo>,
     pub mirrors: Vec<MirrorStatus>,
+    /// `None` also in a cluster without a balancer.
+    pub balancer: Option<balancer::messages::Status>,
     /// The log start offset of `_schemas`, or 0.
     pub lost_schema_records: i64,
     /// The tiered storage of each broker that answered.
@@ -67,6 +70,7 @@ pub enum Check {
     Mirrors,
     Certificates,
     Reassignments,
+    Balancer,
     Throttles,
     Upgrade,
 }
@@ -112,6 +116,7 @@ pub struct Voter {
 pub struct Broker {
     /// As advertised on the listener that the doctor uses.
     pub address: String,
+    pub rack: Option<String>,
     pub is_fenced: bool,
     /// Why the address does not lead to this broker. A fenced broker is not tried.
     pub address_failure: Option<String>,
@@ -185,7 +190,7 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 14] = [
+    pub const OF_CLUSTER: [Self; 15] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
@@ -198,6 +203,7 @@ impl Check {
         Self::Mirrors,
         Self::Certificates,
         Self::Reassignments,
+        Self::Balancer,
         Self::Throttles,
         Self::Upgrade,
     ];
@@ -217,6 +223,7 @@ impl Check {
             Self::Mirrors => "mirrors",
             Self::Certificates => "certificates",
             Self::Reassignments => "reassignments",
+            Self::Balancer => "balancer",
             Self::Throttles => "throttles",
             Self::Upgrade => "upgrade",
         }

@@ -2,6 +2,7 @@
 
 use indicatif::HumanBytes;
 
+use super::balancer::{repair_outlook, voter_outlook};
 use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
 use crate::health::finding::{Finding, Severity};
 
@@ -32,8 +33,7 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
         let id = voter.id;
         if voter.is_down {
             let margin = if spare == 0 { "; one more failure stops the cluster" } else { "" };
-            let fix =
-                "Start it with `vltava serve FILE`. Only if it is gone for good, remove it and add another voter:";
+            let fix = format!("{} remove it and add another voter:", start_it(voter_outlook(id, facts)));
             let finding = Finding::warning(Check::Quorum, format!("voter {id} is down{margin}"), fix);
             findings.push(finding.with_command(remove_voter(voter)));
         } else if voter.lag > MAX_VOTER_LAG {
@@ -102,24 +102,33 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
 
 fn fenced(id: i32, facts: &Facts) -> Finding {
     let problem = format!("broker {id} is fenced: it is stopped, starting, or isolated from the quorum");
-    let start = "Start it with `vltava serve FILE`. Only if it is gone for good,";
+    let start = start_it(repair_outlook(id, facts));
     let id_text = id.to_string();
-    let hosted: Vec<&PartitionState> = facts.partitions.values().filter(|state| state.replicas.contains(&id)).collect();
-    // A drain copies from the leader to a live broker that has no replica yet.
-    let can_move = |state: &&PartitionState| {
-        state.leader.is_some()
-            && facts.brokers.iter().any(|(other, broker)| !broker.is_fenced && !state.replicas.contains(other))
-    };
-    if !hosted.iter().all(can_move) {
+    if !can_move_all(id, facts) {
         let fix = format!("{start} start a new broker with node.id={id} and an empty directory in its place.");
         return Finding::warning(Check::Brokers, problem, fix);
     }
-    if !hosted.is_empty() {
+    if facts.partitions.values().any(|state| state.replicas.contains(&id)) {
         let fix = format!("{start} move its replicas to other brokers:");
         return Finding::warning(Check::Brokers, problem, fix).with_command(["brokers", "drain", &id_text]);
     }
     let fix = format!("{start} unregister it:");
     Finding::warning(Check::Brokers, problem, fix).with_command(["kafka-cluster", "unregister", "--id", &id_text])
+}
+
+/// The advice for a node that is down, up to the step to take by hand. `outlook` is what the balancer will do.
+fn start_it(outlook: Option<String>) -> String {
+    let outlook = outlook.map(|sentence| format!(" {sentence}")).unwrap_or_default();
+    format!("Start it with `vltava serve FILE`.{outlook} Only if it is gone for good,")
+}
+
+/// A move copies from the leader to a live broker that has no replica yet, or is already receiving one.
+pub fn can_move_all(id: i32, facts: &Facts) -> bool {
+    let can_move = |state: &PartitionState| {
+        let is_target = |other: &i32| !state.replicas.contains(other) || state.adding.contains(other);
+        state.leader.is_some() && facts.brokers.iter().any(|(other, broker)| !broker.is_fenced && is_target(other))
+    };
+    facts.partitions.values().filter(|state| state.replicas.contains(&id)).all(can_move)
 }
 
 pub fn disks(facts: &Facts) -> Vec<Finding> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::Partition;
 
+use super::balancer::repair_outlook;
 use super::nodes::has_disk_problem;
 use crate::failures::brokers;
 use crate::health::facts::{Check, Facts, PartitionState, Transaction};
@@ -41,7 +42,7 @@ pub fn replication(facts: &Facts) -> Vec<Finding> {
             groups.entry(group).or_default().push(partition);
         }
     }
-    groups.iter().map(|(group, partitions)| finding(group, partitions)).collect()
+    groups.iter().map(|(group, partitions)| finding(group, partitions, facts)).collect()
 }
 
 fn group(state: &PartitionState, min_isr: usize, facts: &Facts) -> Option<Group> {
@@ -59,7 +60,11 @@ fn group(state: &PartitionState, min_isr: usize, facts: &Facts) -> Option<Group>
     Some(Group { condition, down, behind, lone_leader: state.leader.filter(|_| is_alone) })
 }
 
-fn finding(Group { condition, down, behind, lone_leader }: &Group, partitions: &[&Partition]) -> Finding {
+fn finding(
+    Group { condition, down, behind, lone_leader }: &Group,
+    partitions: &[&Partition],
+    facts: &Facts,
+) -> Finding {
     let (severity, state) = match condition {
         Condition::Offline => (Severity::Critical, "offline, without a leader"),
         Condition::UnderMinIsr => (Severity::Critical, "under min.insync.replicas, refusing acks=all writes"),
@@ -79,7 +84,11 @@ fn finding(Group { condition, down, behind, lone_leader }: &Group, partitions: &
             }
             _ => "",
         };
-        return finding(format!("Start {} with `vltava serve FILE`.{last_resort}", brokers(down)));
+        // A registered broker has a finding of its own.
+        let unregistered = down.iter().filter(|id| *condition != Condition::Offline && !facts.brokers.contains_key(id));
+        let outlooks = unregistered.filter_map(|id| repair_outlook(*id, facts));
+        let start = format!("Start {} with `vltava serve FILE`.{last_resort}", brokers(down));
+        return finding(Vec::from_iter(std::iter::once(start).chain(outlooks)).join(" "));
     }
     if *condition == Condition::Offline {
         let fix = format!(
@@ -112,6 +121,11 @@ pub fn reassignments(facts: &Facts) -> Vec<Finding> {
             return None;
         }
         let problem = format!("the move of {} cannot complete without {}", name(partition), brokers(down));
+        let mut own_moves = facts.balancer.iter().flat_map(|status| &status.running);
+        if own_moves.any(|own| (&own.topic, own.partition) == (&partition.0, partition.1)) {
+            let fix = "Start the broker. Otherwise the balancer cancels its move, and plans another.";
+            return Some(Finding::warning(Check::Reassignments, problem, fix));
+        }
         let finding = Finding::warning(Check::Reassignments, problem, "Start the broker, or cancel the move:");
         Some(finding.with_command(["reassign", "cancel"]).with_operands([partition.0.clone(), partition.1.to_string()]))
     };

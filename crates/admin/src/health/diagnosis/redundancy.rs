@@ -1,6 +1,11 @@
 //! The records that one more failure would lose.
 
-use crate::health::facts::{Check, Facts};
+use std::collections::BTreeSet;
+
+use vltava_metadata::balancer::{Condition, Reason};
+
+use super::balancer::{is, is_acting};
+use crate::health::facts::{Check, Facts, PartitionState};
 use crate::health::finding::{Finding, Severity};
 use crate::moves::names;
 
@@ -38,4 +43,39 @@ pub fn single_copies(facts: &Facts) -> Vec<Finding> {
             )
         });
     findings.collect()
+}
+
+/// The partitions whose replicas share a rack although a broker in another rack could take one.
+pub fn racks(facts: &Facts) -> Vec<Finding> {
+    let rack = |id: &i32| facts.brokers.get(id)?.rack.as_deref();
+    let takes_replicas = |id: &&i32| {
+        let known = facts.balancer.iter().flat_map(|status| &status.brokers).find(|broker| broker.id == **id);
+        !facts.is_down(**id) && known.is_none_or(|it| !is(it, Condition::Draining) && !is(it, Condition::Cordoned))
+    };
+    // While some brokers have no rack, the racks say nothing.
+    let usable: Option<BTreeSet<&str>> = facts.brokers.keys().filter(takes_replicas).map(rack).collect();
+    let Some(usable) = usable.filter(|_| facts.knows_reassignments) else { return vec![] };
+    let is_crowded = |state: &PartitionState| {
+        let used: Option<BTreeSet<&str>> = state.replicas.iter().map(rack).collect();
+        !state.is_reassigning && used.is_some_and(|used| used.len() < state.replicas.len() && !usable.is_subset(&used))
+    };
+    let crowded = Vec::from_iter(facts.partitions.iter().filter(|(_, state)| is_crowded(state)).map(|(id, _)| id));
+    if crowded.is_empty() {
+        return vec![];
+    }
+    let problem = format!("replicas are in fewer racks than they could be: {}", names(crowded));
+    let finding = |fix: &str| Finding::warning(Check::Partitions, &problem, fix);
+    let Some(status) = &facts.balancer else {
+        return vec![finding("Spread them with `vltava reassign move TOPIC PARTITION --replicas BROKERS`.")];
+    };
+    vec![match status.obstacles.iter().find(|obstacle| obstacle.reason == Reason::Racks.name()) {
+        Some(obstacle) => finding(&format!("The balancer cannot spread them all: {}.", obstacle.text)),
+        None if is_acting(status) => finding(
+            "The balancer spreads them while all brokers are active, except those that an operator has placed. To move \
+             those too:",
+        )
+        .with_command(["brokers", "rebalance"]),
+        None if status.is_paused => finding("Resume the balancer, and run `vltava brokers rebalance`."),
+        None => finding("Spread them:").with_command(["brokers", "rebalance"]),
+    }]
 }

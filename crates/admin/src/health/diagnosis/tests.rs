@@ -4,6 +4,7 @@ use vltava_security::tls::{CertificateInfo, StoreKind};
 use vltava_types::TimestampMs;
 
 use super::{Finding, Severity, diagnose};
+use crate::balancer::messages;
 use crate::health::facts::{
     Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
@@ -408,4 +409,110 @@ fn the_advice_for_a_full_disk_keeps_the_history_of_a_tiered_topic() {
         directory(facts, 1).largest_replicas.insert("t".to_owned(), 2 * GIB);
     });
     assert_eq!(found[0].command.as_ref().unwrap().join(" "), "configs set topic t local.retention.bytes=1073741824");
+}
+
+/// Gives the cluster a balancer in `continuous` mode with nothing to do.
+fn balancer(facts: &mut Facts) -> &mut messages::Status {
+    let broker = |id| messages::Broker { id, condition: "active".to_owned(), replicas: 1, ..Default::default() };
+    let (mode, brokers) = ("continuous".to_owned(), facts.brokers.keys().copied().map(broker).collect());
+    facts.balancer.get_or_insert(messages::Status { mode, brokers, ..Default::default() })
+}
+
+fn obstacle(reason: &str, is_lasting: bool) -> messages::Obstacle {
+    messages::Obstacle { reason: reason.to_owned(), text: "no room".to_owned(), is_lasting, ..Default::default() }
+}
+
+#[test]
+fn what_an_operator_has_told_the_balancer_is_a_note() {
+    check(|facts| balancer(facts).obstacles = vec![obstacle("bytes", false)], expect![""]);
+    let change = |facts: &mut Facts| {
+        let status = balancer(facts);
+        (status.is_paused, status.advised_moves, status.brokers[2].replicas) = (true, 2, 0);
+        for (broker, condition) in status.brokers.iter_mut().zip(["maintenance", "draining", "draining"]) {
+            broker.condition = condition.to_owned();
+        }
+    };
+    check(
+        change,
+        expect![[r#"
+        note balancer: the balancer is paused: it starts no repair, drain or other move
+          $ balancer resume
+        note balancer: broker 1 is in maintenance, and balancing waits for it
+          $ brokers activate 1
+        note balancer: broker 2 is being drained (replicas left: 1)
+          $ brokers activate 2
+        note balancer: broker 3 is drained, and gets no replicas
+          $ brokers activate 3
+        note balancer: the balancer advises 2 moves
+          $ balancer plan
+    "#]],
+    );
+}
+
+#[test]
+fn obstacles_and_stalled_moves_are_reported_unless_their_cause_is() {
+    let blocked = |facts: &mut Facts| {
+        let stalled = messages::Move { topic: "t".to_owned(), to: vec![1, 2, 3], ..Default::default() };
+        balancer(facts).running = vec![messages::Move { obstacle: Some("too slow".to_owned()), ..stalled }];
+        balancer(facts).obstacles = vec![obstacle("repair", true), obstacle("full-disk", true)];
+    };
+    check(
+        blocked,
+        expect![[r#"
+        warning balancer: the move of t-0 is stalled: too slow
+          $ balancer status
+        warning balancer: the balancer cannot rebuild lost replicas: no room
+          $ balancer status
+        note balancer: a disk is nearly full: no room
+          $ balancer status
+    "#]],
+    );
+    let explained = |facts: &mut Facts| {
+        blocked(facts);
+        directory(facts, 3).is_offline = true;
+    };
+    check(explained, expect!["critical disks: log directory /data of broker 3 is offline\n"]);
+}
+
+#[test]
+fn the_advice_for_a_fenced_broker_says_what_the_balancer_will_do() {
+    let says = |change: fn(&mut messages::Status), expected: &str| {
+        let found = findings(|facts| {
+            broker(facts, 3).is_fenced = true;
+            (partition(facts).replicas, partition(facts).isr) = (vec![1, 3], vec![1, 3]);
+            let status = balancer(facts);
+            (status.brokers[2].condition, status.brokers[2].dead_in_ms) = ("down".to_owned(), Some(899_000));
+            change(status);
+        });
+        assert!(found[0].fix.contains(expected), "{found:?}");
+        assert!(found[1..].iter().all(|finding| finding.problem.contains("paused")), "{found:?}");
+    };
+    says(|_| (), "rebuilds the replicas of broker 3 in about 15 minutes.");
+    says(|status| status.brokers[2].condition = "dead".to_owned(), "rebuilds the replicas of broker 3 now.");
+    says(|status| status.brokers[2].condition = "maintenance".to_owned(), "while it is in maintenance.");
+    says(|status| status.mode = "advise".to_owned(), "while vltava.balancer.mode is advise.");
+    says(|status| status.is_paused = true, "while it is paused.");
+    says(
+        |status| (status.brokers[2].condition, status.obstacles) = ("dead".to_owned(), vec![obstacle("repair", true)]),
+        "cannot rebuild all the replicas of broker 3: no room.",
+    );
+}
+
+#[test]
+fn replicas_share_a_rack_only_if_no_other_can_take_one() {
+    let is_reported = |racks: [Option<&str>; 3], replicas: &[i32], third: &str| {
+        let found = findings(|facts| {
+            (1..).zip(racks).for_each(|(id, rack)| broker(facts, id).rack = rack.map(str::to_owned));
+            (partition(facts).replicas, partition(facts).isr) = (replicas.to_vec(), replicas.to_vec());
+            balancer(facts).brokers[2].condition = third.to_owned();
+        });
+        found.iter().any(|finding| finding.problem == "replicas are in fewer racks than they could be: t-0")
+    };
+    let (a, b) = (Some("a"), Some("b"));
+    assert!(is_reported([a, a, b], &[1, 2], "active"));
+    assert!(!is_reported([a, a, b], &[1, 2], "draining"));
+    assert!(!is_reported([a, a, b], &[1, 3], "active"));
+    assert!(!is_reported([a, a, b], &[1, 2, 3], "active"));
+    assert!(!is_reported([a, a, a], &[1, 2], "active"));
+    assert!(!is_reported([a, a, None], &[1, 2], "active"));
 }
