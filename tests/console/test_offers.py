@@ -50,6 +50,8 @@ def test_the_buttons_depend_on_the_finalized_features(page, tmp_path):
         [broker] = cluster.start().brokers
         offers = json.loads(request(broker, "/api/cluster/offers")[1])
         assert offers == {"configure": True, "queues": False, "mirrors": False, "security": False}
+        visit(page, broker, "balancer")
+        expect(page.get_by_role("main")).to_contain_text("This cluster has no balancer")
         with page.expect_response("**/api/cluster/offers*"):
             visit(page, broker, "queues")
         expect(actions(page)).to_have_count(0)

@@ -24,6 +24,7 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_clu
     commit(cluster, "readers", "orders", [0])
     posts = set(re.findall(r'\.route\("/api/([^"]+)".*post\(', ROUTER.read_text()))
     assert {"produce", "topic/purge", "connector/change", "mirror/promote", "queue/redrive", *READS} <= posts
+    assert {"balancer/pause", "balancer/resume"} <= posts
     for route in posts:
         answer = request(broker, f"/api/{route}", {"name": "orders", "confirmation": "orders"})
         assert (answer == (403, "this console is read-only (vltava.console.read.only)")) == (route not in READS), route
@@ -38,6 +39,7 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_clu
             ("group?name=readers", "Committed"), ("security?tab=users", "No SCRAM users"), ("connect", "RUNNING"),
             ("connector?name=lines", "Task 0"), ("connector?name=lines&tab=configuration", "connector.class"),
             ("connector?name=lines&tab=offsets", '"offsets"'), ("queues", "no queues"), ("mirrors", "No other"),
+            ("balancer", "Nothing is being moved"),
         ]:
             visit(page, broker, route)
             expect(page.get_by_role("main")).to_contain_text(text)
@@ -87,6 +89,8 @@ def test_each_action_needs_its_acl(make_cluster, tmp_path):
                   "mirror/verify", "mirror/promote/preview", "mirror/promote"):
         body = anything | {"topics": None} if route.startswith("mirror") else anything
         assert request(broker, f"/api/{route}", body, x_vltava_session=alice)[0] == 403, route
+    for route, body in [("balancer", None), ("balancer/plan", None), ("balancer/pause", {}), ("balancer/resume", {})]:
+        assert request(broker, f"/api/{route}", body, x_vltava_session=alice)[0] == 403, route
     for route in ("mirrors/assess", "mirrors/create", "mirror/update"):
         assert request(broker, f"/api/{route}", {"name": "old"}, x_vltava_session=alice)[0] == 403, route
     job = json.loads(request(broker, "/api/queue/redrive", anything | {"dry_run": True}, x_vltava_session=admin)[1])
@@ -96,6 +100,8 @@ def test_each_action_needs_its_acl(make_cluster, tmp_path):
     needs("DELETE", "workers", "queue/delete", {"name": "workers"})
     with running_worker(tmp_path, cluster.bootstrap, port):
         assert not needs("DESCRIBE", "kafka-cluster", "connector/status", {"name": "lines"})["may_change"]
+        assert not json.loads(request(broker, "/api/balancer", x_vltava_session=alice)[1])["may_change"]
+        assert request(broker, "/api/balancer/pause", {}, x_vltava_session=alice)[0] == 403
         assert request(broker, "/api/broker/configs?id=1", x_vltava_session=alice)[0] == 403
         needs("DESCRIBE_CONFIGS", "kafka-cluster", "connector/config", {"name": "lines"})
         needs("ALTER_CONFIGS", "kafka-cluster", "broker/configs", {"id": 1, "config": "log.roll.ms", "value": "9000"})

@@ -43,8 +43,8 @@ export function sentence(text) {
   return text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
 }
 
-/** "a, b, c and 4 more". */
-export function some(names, shown = 3) {
-  const rest = names.length - shown;
+/** "a, b, c and 4 more". `total` also counts the names that are not given. */
+export function some(names, shown = 3, total = names.length) {
+  const rest = total - shown;
   return names.slice(0, shown).join(", ") + (rest > 0 ? ` and ${count(rest)} more` : "");
 }

@@ -1,6 +1,7 @@
 // The shell: session, navigation, theme and routing.
 
 import { get, pause, post, setToken } from "./api.js";
+import { balancerPage } from "./balancer.js";
 import { brokerPage, brokersPage } from "./brokers.js";
 import { connectPage } from "./connect.js";
 import { connectorPage } from "./connector.js";
@@ -31,6 +32,7 @@ const ROUTES = new Map([
   ["findings", ["Findings", findingsPage]],
   ["brokers", ["Brokers", brokersPage]],
   ["broker", ["Brokers", brokerPage]],
+  ["balancer", ["Balancer", balancerPage]],
   ["topics", ["Topics", topicsPage]],
   ["topic", ["Topics", topicPage]],
   ["schemas", ["Schemas", schemasPage]],

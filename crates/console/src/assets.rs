@@ -12,6 +12,7 @@ macro_rules! embed {
 
 const FILES: &[(&str, &[u8])] = embed![
     "api.js",
+    "balancer.js",
     "brokers.js",
     "changes.js",
     "chart.js",

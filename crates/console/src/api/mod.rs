@@ -1,5 +1,6 @@
 //! The routes under `/api`. Names travel in queries and bodies, since a group's name can be any text.
 
+mod balancer;
 mod brokers;
 mod configs;
 mod connect;
@@ -61,6 +62,10 @@ pub fn routes() -> Router<Arc<Shared>> {
             .route("/api/throughput", get(overview::throughput))
             .route("/api/broker/configs", get(configs::of_broker).post(configs::change_broker))
             .route("/api/broker/directories", get(brokers::log_directories))
+            .route("/api/balancer", get(balancer::status))
+            .route("/api/balancer/plan", get(balancer::plan))
+            .route("/api/balancer/pause", post(balancer::pause))
+            .route("/api/balancer/resume", post(balancer::resume))
             .route("/api/topics", get(topics::list))
             .route("/api/topics/create", post(topics::create))
             .route("/api/topics/lag", get(groups::of_topics))
