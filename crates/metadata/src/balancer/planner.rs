@@ -18,7 +18,7 @@ use layout::Layout;
 
 /// The search is repeated until it has looked at this many candidates in total, at most [`MAX_ATTEMPTS`] times.
 const REPETITION_WORK: u64 = 200_000;
-const MAX_ATTEMPTS: u64 = 256;
+const MAX_ATTEMPTS: u64 = 512;
 
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -142,10 +142,12 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
         layout
     };
     let mut best = attempt(0);
-    if best.copied_bytes() > 0 {
+    // Ranking a layout compares each pair of brokers for each topic.
+    let work = best.work() + (cluster.partitions.len() * cluster.brokers.len().pow(2)) as u64;
+    let attempts = MAX_ATTEMPTS.min(REPETITION_WORK / work.max(1));
+    if best.copied_bytes() > 0 && attempts > 1 {
         let mut best_rank = rank(&best);
-        let work = best.work() + cluster.partitions.len() as u64;
-        for layout in (1..MAX_ATTEMPTS.min(REPETITION_WORK / work)).map(attempt) {
+        for layout in (1..attempts).map(attempt) {
             let rank = rank(&layout);
             if rank < best_rank {
                 (best, best_rank) = (layout, rank);

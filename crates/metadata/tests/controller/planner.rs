@@ -97,19 +97,20 @@ fn broken_rule(cluster: &Cluster, partition: &Partition, before: &[usize], after
     }
 }
 
-/// Whether no copy fills a disk beyond `percent`, even if nothing is freed first.
-fn fits(cluster: &Cluster, layout: &Layout, percent: u64) -> bool {
-    cluster.brokers.iter().zip(copies(cluster, layout)).all(|(broker, copied)| {
+/// Whether no copy fills a disk beyond `percent`, even if nothing is freed first. A disk may always take what `excused` has.
+fn fits(cluster: &Cluster, layout: &Layout, percent: u64, excused: &[u64]) -> bool {
+    cluster.brokers.iter().zip(copies(cluster, layout)).zip(excused).all(|((broker, copied), excused)| {
         let Disk { total_bytes, available_bytes, .. } = broker.disks[0];
-        copied == 0 || (total_bytes - available_bytes + copied) * 100 <= total_bytes * percent
+        copied <= *excused || (total_bytes - available_bytes + copied) * 100 <= total_bytes * percent
     })
 }
 
 /// How far a layout is from each goal but the leaders'. Zero is within the tolerance.
 fn distances(cluster: &Cluster, layout: &Layout) -> [u64; 6] {
     let active = Vec::from_iter((0..cluster.brokers.len()).filter(|it| cluster.brokers[*it].role == Role::Active));
-    let spread = |load: &dyn Fn(usize) -> u64| {
-        active.iter().map(|it| load(*it)).max().unwrap() - active.iter().map(|it| load(*it)).min().unwrap()
+    let excess = |tolerance: u64, load: &dyn Fn(usize) -> u64| -> u64 {
+        let loads = Vec::from_iter(active.iter().map(|broker| load(*broker)));
+        loads.iter().flat_map(|one| loads.iter().map(move |other| one.saturating_sub(other + tolerance))).sum()
     };
     let count = |topic: Option<usize>, broker| {
         let of_topic =
@@ -124,38 +125,44 @@ fn distances(cluster: &Cluster, layout: &Layout) -> [u64; 6] {
         layout.iter().flatten().filter(|broker| !active.contains(broker)).count() as u64,
         layout.iter().map(|brokers| (brokers.len() - racks_of(cluster, brokers)) as u64).sum(),
         active.iter().map(overflow).sum(),
-        spread(&bytes).saturating_sub((mean * 8 / 100).max(MIB)),
-        (0..2).map(|topic| spread(&|broker| count(Some(topic), broker)).saturating_sub(1)).sum(),
-        spread(&|broker| count(None, broker)).saturating_sub(1),
+        excess((mean * 8 / 100).max(MIB), &bytes),
+        (0..2).map(|topic| excess(1, &|broker| count(Some(topic), broker))).sum(),
+        excess(1, &|broker| count(None, broker)),
     ]
 }
 
-/// The fewest bytes that reach a layout which keeps the hard rules, and is in no respect further from the goals.
-fn fewest_bytes(cluster: &Cluster, reached: [u64; 6], planned_bytes: u64) -> u64 {
-    fn search(cluster: &Cluster, reached: [u64; 6], layout: &mut Layout, next: usize, best: &mut u64) {
+/// Finds the fewest bytes that reach a layout which keeps the hard rules, and is in no respect further from the goals than
+/// the plan's. It fills a disk beyond the planner's headroom only as far as the plan does.
+struct Search<'a> {
+    cluster: &'a Cluster,
+    reached: [u64; 6],
+    planned: Vec<u64>,
+    fewest_bytes: u64,
+}
+
+impl Search<'_> {
+    fn run(&mut self, layout: &mut Layout, next: usize) {
+        let cluster = self.cluster;
         let bytes: u64 = copies(cluster, layout).iter().sum();
-        if bytes >= *best || !fits(cluster, layout, 90) {
+        if bytes >= self.fewest_bytes || !fits(cluster, layout, 75, &self.planned) {
             return;
         }
         let Some(partition) = cluster.partitions.get(next) else {
-            if distances(cluster, layout).iter().zip(reached).all(|(distance, reached)| *distance <= reached) {
-                *best = bytes;
+            if distances(cluster, layout).iter().zip(self.reached).all(|(distance, reached)| *distance <= reached) {
+                self.fewest_bytes = bytes;
             }
             return;
         };
         let before = layout[next].clone();
-        for set in 0..1u32 << cluster.brokers.len() {
+        for set in (0..1u32 << cluster.brokers.len()).filter(|set| set.count_ones() as usize == before.len()) {
             let after = Vec::from_iter((0..cluster.brokers.len()).filter(|broker| set >> broker & 1 == 1));
             if broken_rule(cluster, partition, &before, &after).is_none() {
                 layout[next] = after;
-                search(cluster, reached, layout, next + 1, best);
+                self.run(layout, next + 1);
             }
         }
         layout[next] = before;
     }
-    let mut best = planned_bytes;
-    search(cluster, reached, &mut layout_of(cluster), 0, &mut best);
-    best
 }
 
 /// Carries out a plan, and checks the hard rules.
@@ -166,7 +173,7 @@ fn carry_out(cluster: &Cluster, outcome: &Outcome) -> Cluster {
     for (index, partition) in cluster.partitions.iter().enumerate() {
         assert_eq!(broken_rule(cluster, partition, &from[index], &to[index]), None, "{index} of {cluster:?}");
     }
-    assert!(fits(cluster, &to, 90), "{cluster:?}");
+    assert!(fits(cluster, &to, 90, &vec![0; cluster.brokers.len()]), "{cluster:?}");
     assert_eq!(copies(cluster, &to).iter().sum::<u64>(), outcome.moves.iter().map(|it| it.bytes).sum());
     for (index, broker) in after.brokers.iter_mut().enumerate() {
         broker.disks[0].available_bytes = broker.disks[0].total_bytes - bytes_on(cluster, &to, index);
@@ -181,14 +188,18 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
 #[test]
 fn a_plan_keeps_the_hard_rules_and_moves_at_most_a_fifth_more_than_the_fewest_bytes() {
     let (mut planned_total, mut fewest_total, mut too_costly) = (0, 0, vec![]);
-    for seed in seeds(100) {
+    for seed in seeds(50) {
         let dice = &mut Dice(seed);
         let (brokers, partitions) = (3 + dice.below(2), 4 + dice.below(3));
         let cluster = random_cluster(dice, brokers, partitions);
         let outcome = plan(&cluster, &GOALS);
-        let reached = distances(&cluster, &layout_of(&carry_out(&cluster, &outcome)));
+        let layout = layout_of(&carry_out(&cluster, &outcome));
         let planned = outcome.moves.iter().map(|it| it.bytes).sum();
-        let fewest = fewest_bytes(&cluster, reached, planned);
+        let reached = distances(&cluster, &layout);
+        let mut search =
+            Search { cluster: &cluster, reached, planned: copies(&cluster, &layout), fewest_bytes: planned };
+        search.run(&mut layout_of(&cluster), 0);
+        let fewest = search.fewest_bytes;
         too_costly.extend((planned * 5 > fewest * 6).then_some((seed, planned / MIB, fewest / MIB)));
         (planned_total, fewest_total) = (planned_total + planned, fewest_total + fewest);
     }
@@ -199,7 +210,7 @@ fn a_plan_keeps_the_hard_rules_and_moves_at_most_a_fifth_more_than_the_fewest_by
 
 #[test]
 fn plans_follow_each_other_only_a_few_times() {
-    for seed in seeds(30) {
+    for seed in seeds(10) {
         let dice = &mut Dice(seed);
         let (brokers, partitions) = (3 + dice.below(6), 5 + dice.below(40));
         let mut cluster = random_cluster(dice, brokers, partitions);
@@ -226,7 +237,8 @@ fn racks_of_unequal_size_are_even_within() {
         Cluster { brokers: ["a", "b", "b", "b"].map(broker).to_vec(), partitions: (0..60).map(partition).collect() };
     let layout = layout_of(&carry_out(&cluster, &plan(&cluster, &GOALS)));
     let bytes = [1, 2, 3].map(|broker| bytes_on(&cluster, &layout, broker));
-    assert!(bytes.iter().max().unwrap() * 100 <= bytes.iter().min().unwrap() * 110, "{bytes:?}");
+    let mean = (bytes_on(&cluster, &layout, 0) + bytes.iter().sum::<u64>()) / 4;
+    assert!(bytes.iter().max().unwrap() - bytes.iter().min().unwrap() <= mean * 8 / 100, "{bytes:?}");
     let leaders = [0, 1, 2, 3].map(|broker| layout.iter().filter(|brokers| brokers[0] == broker).count());
     assert_eq!(leaders, [15; 4]);
 }

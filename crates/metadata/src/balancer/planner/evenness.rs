@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use super::layout::{Layout, tolerance};
+use super::layout::{Choice, Layout, tolerance};
 use crate::balancer::Reason;
 
 /// These moves leave a disk this far below the limit, so that a little growth does not send them back.
@@ -40,16 +40,20 @@ pub(super) fn even_out(layout: &mut Layout<'_>) {
     }
 }
 
-/// How far the three measures are beyond their tolerances.
+/// For each of the three measures, how far all pairs of brokers are apart beyond the tolerance.
 pub(super) fn unevenness(layout: &Layout<'_>) -> [u64; 3] {
+    let excess = |tolerance: u64, load: &dyn Fn(usize) -> u64| -> u64 {
+        let pairs = layout.active.iter().flat_map(|one| layout.active.iter().map(|other| (load(*one), load(*other))));
+        pairs.map(|(one, other)| one.saturating_sub(other + tolerance)).fold(0, u64::saturating_add)
+    };
     let of_topic = |partitions: &Vec<usize>| {
         let topic = layout.cluster.partitions[partitions[0]].topic;
-        spread(layout, |broker| layout.topic_count(topic, broker).into()).saturating_sub(1)
+        excess(1, &|broker| layout.topic_count(topic, broker).into())
     };
     [
-        spread(layout, |broker| layout.loads[broker].bytes).saturating_sub(layout.byte_tolerance),
+        excess(layout.byte_tolerance, &|broker| layout.loads[broker].bytes),
         by_topic(layout).iter().map(of_topic).sum(),
-        spread(layout, |broker| layout.loads[broker].partitions.len() as u64).saturating_sub(count_tolerance(layout)),
+        excess(count_tolerance(layout), &|broker| layout.loads[broker].partitions.len() as u64),
     ]
 }
 
@@ -84,17 +88,18 @@ impl Measure {
         let count = layout.loads.len();
         // The pairs of brokers without a step. Later steps could open one, which the next plan finds.
         let mut is_exhausted = vec![false; count * count];
-        let mut brokers = layout.active.clone();
+        let (mut sources, mut targets) = (layout.active.clone(), layout.active.clone());
         let percent = layout.goals.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
         while !layout.is_exhausted() {
             let bytes = |broker: usize| layout.loads[broker].bytes;
             let load = |it: usize| if self.reason == Reason::Bytes { bytes(it) } else { self.hosted[it].len() as u64 };
-            brokers.sort_by_key(|broker| (layout.noise(*broker), load(*broker)));
-            let least_bytes = brokers.iter().copied().map(bytes).min().unwrap_or(0);
-            let most_bytes = brokers.iter().copied().map(bytes).max().unwrap_or(0);
-            let found = brokers.iter().rev().find_map(|&from| {
+            sources.sort_by_key(|broker| (layout.noise(Choice::Source, *broker), Reverse(load(*broker))));
+            targets.sort_by_key(|broker| (layout.noise(Choice::Target, *broker), load(*broker)));
+            let least_bytes = sources.iter().copied().map(bytes).min().unwrap_or(0);
+            let most_bytes = sources.iter().copied().map(bytes).max().unwrap_or(0);
+            let found = sources.iter().find_map(|&from| {
                 layout.add_work(count);
-                brokers.iter().filter(|to| load(**to) + self.tolerance < load(from)).find_map(|&to| {
+                targets.iter().filter(|to| load(**to) + self.tolerance < load(from)).find_map(|&to| {
                     if is_exhausted[from * count + to] {
                         return None;
                     }
@@ -102,7 +107,7 @@ impl Measure {
                     let ranked = movable.filter_map(|&partition| {
                         let rank = rank(layout, Step { partition, from, to, least_bytes, most_bytes })?;
                         Some((
-                            (layout.noise(count + partition), rank),
+                            (layout.noise(Choice::Partition, partition), rank),
                             partition,
                             layout.place(partition, to, percent)?,
                         ))

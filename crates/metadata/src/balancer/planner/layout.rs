@@ -54,6 +54,14 @@ pub(super) struct Load {
     outgoing: Vec<u64>,
 }
 
+/// What a step chooses.
+#[derive(Clone, Copy)]
+pub(super) enum Choice {
+    Source,
+    Target,
+    Partition,
+}
+
 /// How far two brokers' loads may be apart, given all loads.
 pub(super) fn tolerance(loads: impl ExactSizeIterator<Item = u64>, least: u64) -> u64 {
     let count = loads.len().max(1) as u64;
@@ -206,14 +214,14 @@ impl<'a> Layout<'a> {
         self.on_changed(partition, Reason::Leaders);
     }
 
-    /// A key that ranks the candidates of a step before their merits do. It is the same for all, except in a third of the
-    /// steps of a repeated search.
-    pub(super) fn noise(&self, candidate: usize) -> u64 {
+    /// A key that ranks the candidates of a choice before their merits do. It is the same for all of them, except in some
+    /// choices of a repeated search: from a quarter to all, depending on the attempt.
+    pub(super) fn noise(&self, choice: Choice, candidate: usize) -> u64 {
         if self.seed == 0 {
             return 0;
         }
-        let step = Random::new(self.seed << 32 | self.steps).next();
-        if step.is_multiple_of(3) { Random::new(step ^ candidate as u64).next() } else { 0 }
+        let step = Random::new(self.seed << 32 | self.steps << 2 | choice as u64).next();
+        if step % 4 <= self.seed % 4 { Random::new(step ^ candidate as u64).next() } else { 0 }
     }
 
     pub(super) fn work(&self) -> u64 {

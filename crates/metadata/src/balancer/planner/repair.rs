@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::layout::Layout;
+use super::layout::{Choice, Layout};
 use super::{Mobility, Replica, Role, Shortage};
 use crate::balancer::Reason;
 
@@ -26,7 +26,9 @@ pub(super) fn replace_leaving(layout: &mut Layout<'_>) {
         }
     }
     // The partitions with the fewest copies come first, and large ones get the first choice of space.
-    affected.sort_by_key(|(reason, leaving, index)| (*reason, Reverse((leaving.len(), layout.weight(*index)))));
+    affected.sort_by_key(|(reason, leaving, index)| {
+        (*reason, Reverse(leaving.len()), layout.noise(Choice::Partition, *index), Reverse(layout.weight(*index)))
+    });
     for (reason, leaving, partition) in affected {
         // A reassignment completes only when all its replicas are in sync, so it must replace all that are leaving.
         let brokers = layout.active.iter().copied().filter(|broker| layout.lacks(partition, *broker));
@@ -57,7 +59,7 @@ pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
             let crowding = |from: usize| layout.rack_use(partition, from, from);
             let brokers = layout.replicas[partition].iter().map(|replica| replica.broker);
             let crowded = brokers.filter(|broker| layout.is_active(*broker) && crowding(*broker) > 0);
-            let rank = |from: &usize| (crowding(*from), layout.noise(*from), layout.loads[*from].bytes);
+            let rank = |from: &usize| (crowding(*from), layout.noise(Choice::Source, *from), layout.loads[*from].bytes);
             let Some(from) = crowded.max_by_key(rank) else { break };
             let is_better = |to: usize| layout.rack_use(partition, to, from) < crowding(from);
             let Some(new) = best_target(layout, partition, from, ceiling(layout), is_better) else {
@@ -85,7 +87,7 @@ pub(super) fn relieve_disks(layout: &mut Layout<'_>) {
         while layout.overflow(broker, disk) > 0 && !candidates.is_empty() && !layout.is_exhausted() {
             // The smallest that suffices, or else the largest.
             let enough = candidates.partition_point(|it| layout.weight(*it) < layout.overflow(broker, disk));
-            let chosen = match layout.noise(0) {
+            let chosen = match layout.noise(Choice::Partition, 0) {
                 0 => enough.min(candidates.len() - 1),
                 noise => noise as usize % candidates.len(),
             };
@@ -119,7 +121,10 @@ fn best_target(
         let bytes = if layout.weight(partition) == 0 { 0 } else { load.bytes };
         let of_topic = layout.topic_count(layout.cluster.partitions[partition].topic, to);
         let evenness = (bytes / layout.byte_tolerance, of_topic, load.partitions.len(), bytes);
-        Some(((layout.rack_use(partition, to, from), within_limit.is_none(), layout.noise(to), evenness), new))
+        Some((
+            (layout.rack_use(partition, to, from), within_limit.is_none(), layout.noise(Choice::Target, to), evenness),
+            new,
+        ))
     });
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, new)| new)
 }
