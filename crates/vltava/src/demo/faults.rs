@@ -57,8 +57,7 @@ impl Faults<'_> {
     }
 
     pub fn note(&mut self, event: impl Into<String>) {
-        self.timeline.note(event);
-        println!("{}", self.timeline.lines_from(self.timeline.len() - 1).concat());
+        self.timeline.print(event);
     }
 
     fn broker(&mut self, id: i32) -> anyhow::Result<&mut Broker> {

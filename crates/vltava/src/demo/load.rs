@@ -21,7 +21,7 @@ use vltava_types::{ErrorCode, Offset};
 
 use super::verdict::{Acknowledgement, History, pause_after};
 
-/// One partition, so that there is one leader to kill.
+/// The topic of the failover demo. It has one partition, so that there is one leader to kill.
 pub const TOPIC: &str = "failover-demo";
 
 /// How often the producer sends the records that are due. Shorter pauses cannot be measured.
@@ -44,13 +44,12 @@ pub fn number(record: &ConsumerRecord) -> anyhow::Result<u64> {
     std::str::from_utf8(value)?.parse().context("found a foreign record: its value is not a number")
 }
 
-pub fn assign_from_start(consumer: &mut Consumer) {
-    consumer.assign([(partition(), Start::Earliest)]);
-}
-
-pub async fn end_offsets(consumer: &mut Consumer) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
+pub async fn end_offsets(
+    consumer: &mut Consumer,
+    topic: &str,
+) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
     loop {
-        match consumer.offsets(TOPIC, -1).await {
+        match consumer.offsets(topic, -1).await {
             Err(ConsumeError::Client(error)) if error.is_retriable() => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -139,7 +138,7 @@ async fn observe(client: &mut Client) -> (Option<(Option<i32>, i32, Vec<i32>)>, 
     (leadership, controller.filter(|controller| *controller >= 0))
 }
 
-/// The running producer and consumer, and what they have observed.
+/// The running producer and consumer of one partition, and what they have observed.
 pub struct Load {
     seen: Arc<Mutex<Seen>>,
     stop: watch::Sender<bool>,
@@ -156,12 +155,25 @@ struct Seen {
 }
 
 impl Load {
-    /// Produces `rate` records per second. Times are relative to `started`.
-    pub fn start(bootstrap: &str, rate: u32, started: Instant) -> Self {
+    /// Produces `rate` records per second, with keys of `padding_bytes`. Times are relative to `started`.
+    pub fn start(
+        bootstrap: &str,
+        partition: TopicPartition,
+        rate: u32,
+        padding_bytes: usize,
+        started: Instant,
+    ) -> Self {
+        let template = ProducerRecord {
+            topic: partition.topic.clone(),
+            partition: Some(partition.partition),
+            key: (padding_bytes > 0).then(|| vec![b'.'; padding_bytes].into()),
+            ..ProducerRecord::default()
+        };
         let seen = Arc::new(Mutex::new(Seen::default()));
         let (stop, stopped) = watch::channel(false);
-        let producer = task::spawn(produce(settings(bootstrap), rate, started, Arc::clone(&seen), stopped.clone()));
-        let consumer = task::spawn(consume(settings(bootstrap), Arc::clone(&seen), stopped));
+        let producer =
+            task::spawn(produce(settings(bootstrap), template, rate, started, Arc::clone(&seen), stopped.clone()));
+        let consumer = task::spawn(consume(settings(bootstrap), partition, Arc::clone(&seen), stopped));
         Self { seen, stop, producer: Mutex::new(Some(producer)), consumer: Mutex::new(Some(consumer)) }
     }
 
@@ -197,10 +209,14 @@ impl Load {
         counts
     }
 
+    pub fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+
     /// Stops producing, and waits until every record has an outcome and the consumer has read all acknowledged records.
     /// Returns `None` on a timeout.
     pub async fn finish(&self, timeout: Duration) -> Option<History> {
-        self.stop.send_replace(true);
+        self.stop();
         let tasks = [self.producer.lock().take(), self.consumer.lock().take()];
         let all_ended = async {
             for task in tasks.into_iter().flatten() {
@@ -214,6 +230,7 @@ impl Load {
 
 async fn produce(
     mut settings: Settings,
+    template: ProducerRecord,
     rate: u32,
     started: Instant,
     seen: Arc<Mutex<Seen>>,
@@ -232,12 +249,7 @@ async fn produce(
             let number = next;
             next += 1;
             seen.lock().produced = next;
-            let record = ProducerRecord {
-                topic: TOPIC.to_owned(),
-                partition: Some(0),
-                value: Some(number.to_string().into()),
-                ..ProducerRecord::default()
-            };
+            let record = ProducerRecord { value: Some(number.to_string().into()), ..template.clone() };
             let (produced_ms, shared) = (now_ms(), Arc::clone(&seen));
             let taken = producer.produce(record, move |outcome| {
                 let mut shared = shared.lock();
@@ -263,8 +275,13 @@ async fn produce(
     producer.close(Duration::from_secs(150)).await;
 }
 
-async fn consume(settings: Settings, seen: Arc<Mutex<Seen>>, stopped: watch::Receiver<bool>) {
-    if let Err(error) = consume_all(settings, &seen, &stopped).await {
+async fn consume(
+    settings: Settings,
+    partition: TopicPartition,
+    seen: Arc<Mutex<Seen>>,
+    stopped: watch::Receiver<bool>,
+) {
+    if let Err(error) = consume_all(settings, &partition, &seen, &stopped).await {
         seen.lock().failure = Some(format!("the consumer failed: {error:#}"));
     }
 }
@@ -273,12 +290,13 @@ async fn consume(settings: Settings, seen: Arc<Mutex<Seen>>, stopped: watch::Rec
 /// read.
 async fn consume_all(
     mut settings: Settings,
+    partition: &TopicPartition,
     seen: &Mutex<Seen>,
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let config = ConsumerConfig::from_settings(&mut settings)?;
     let mut consumer = Consumer::new(config);
-    assign_from_start(&mut consumer);
+    consumer.assign([(partition.clone(), Start::Earliest)]);
     loop {
         let records = consumer.poll(Duration::from_millis(100)).await?;
         let mut seen = seen.lock();
@@ -292,7 +310,7 @@ async fn consume_all(
             // is missing.
             let last = seen.history.acknowledged.values().max().copied().unwrap_or(-1);
             drop(seen);
-            if consumer.positions().get(&partition()).is_some_and(|next| last < next.0) {
+            if consumer.positions().get(partition).is_some_and(|next| last < next.0) {
                 return Ok(());
             }
         }

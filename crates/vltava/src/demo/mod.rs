@@ -9,6 +9,7 @@ mod faults;
 mod load;
 pub mod queue;
 mod sandbox;
+pub mod self_healing;
 mod timeline;
 mod verdict;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use tokio::time::Instant;
-use vltava_client::{Consumer, ConsumerConfig};
+use vltava_client::{Consumer, ConsumerConfig, Start, TopicPartition};
 use vltava_host::random;
 
 use crate::cluster::Broker;
@@ -85,7 +86,7 @@ async fn run_failover(
     timeline.note("all brokers are ready");
     load::create_topic(bootstrap, TOPIC, 1, STEP_TIMEOUT).await?;
     let observer = Observer::start(bootstrap);
-    let load = Load::start(bootstrap, arguments.rate, timeline.started());
+    let load = Load::start(bootstrap, load::partition(), arguments.rate, 0, timeline.started());
     let mut failover = Failover { brokers, timeline, display, load: &load, observer: &observer };
     failover.wait("all replicas in sync", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
     failover.run_for(KILL_INTERVAL).await;
@@ -99,7 +100,7 @@ async fn run_failover(
     timeline.note("reading everything back");
     display.show(brokers, &observer.now(), &load, timeline);
     let mut history = history.context("the producer or the consumer did not finish in time")?;
-    history.log = tokio::time::timeout(STEP_TIMEOUT * 5, read_back(bootstrap))
+    history.log = tokio::time::timeout(STEP_TIMEOUT * 5, read_back(bootstrap, &load::partition()))
         .await
         .context("timed out reading the log back")??;
     let verdict = verdict::judge(&history);
@@ -187,14 +188,13 @@ impl Failover<'_> {
 }
 
 /// Reads the whole partition with a new consumer, independent of the one that ran during the kills.
-async fn read_back(bootstrap: &str) -> anyhow::Result<Vec<(i64, u64)>> {
+async fn read_back(bootstrap: &str, partition: &TopicPartition) -> anyhow::Result<Vec<(i64, u64)>> {
     let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap));
-    let ends = load::end_offsets(&mut consumer).await?;
-    let end = ends.values().next().map_or(0, |end| end.0);
-    load::assign_from_start(&mut consumer);
+    let ends = load::end_offsets(&mut consumer, &partition.topic).await?;
+    let end = ends.get(partition).map_or(0, |end| end.0);
+    consumer.assign([(partition.clone(), Start::Earliest)]);
     let mut log = Vec::new();
-    let partition = load::partition();
-    while consumer.positions().get(&partition).is_none_or(|next| next.0 < end) {
+    while consumer.positions().get(partition).is_none_or(|next| next.0 < end) {
         for record in consumer.poll(Duration::from_millis(200)).await? {
             log.push((record.offset.0, load::number(&record)?));
         }
@@ -214,19 +214,25 @@ fn report(verdict: &verdict::Verdict, pauses: &[u64], history: &verdict::History
     );
     text.push_str(&format!("  {:<42} {}\n", "kills", pauses.len()));
     text.push_str(&format!("  {:<42} median {median} ms, longest {longest} ms\n", "writes paused"));
-    text.push_str(&format!("  {:<42} {}\n", "acknowledged", verdict.acknowledged));
+    text.push_str(&record_counts(verdict, history.log.len()));
+    text.push_str(if verdict.is_good() {
+        "\nNothing acknowledged was lost.\n"
+    } else {
+        "\nTHE CLUSTER DID NOT KEEP ITS PROMISES.\n"
+    });
+    text
+}
+
+/// The lines of a report that account for the records.
+fn record_counts(verdict: &verdict::Verdict, read_back: usize) -> String {
+    let mut text = format!("  {:<42} {}\n", "acknowledged", verdict.acknowledged);
     text.push_str(&format!("  {:<42} {}\n", "refused by the producer", verdict.refused));
-    text.push_str(&format!("  {:<42} {}\n", "read back", history.log.len()));
+    text.push_str(&format!("  {:<42} {}\n", "read back", read_back));
     for (problem, numbers) in verdict.problems() {
         let examples: Vec<String> = numbers.iter().take(5).map(ToString::to_string).collect();
         let examples =
             if examples.is_empty() { String::new() } else { format!("  (records {} ...)", examples.join(", ")) };
         text.push_str(&format!("  {problem:<42} {}{examples}\n", numbers.len()));
     }
-    text.push_str(if verdict.is_good() {
-        "\nNothing acknowledged was lost.\n"
-    } else {
-        "\nTHE CLUSTER DID NOT KEEP ITS PROMISES.\n"
-    });
     text
 }

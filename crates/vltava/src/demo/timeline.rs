@@ -24,6 +24,12 @@ impl Timeline {
         self.events.push((self.now_ms(), event.into()));
     }
 
+    /// Notes an event, and prints it at once.
+    pub fn print(&mut self, event: impl Into<String>) {
+        self.note(event);
+        println!("{}", self.lines_from(self.len() - 1).concat());
+    }
+
     /// The events from index `first` on, as lines.
     pub fn lines_from(&self, first: usize) -> Vec<String> {
         let line = |(at, event): &(u64, String)| format!("{:>8.3} s  {event}", *at as f64 / 1_000.0);

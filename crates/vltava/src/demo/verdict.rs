@@ -41,6 +41,18 @@ impl Verdict {
         self.problems().iter().all(|(_, numbers)| numbers.is_empty())
     }
 
+    /// Includes the verdict on another partition.
+    pub fn add(&mut self, other: Self) {
+        self.acknowledged += other.acknowledged;
+        self.refused += other.refused;
+        self.lost.extend(other.lost);
+        self.duplicated.extend(other.duplicated);
+        self.reordered.extend(other.reordered);
+        self.misplaced.extend(other.misplaced);
+        self.contradicted.extend(other.contradicted);
+        self.not_consumed_once.extend(other.not_consumed_once);
+    }
+
     /// Each kind of problem with the records that have it.
     #[must_use]
     pub fn problems(&self) -> [(&'static str, &[u64]); 6] {
