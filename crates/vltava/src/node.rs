@@ -19,6 +19,7 @@ mod preflight;
 mod quorum_contact;
 mod quorum_controller;
 mod reporter;
+mod spare_controller;
 mod stopped;
 mod stuck_replicas;
 mod view;
@@ -190,6 +191,8 @@ impl Node {
             let opening = open_when_running(lifecycle.state(), clients, Arc::clone(&broker));
             let opening = task::spawn(critical("opening", OptionFuture::from(users_stored).then(|_| opening)));
             node.broker = Some(RunningBroker { broker, replicas: manager, lifecycle, opening });
+        } else {
+            node.monitors.push(task::spawn(spare_controller::offer(node.quorum.clone(), node.node_id)));
         }
         node._reported_view = Some(reporter.observe(node.view()));
         Ok(node)

@@ -8,6 +8,7 @@ use super::{BrokerState, Mode, Reason, Rebalance};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadReport {
     pub broker_id: BrokerId,
+    /// `NONE` from a spare controller without the broker role, which has no directories either.
     pub broker_epoch: BrokerEpoch,
     /// The image that the broker had before it measured.
     pub applied: MetadataOffset,

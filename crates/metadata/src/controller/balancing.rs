@@ -36,9 +36,13 @@ const MAX_DOWN_PERCENT: usize = 40;
 /// What this controller has observed and planned. None of it is replicated.
 #[derive(Debug, Default)]
 pub(super) struct Balancing {
-    /// Since when each node has not been active, and each log has been offline.
+    /// Since when each broker has not been active, and each log has been offline.
     down_since_ms: BTreeMap<BrokerId, i64>,
     offline_since_ms: BTreeMap<(BrokerId, TopicPartition), i64>,
+    /// Since when each voter has not answered this controller.
+    silent_since_ms: BTreeMap<BrokerId, i64>,
+    /// When each learner without the broker role last reported.
+    spare_reported_ms: BTreeMap<BrokerId, i64>,
     /// The brokers' conditions, and when they last changed.
     conditions: BTreeMap<BrokerId, Condition>,
     changed_ms: i64,

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_types::BrokerId;
+use vltava_types::{BrokerEpoch, BrokerId};
 
 use crate::balancer::{BrokerState, Condition, LoadReport, Settings};
 use crate::controller::brokers::check_broker_epoch;
 use crate::controller::{Controller, ControllerError, Decision, VoterChange};
 use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
+
+/// How long the report of a spare controller is valid.
+const SPARE_EXPIRY_MS: i64 = 10_000;
 
 impl Controller {
     pub(in crate::controller) fn report_load(
@@ -18,6 +21,10 @@ impl Controller {
         report: &LoadReport,
         now_ms: i64,
     ) -> Decision<Result<(), ControllerError>> {
+        if report.broker_epoch == BrokerEpoch::NONE && report.is_controller {
+            self.balancing.spare_reported_ms.insert(report.broker_id, now_ms);
+            return Decision { records: vec![], response: Ok(()) };
+        }
         let response = check_broker_epoch(image, report.broker_id, report.broker_epoch).map(|_| {
             let session = self.sessions.get_or_begin(report.broker_id, report.broker_epoch, image.offset, now_ms);
             session.load = Some((Arc::new(report.clone()), now_ms));
@@ -27,8 +34,14 @@ impl Controller {
 
     /// Updates the clocks and the conditions.
     pub(super) fn observe_brokers(&mut self, image: &ClusterImage, settings: &Settings, now_ms: i64) {
-        let voters = self.quorum.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| id);
-        let nodes = image.brokers.keys().chain(image.replica_counts.keys()).chain(voters).chain(image.voters.iter());
+        // A voter without the broker role is never registered, so only Raft shows whether it runs.
+        let is_silent = |id: &BrokerId| !image.is_unfenced(*id) && self.quorum.get(id).is_none_or(|it| !it.is_live);
+        let voters = VoterChange::current_voters(image, &self.quorum).into_iter();
+        let silent = voters.filter(|id| is_silent(id) && !image.balancer.is_in_maintenance(*id));
+        self.balancing.silent_since_ms = since(&self.balancing.silent_since_ms, silent, now_ms);
+        self.balancing.spare_reported_ms.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < SPARE_EXPIRY_MS);
+
+        let nodes = image.brokers.keys().chain(image.replica_counts.keys());
         let is_down = |id: &&BrokerId| image.broker(**id).is_none_or(|it| it.fenced || it.in_controlled_shutdown);
         // The timeout of a broker in maintenance starts when that ends.
         let down = nodes.filter(is_down).filter(|id| !image.balancer.is_in_maintenance(**id));
@@ -63,7 +76,7 @@ impl Controller {
         registered.chain(image.replica_counts.keys()).map(|id| (*id, condition(*id))).collect()
     }
 
-    /// `None` unless the node is down.
+    /// `None` unless the broker is down.
     pub(super) fn dead_in_ms(&self, id: BrokerId, settings: &Settings, now_ms: i64) -> Option<u64> {
         let down_ms = now_ms.saturating_sub(*self.balancing.down_since_ms.get(&id)?);
         Some(settings.dead_broker_timeout_ms.saturating_sub(down_ms).max(0).unsigned_abs())
@@ -83,16 +96,14 @@ impl Controller {
         now_ms: i64,
     ) -> Option<MetadataRecord> {
         let mut voters = VoterChange::current_voters(image, &self.quorum);
-        let is_dead = |id: &BrokerId| {
-            self.dead_in_ms(*id, settings, now_ms) == Some(0) && self.quorum.get(id).is_none_or(|it| !it.is_live)
-        };
-        let dead = voters.iter().copied().find(is_dead)?;
+        let mut silent = self.balancing.silent_since_ms.iter();
+        let (&dead, _) = silent.find(|(_, at_ms)| now_ms.saturating_sub(**at_ms) >= settings.dead_broker_timeout_ms)?;
         voters.remove(&dead);
         let rack = |id: &BrokerId| image.broker(*id).and_then(|broker| broker.rack.as_deref());
         let spares = self.quorum.iter().filter(|(id, member)| {
-            let is_controller = image.broker(**id).is_some_and(|broker| !broker.is_broker)
-                || self.sessions.load(image, **id).is_some_and(|report| report.is_controller);
-            let is_available = image.is_unfenced(**id) && !image.balancer.brokers.contains_key(id);
+            let is_controller = self.balancing.spare_reported_ms.contains_key(id)
+                || (image.is_unfenced(**id) && self.sessions.load(image, **id).is_some_and(|it| it.is_controller));
+            let is_available = !image.balancer.brokers.contains_key(id);
             is_controller && is_available && member.is_live && member.is_caught_up && !voters.contains(id)
         });
         let spare =
