@@ -44,7 +44,7 @@ class Brokers:
         self.kubectl("delete", "pvc", f"data-{self.name}-{broker}")
 
     def pods(self) -> dict[str, Any]:
-        pods = get("pods", "--namespace", self.namespace)["items"]
+        pods = get("pods", "--namespace", self.namespace, "--selector=app.kubernetes.io/name=vltava")["items"]
         return {pod["metadata"]["name"]: pod for pod in pods}
 
     def fail(self, pod: str) -> None:

@@ -10,13 +10,13 @@ from images import DEPLOY
 CHART = DEPLOY / "helm/vltava"
 
 
-def render(values: dict[str, Any], release: str = "vltava") -> dict[str, Any]:
+def render(values: dict[str, Any], release: str = "vltava", namespace: str = "default") -> dict[str, Any]:
     """The resources by kind and name."""
-    text = run("helm", "template", release, CHART, "--values", "-", stdin=json.dumps(values))
+    text = run("helm", "template", release, CHART, "--namespace", namespace, "--values", "-", stdin=json.dumps(values))
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(text) if one}
 
 
-def install(release: str, namespace: str, values: dict[str, Any]) -> str:
+def install(release: str, namespace: str, values: dict[str, Any], timeout: int = TIMEOUT) -> str:
     """Installs or upgrades a release, and returns Helm's output without waiting for pods."""
-    return run("helm", "upgrade", "--install", release, CHART, "--namespace", namespace, f"--timeout={TIMEOUT}s",
+    return run("helm", "upgrade", "--install", release, CHART, "--namespace", namespace, f"--timeout={timeout}s",
                "--values", "-", stdin=json.dumps(values))

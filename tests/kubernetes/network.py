@@ -7,6 +7,8 @@ from typing import Any
 BRIDGE = "10.244.0.1"
 PODS = "10.244.0.0/24"
 SERVICES = "10.96.0.0/24"
+#: The Service `kubernetes`, through which pods reach the API server.
+API_SERVICE = "10.96.0.1"
 NODE = "192.0.2.1"
 #: Addresses for Services of the type LoadBalancer.
 LOAD_BALANCERS = "198.51.100.0/24"

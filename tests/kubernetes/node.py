@@ -95,7 +95,7 @@ def start(binary: Path) -> None:
 
 
 def start_api_server(authority: certificates.Authority) -> None:
-    server = authority.issue("api-server", hosts=[network.BRIDGE])
+    server = authority.issue("api-server", hosts=[network.BRIDGE, network.API_SERVICE])
     token = secrets.token_hex()
     write(KUBECONFIG.name, {
         "apiVersion": "v1", "kind": "Config", "current-context": "test",

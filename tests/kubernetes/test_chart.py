@@ -145,16 +145,16 @@ class TestSecuredRelease:
         before = brokers.pod_ids()
         chart.install("shop", "secured", {**SECURED, "replicas": 4})
         brokers.wait_ready(4)
-        by_node_port("reassign", "move", TOPIC, "0", "--replicas=3,0,1")
+        wait_for("the move to start",
+                 lambda: by_node_port("reassign", "move", TOPIC, "0", "--replicas=3,0,1") is not None)
         wait_for("the move", lambda: sorted(brokers.partitions(TOPIC)[0]["isr"]) == [0, 1, 3])
         wait_for("broker 3 to lead", lambda: brokers.vltava("elect", "preferred") is not None
                  and brokers.partitions(TOPIC)[0]["leader"] == 3)
         assert by_node_port("consume", TOPIC, "--partition=0", "--max=1")
 
-        brokers.vltava("brokers", "drain", "3")
         chart.install("shop", "secured", SECURED)
         brokers.wait_ready(3)
-        brokers.unregister(3)
+        assert [broker["broker"] for broker in brokers.query("brokers")] == [0, 1, 2]
         assert brokers.pod_ids() == before
         load.check()
 

@@ -23,6 +23,9 @@ def test_lint():
     ({"replicas": "three"}, "/replicas"),
     ({"replicas": 2}, "must be at least voters"),
     ({"voters": 2}, "/voters"),
+    ({"scaling": {"hooks": "no"}}, "/scaling/hooks"),
+    ({"rack": {"nodeLabel": "$(NODE_NAME)"}}, "/rack/nodeLabel"),
+    ({"rack": {"fromNode": True}, "config": {"broker.rack": "a"}}, "broker.rack is set by the chart"),
     ({"storage": {"size": "20 GB"}}, "/storage/size"),
     ({"image": {"tag": "a\nb: c"}}, "/image/tag"),
     ({"tls": {"secretName": "a: b"}}, "/tls/secretName"),
@@ -118,6 +121,54 @@ def test_only_a_change_that_brokers_read_at_start_restarts_them():
     assert pod(render({"external": external, "replicas": 5})) == before
     assert pod(render({"external": {**external, "nodePort": 31000}})) != before
     assert pod(render({"external": external, "config": {"num.partitions": 2}})) != before
+
+
+def hooks(values):
+    return {name: one for name, one in render(values).items() if name.startswith("Job/")}
+
+
+def test_without_lookup_every_update_has_the_hooks():
+    events = {name: job["metadata"]["annotations"]["helm.sh/hook"] for name, job in hooks({}).items()}
+    assert events == {"Job/vltava-drain": "pre-upgrade,pre-rollback",
+                      "Job/vltava-unregister": "post-upgrade,post-rollback"}
+    # An upgrade with --reuse-values has no defaults for new values.
+    assert render({"scaling": None, "rack": None}) == render({})
+
+
+@pytest.mark.parametrize("values", [{"scaling": {"hooks": False}}, {"image": {"tag": "0.1.3"}}])
+def test_the_hooks_are_left_out(values):
+    assert not hooks(values)
+
+
+def test_a_hook_needs_nothing_from_the_release_and_is_no_broker():
+    resources = render({"tls": {"secretName": "tls"}, "sasl": {"secretName": "admin"}, "rack": {"fromNode": True},
+                        "scaling": {"podLabels": {"app.kubernetes.io/name": "vltava", "team": "a"}}})
+    template = resources["Job/vltava-drain"]["spec"]["template"]
+    labels, spec = template["metadata"]["labels"], template["spec"]
+    assert labels["team"] == "a"
+    assert not resources["Service/vltava"]["spec"]["selector"].items() <= labels.items()
+    assert "serviceAccountName" not in spec and not spec["automountServiceAccountToken"]
+    assert all("downwardAPI" in volume or volume["secret"]["optional"] for volume in spec["volumes"])
+    assert spec["containers"][0]["env"][0]["valueFrom"]["configMapKeyRef"]["optional"]
+
+
+def test_only_the_init_container_may_read_nodes():
+    assert not [name for name in render({}) if "Role" in name or "ServiceAccount" in name]
+    resources = render({"rack": {"fromNode": True}})
+    assert resources["ClusterRole/vltava-rack:default:vltava"]["rules"] == [
+        {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]}]
+    spec = pod(resources)["spec"]
+    assert not spec["automountServiceAccountToken"]
+    [token] = [volume["name"] for volume in spec["volumes"] if "projected" in volume]
+    assert token in [mount["name"] for mount in spec["initContainers"][0]["volumeMounts"]]
+    assert token not in [mount["name"] for mount in spec["containers"][0]["volumeMounts"]]
+
+
+def test_the_rack_uses_an_existing_account_or_role():
+    resources = render({"rack": {"fromNode": True}, "serviceAccountName": "brokers"})
+    assert "ServiceAccount/vltava" not in resources
+    assert resources["ClusterRoleBinding/vltava-rack:default:vltava"]["subjects"][0]["name"] == "brokers"
+    assert not [name for name in render({"rack": {"fromNode": True, "createRole": False}}) if "Role" in name]
 
 
 def test_the_chart_and_the_manifests_run_a_broker_alike():

@@ -301,3 +301,40 @@ tests:
           - exp_labels: {instance: a, log_dir: /data, reason: diverged}
             exp_annotations:
               summary: "a has set aside what may be the last copy (diverged); run vltava set-aside list /data"
+
+  - name: a lasting obstacle alerts across a change of controller
+    interval: 5m
+    input_series:
+      - series: vltava_balancer_obstacles{instance="a", reason="repair", lasting="true"}
+        values: 1 1 stale
+      - series: vltava_balancer_obstacles{instance="b", reason="repair", lasting="true"}
+        values: _ _ 1 1 0
+      - series: vltava_balancer_obstacles{instance="b", reason="drain", lasting="false"}
+        values: 1x4
+      - series: vltava_balancer_obstacles{instance="b", reason="bytes", lasting="true"}
+        values: 1x4
+    alert_rule_test:
+      - alertname: BalancerBlocked
+        eval_time: 10m
+      - alertname: BalancerBlocked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {reason: repair, lasting: "true"}
+            exp_annotations:
+              summary: "the balancer lacks brokers or disk space (repair); see vltava balancer status"
+      - alertname: BalancerBlocked
+        eval_time: 20m
+
+  - name: a forgotten pause of the balancer alerts
+    interval: 5m
+    input_series:
+      - series: vltava_balancer_paused{instance="a"}
+        values: 1x72
+    alert_rule_test:
+      - alertname: BalancerPaused
+        eval_time: 1h
+      - alertname: BalancerPaused
+        eval_time: 6h
+        exp_alerts:
+          - exp_annotations:
+              summary: "the balancer is paused, so it replaces no lost replica; run vltava balancer resume"

@@ -194,3 +194,16 @@ groups:
         expr: max without (instance, pod) (vltava_remote_cluster_segments / vltava_remote_cluster_segments_limit) > 0.75
         annotations:
           summary: "uploads will fail at the limit of remote segments; raise the upload interval or shorten retention"
+
+      - alert: BalancerBlocked
+        # Only the active controller reports. Uneven bytes alone put nothing at risk.
+        expr: max without (instance, pod) (vltava_balancer_obstacles{lasting="true", reason!="bytes"}) > 0
+        for: 15m
+        annotations:
+          summary: "the balancer lacks brokers or disk space ({{ $labels.reason }}); see vltava balancer status"
+
+      - alert: BalancerPaused
+        expr: max without (instance, pod) (vltava_balancer_paused) == 1
+        for: 6h
+        annotations:
+          summary: "the balancer is paused, so it replaces no lost replica; run vltava balancer resume"

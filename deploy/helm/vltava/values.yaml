@@ -7,10 +7,24 @@ image:
   # Names of Secrets with registry credentials.
   pullSecrets: []
 
-# The number of brokers. Drain the highest ordinals before you lower it.
+# The number of brokers. The balancer fills new ones. An upgrade that lowers it drains the highest ordinals first, or fails.
 replicas: 3
 # How many of the first pods vote in the metadata quorum: 1, 3 or 5. An upgrade cannot change it.
 voters: 3
+
+scaling:
+  # The Jobs that drain and unregister brokers around a scale-in. They need an image after 0.1.3.
+  hooks: true
+  # For the Jobs' pods, such as what a NetworkPolicy or a service mesh needs.
+  podLabels: {}
+  podAnnotations: {}
+
+rack:
+  # Sets broker.rack from a label of each pod's node. Needs an image after 0.1.3.
+  fromNode: false
+  nodeLabel: topology.kubernetes.io/zone
+  # Creates the ClusterRole that allows `get` on nodes, and binds it to the brokers' ServiceAccount.
+  createRole: true
 
 # An upgrade that would stop a running broker while another is unready is refused, unless it creates this revision of the release.
 allowUnreadyAtRevision: 0

@@ -5,7 +5,7 @@
 {{- fail (printf "the release name gives the Service name %q, which must start with a letter, have no dot, and have at most 50 characters" $name) }}
 {{- end }}
 {{- if lt (int .Values.replicas) (int .Values.voters) }}
-{{- fail (printf "replicas (%d) must be at least voters (%d); for a single broker, install with voters=1" (int .Values.replicas) (int .Values.voters)) }}
+{{- fail (printf "replicas (%d) must be at least voters (%d), because the first pods are the metadata quorum; for a single broker, install with voters=1" (int .Values.replicas) (int .Values.voters)) }}
 {{- end }}
 {{- if and .Values.sasl.secretName (not .Values.tls.secretName) }}
 {{- fail "sasl.secretName needs tls.secretName: nodes authenticate each other by certificate" }}

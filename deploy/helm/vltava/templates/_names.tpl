@@ -18,3 +18,8 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
+
+{{/* The brokers' ServiceAccount. Empty means the namespace's default one. */}}
+{{- define "vltava.serviceAccount" -}}
+{{ if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}{{ else if (.Values.rack).fromNode }}{{ include "vltava.name" . }}{{ end }}
+{{- end }}

@@ -24,33 +24,14 @@ metadata:
     {{- end }}
   annotations: {{ toJson $annotations }}
 spec:
-  {{- with .Values.serviceAccountName }}
+  {{- with include "vltava.serviceAccount" . }}
   serviceAccountName: {{ quote . }}
   {{- end }}
   terminationGracePeriodSeconds: 120
   automountServiceAccountToken: false
   # A Service named kafka would otherwise add KAFKA_* variables, which are broker settings.
   enableServiceLinks: false
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 1000
-    runAsGroup: 1000
-    fsGroup: 1000
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile:
-      type: RuntimeDefault
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- range . }}
-    - name: {{ quote . }}
-    {{- end }}
-  {{- end }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector: {{ toJson . }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations: {{ toJson . }}
-  {{- end }}
+  {{- include "vltava.podPolicy" . | nindent 2 }}
   {{- if .Values.affinity }}
   affinity: {{ toJson .Values.affinity }}
   {{- else }}
@@ -71,6 +52,34 @@ spec:
       labelSelector:
         matchLabels:
           {{- include "vltava.selector" . | nindent 10 }}
+  {{- if (.Values.rack).fromNode }}
+  initContainers:
+    - name: rack
+      {{- include "vltava.helperContainer" . | nindent 6 }}
+      {{- with .Values.resources }}
+      # Other resources than the broker's could change the pod's QoS class.
+      resources: {{ toJson . }}
+      {{- end }}
+      args:
+        - kubernetes
+        - rack
+        - --node=$(NODE_NAME)
+        - --label={{ .Values.rack.nodeLabel | default "topology.kubernetes.io/zone" }}
+        - --credentials=/etc/vltava/kubernetes
+        - --file=/etc/vltava/rack/rack
+      env:
+        - name: NODE_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: spec.nodeName
+      volumeMounts:
+        - name: rack
+          mountPath: /etc/vltava/rack
+        # Only this container has a token.
+        - name: kubernetes
+          mountPath: /etc/vltava/kubernetes
+          readOnly: true
+  {{- end }}
   containers:
     - name: broker
       image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
@@ -145,6 +154,11 @@ spec:
         - name: config
           mountPath: /etc/vltava/config
           readOnly: true
+        {{- if (.Values.rack).fromNode }}
+        - name: rack
+          mountPath: /etc/vltava/rack
+          readOnly: true
+        {{- end }}
         {{- range $volume, $secret := $secrets }}
         {{- if $secret }}
         - name: {{ $volume }}
@@ -156,6 +170,18 @@ spec:
     - name: config
       configMap:
         name: {{ $name }}
+    {{- if (.Values.rack).fromNode }}
+    - name: rack
+      emptyDir: {}
+    - name: kubernetes
+      projected:
+        sources:
+          - serviceAccountToken:
+              path: token
+              expirationSeconds: 600
+          - configMap:
+              name: kube-root-ca.crt
+    {{- end }}
     {{- range $volume, $secret := $secrets }}
     {{- if $secret }}
     - name: {{ $volume }}
@@ -164,4 +190,40 @@ spec:
         defaultMode: 0440
     {{- end }}
     {{- end }}
+{{- end }}
+
+{{/* The user, the registry credentials and the nodes of every pod. */}}
+{{- define "vltava.podPolicy" -}}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* A container that runs one command and exits. */}}
+{{- define "vltava.helperContainer" -}}
+image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
 {{- end }}

@@ -16,6 +16,9 @@ log.dirs: /var/lib/vltava/data
 config.providers: directory
 config.providers.directory.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
 vltava.http.listener: 0.0.0.0:9644
+{{- if (.Values.rack).fromNode }}
+broker.rack: ${directory:/etc/vltava/rack:rack}
+{{- end }}
 vltava.console.enable: {{ .Values.console.enabled }}
 {{- if .Values.console.enabled }}
 {{- $service := printf "%s-console.%s" $name .Release.Namespace }}

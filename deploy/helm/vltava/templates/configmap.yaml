@@ -7,6 +7,8 @@ metadata:
     {{- include "vltava.labels" . | nindent 4 }}
 data:
   server.properties: {{ include "vltava.properties" . | quote }}
+  # Tells the hooks of the next update whether it is a scale-in.
+  replicas: {{ int .Values.replicas | quote }}
   {{- if and .Values.external.enabled (eq .Values.external.type "NodePort") }}
   # Each pod reads its own port, because the image has no shell to calculate it.
   {{- range until (int .Values.replicas) }}

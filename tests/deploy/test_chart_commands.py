@@ -1,0 +1,113 @@
+"""The commands that the Helm chart runs, on local processes. tests/kubernetes renders and installs the chart itself."""
+
+import json
+import ssl
+import subprocess
+import tarfile
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+from harness import balancing, certificates
+from harness.processes import Cluster, binary, free_ports, wait_for
+
+ZONE = "topology.kubernetes.io/zone"
+VOTERS = "controller.quorum.voters"
+OLD_DATA = Path(__file__).resolve().parents[1] / "upgrade/b2f62a8.tar.gz"
+
+
+def vltava(*arguments: object) -> tuple[int, str]:
+    done = subprocess.run([binary(), *map(str, arguments)], capture_output=True, text=True, timeout=180)
+    return done.returncode, done.stdout + done.stderr
+
+
+def check(cluster: Cluster, command: str, code: int = 0, message: str = "") -> None:
+    actual, output = vltava(*command.split(), "--bootstrap-server", cluster.brokers[0].address)
+    assert actual == code and message in output, output
+
+
+def start_four(directory: Path, voters: int) -> Cluster:
+    """Brokers 1 to 4. The size 4 therefore removes one broker, and the size 3 two."""
+    cluster = Cluster(directory, 4, **{"vltava.balancer.mode": "off"})
+    for broker in cluster.brokers:
+        broker.settings[VOTERS] = ",".join(broker.settings[VOTERS].split(",")[:voters])
+        del broker.settings["process.roles"]
+    return cluster.start()
+
+
+def test_a_scale_in_is_refused_until_it_is_safe(tmp_path, request):
+    cluster = start_four(tmp_path, voters=1)
+    request.addfinalizer(cluster.destroy)
+    before, last = "kubernetes before-scaling", cluster.brokers[-1]
+    check(cluster, f"{before} --replicas=3", 1, "default.replication.factor is 3, and the cluster would have 2 brokers")
+    check(cluster, f"{before} --replicas=3 --stateful-set=other", 0, "no broker is removed")
+    check(cluster, "topics create orders --partitions=4")
+    check(cluster, f"{before} --replicas=3", 1, "has 3 replicas, and the cluster would have 2 brokers")
+
+    last.stop()
+    check(cluster, f"{before} --replicas=4 --current-replicas=5", 1, "broker 4 is down and has replicas")
+    check(cluster, f"{before} --replicas=4 --current-replicas=4", 0, "no broker is removed")
+    check(cluster, "kubernetes after-scaling --replicas=4", 0, "with replicas: broker 4")
+    last.start()
+    cluster.wait_in_sync("orders")
+    wait_for("reports", lambda: set(balancing.by_broker(cluster, "condition").values()) == {"active"})
+
+    check(cluster, f"{before} --replicas=4", 0, "broker 4 can be removed")
+    assert balancing.by_broker(cluster, "replicas")[4] == 0
+    check(cluster, f"{before} --replicas=5", 0, "ended the drain of broker 4")
+    check(cluster, f"{before} --replicas=4", 0, "broker 4 can be removed")
+    last.stop()
+    check(cluster, "kubernetes after-scaling --replicas=4", 0, "unregistered broker 4")
+
+
+def test_a_cluster_without_a_balancer_is_drained_but_keeps_its_voters(tmp_path, request):
+    with tarfile.open(OLD_DATA) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    cluster = start_four(tmp_path / "stopped", voters=3)
+    request.addfinalizer(cluster.destroy)
+    check(cluster, "balancer status", 1, "no balancer")
+    check(cluster, "topics create spread --partitions=4")
+    check(cluster, "kubernetes before-scaling --replicas=3", 1, "broker 3 votes in the metadata quorum")
+    check(cluster, "kubernetes before-scaling --replicas=4", 0, "broker 4 can be removed")
+    cluster.brokers[-1].stop()
+    check(cluster, "kubernetes after-scaling --replicas=4", 0, "unregistered broker 4")
+
+
+@pytest.mark.parametrize(("current", "code"), [(3, 0), (5, 1)])
+def test_a_hook_without_credentials_fails_only_for_a_scale_in(tmp_path, current, code):
+    actual, output = vltava("kubernetes", "before-scaling", "--replicas=3", f"--current-replicas={current}",
+                            f"--bootstrap-server=127.0.0.1:{free_ports(1)[0]}", "--command-config", tmp_path / "absent")
+    assert actual == code and "cannot read" in output, output
+
+
+class ApiServer(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        labels = {"/api/v1/nodes/zoned": {ZONE: "zone-a"}, "/api/v1/nodes/plain": {}}[self.path]
+        self.send_response(200 if self.headers["authorization"] == "Bearer reader" else 403)
+        body = json.dumps({"metadata": {"labels": labels}}).encode()
+        self.send_header("content-length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.mark.parametrize(("node", "token", "message", "rack"), [
+    ("zoned", "reader", "is in rack zone-a", "zone-a"),
+    ("plain", "reader", f"node plain has no label {ZONE}", None),
+    ("zoned", "other", "needs a ClusterRole", None),
+])
+def test_the_rack_is_the_nodes_label(tmp_path, node, token, message, rack):
+    (tmp_path / "token").write_text(token)
+    (tmp_path / "ca.crt").write_text(certificates.shared().certificate.read_text())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificates.shared().issue("api-server").key_store())
+    file = tmp_path / "rack"
+    with HTTPServer(("127.0.0.1", free_ports(1)[0]), ApiServer) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        code, output = vltava("kubernetes", "rack", "--node", node, "--label", ZONE, "--file", file,
+                              "--credentials", tmp_path, "--host=127.0.0.1", "--port", server.server_port)
+    assert message in output
+    assert (code, file.read_text() if file.exists() else None) == (0 if rack else 1, rack)

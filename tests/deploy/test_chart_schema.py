@@ -1,0 +1,25 @@
+"""The rendered Helm chart follows the schemas of every supported Kubernetes release."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import kubernetes_validate
+import pytest
+import yaml
+from test_kubernetes import VERSIONS
+
+ROOT = Path(__file__).resolve().parents[2]
+HELM = shutil.which("helm") or shutil.which(ROOT / "target/clients/kubernetes/conda/bin/helm")
+
+pytestmark = pytest.mark.skipif(not HELM, reason="needs Helm, which `just kubernetes` installs")
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_hooks_and_the_rack_follow_the_schema(version):
+    values = "rack.fromNode=true,tls.secretName=tls,sasl.secretName=admin"
+    rendered = subprocess.check_output([HELM, "template", ROOT / "deploy/helm/vltava", "--set", values], text=True)
+    resources = [one for one in yaml.safe_load_all(rendered) if one]
+    assert {"Job", "ClusterRole", "StatefulSet"} <= {one["kind"] for one in resources}
+    for resource in resources:
+        kubernetes_validate.validate(resource, version, strict=True)
