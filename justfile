@@ -48,6 +48,10 @@ bench-faults *arguments:
 bench-stalled-directory *arguments:
     cargo xtask bench-stalled-directory {{arguments}}
 
+# Measure how twelve brokers even out skewed partitions under load.
+bench-balancer *arguments:
+    cargo xtask bench-balancer {{arguments}}
+
 # Measure Connect's file pipeline beside Apache Kafka's.
 bench-connect *arguments:
     cargo xtask bench-connect {{arguments}}

@@ -101,6 +101,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure how twelve brokers even out skewed partitions under load.
+    BenchBalancer {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure throughput with TLS, beside plaintext and Apache Kafka's TLS.
     BenchTls {
         /// Passed on to the script.
@@ -287,6 +293,7 @@ fn main() -> ExitCode {
             install::kafka_broker().and_then(|kafka| bench_beside(&kafka, "performance.faults", &arguments))
         }
         Task::BenchStalledDirectory { arguments } => bench("performance.stalled_directory", &arguments),
+        Task::BenchBalancer { arguments } => bench("performance.balancer", &arguments),
         Task::BenchTls { arguments } => bench("performance.tls_throughput", &arguments),
         Task::BenchAcls { arguments } => bench_acls(&arguments),
         Task::BenchGrowth { arguments } => bench("performance.growth", &arguments),
