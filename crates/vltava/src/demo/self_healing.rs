@@ -28,15 +28,15 @@ const SHARE: usize = PARTITIONS as usize * REPLICATION_FACTOR / SIZE.brokers as 
 
 /// For each partition.
 const RECORDS_PER_SECOND: u32 = 10;
-const PADDING_BYTES: usize = 4096;
+const PADDING_BYTES: usize = 1024;
 
 const OVERRIDES: [&str; 4] = [
     "vltava.balancer.dead.broker.timeout.ms=3000",
     "vltava.balancer.interval.ms=1000",
     // The brokers share this machine's disk, which other files may have filled.
     "vltava.balancer.max.disk.percent=100",
-    // Slow enough to watch, and above the 400 KiB/s of the producers.
-    "vltava.balancer.throttle.bytes.per.second=524288",
+    // Slow enough to watch, and above the 100 KiB/s of the producers.
+    "vltava.balancer.throttle.bytes.per.second=262144",
 ];
 
 /// How long the load runs before the broker is destroyed.
