@@ -58,8 +58,14 @@ pub fn unless_deleted(outcome: Result<(), AdminError>) -> Result<(), AdminError>
 
 async fn alter_brokers(brokers: BTreeSet<i32>, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
     for broker in brokers {
-        // Any broker may be asked, because the controller stores dynamic configs.
-        admin.alter_configs(None, ConfigResourceType::Broker, &broker.to_string(), changes).await?;
+        let name = broker.to_string();
+        // Vltava takes the change through any broker, also while this one is down. Kafka does not.
+        match admin.alter_configs(None, ConfigResourceType::Broker, &name, changes).await {
+            Err(AdminError::Api(error)) if error.code == ErrorCode::InvalidRequest => {
+                admin.alter_configs(Some(broker), ConfigResourceType::Broker, &name, changes).await?;
+            }
+            outcome => outcome?,
+        }
     }
     Ok(())
 }
