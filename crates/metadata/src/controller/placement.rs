@@ -171,10 +171,11 @@ fn place_one(brokers: &mut [Candidate], start: usize, count: usize) -> Vec<Broke
             .min_by_key(|&index| {
                 let broker = &brokers[index];
                 let rack_use = rack_use.get(&broker.rack).copied().unwrap_or(0);
-                let leaders = if is_leader { broker.leaders } else { 0 };
+                // Followers are counted apart, because a broker that has not led yet still gets that replica.
+                let in_role = if is_leader { broker.leaders } else { broker.replicas - broker.leaders };
                 // The leader ignores the other topics, or one broker would lead all topics that have one partition.
                 let hosted = if is_leader && count > 1 { 0 } else { broker.hosted };
-                (!broker.is_active, broker.is_withdrawn, rack_use, broker.lacks_space, leaders, broker.replicas, hosted)
+                (!broker.is_active, broker.is_withdrawn, rack_use, broker.lacks_space, in_role, broker.replicas, hosted)
             })
             .expect("there are at least as many brokers as replicas");
         *rack_use.entry(brokers[best].rack.clone()).or_default() += 1;
