@@ -36,7 +36,7 @@ const OVERRIDES: [&str; 4] = [
     // The brokers share this machine's disk, which other files may have filled.
     "vltava.balancer.max.disk.percent=100",
     // Slow enough to watch, and above the 100 KiB/s of the producers.
-    "vltava.balancer.throttle.bytes.per.second=262144",
+    "vltava.balancer.throttle.bytes.per.second=524288",
 ];
 
 /// How long the load runs before the broker is destroyed.
@@ -157,8 +157,8 @@ impl Demo {
         let before = std::mem::replace(&mut self.shown, status.clone());
         for broker in &status.brokers {
             let is_known = before.brokers.iter().any(|it| (it.id, &it.condition) == (broker.id, &broker.condition));
-            // A broker is unreported for a moment after each election of a controller.
-            if !is_known && matches!(broker.condition.as_str(), "down" | "dead") {
+            // A new broker is down until it has started, and each is unreported for a moment after an election.
+            if !is_known && broker.replicas > 0 && matches!(broker.condition.as_str(), "down" | "dead") {
                 let wait = broker.dead_in_ms.map(|ms| format!(", and counts as dead in {} s", ms.div_ceil(1000)));
                 let (id, condition) = (broker.id, &broker.condition);
                 self.timeline.print(format!("balancer: broker {id} is {condition}{}", wait.unwrap_or_default()));
