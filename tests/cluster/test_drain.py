@@ -129,5 +129,6 @@ def test_a_dead_broker_is_drained(make_cluster):
     drained = drain(cluster, "3")
     assert drained.returncode == 0 and f"{count} of {count} partitions moved" in drained.stderr, drained
     wait_for("everybody to know", lambda: not hosted(cluster, 3))
-    command(cluster.broker(1), "kafka-cluster", "unregister", "--id", "3")
+    unregister = [binary(), "kafka-cluster", "unregister", "--id", "3", "--bootstrap-server", cluster.broker(1).address]
+    subprocess.run(unregister, check=True, timeout=90)
     wait_for("the drain to be forgotten", lambda: draining(cluster) == [])
