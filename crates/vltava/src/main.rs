@@ -84,6 +84,8 @@ enum Demo {
     ExactlyOnceProcessor { bootstrap: String },
     /// Run jobs from a queue while workers and brokers are killed, and account for every job.
     Queue(demo::queue::Arguments),
+    /// Destroy one of five brokers under load and add another, and watch the cluster repair and balance itself.
+    SelfHealing(demo::self_healing::Arguments),
     /// A child process of queue.
     #[command(hide = true)]
     QueueWorker {
@@ -194,6 +196,7 @@ fn main() -> ExitCode {
         Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),
         Command::Demo(Demo::ExactlyOnceProcessor { bootstrap }) => demo::exactly_once::processor::run(&bootstrap),
         Command::Demo(Demo::Queue(arguments)) => demo::queue::run(&arguments),
+        Command::Demo(Demo::SelfHealing(arguments)) => demo::self_healing::run(&arguments),
         Command::Demo(Demo::QueueWorker { bootstrap, accept_early }) => {
             demo::queue::worker::run(&bootstrap, accept_early)
         }
