@@ -12,6 +12,7 @@ mod console;
 mod demo;
 mod health;
 mod http;
+mod kubernetes;
 mod log_command;
 mod logging;
 mod quorum_command;
@@ -67,6 +68,9 @@ enum Command {
     /// Save clusters and their credentials under names, and switch between them.
     #[command(subcommand)]
     Profile(commands::profile::Command),
+    /// The hooks and the init container of the Helm chart.
+    #[command(subcommand, hide = true)]
+    Kubernetes(kubernetes::Command),
     /// Write a completion script for a shell to standard output.
     Completions { shell: clap_complete::Shell },
     /// Write man pages into a directory.
@@ -209,6 +213,7 @@ fn main() -> ExitCode {
         }
         Command::Client(command) => return run_client(async |console| commands::run(*command, console).await),
         Command::Profile(command) => return run_client(async |console| commands::profile::run(command, console).await),
+        Command::Kubernetes(command) => return run_client(async |console| kubernetes::run(command, console).await),
         Command::Completions { shell } => {
             let mut script = vec![];
             let tools = tool_names().map(|name| clap::Command::new(name).about("Kafka's tool of this name"));
