@@ -2,7 +2,9 @@
 
 import gzip
 import os
+import re
 import shutil
+import subprocess
 
 import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
@@ -10,6 +12,7 @@ from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 from records import append, expect_text, file_sink, produce, wait_for_commit
 from test_errors import TEXT
 
+from harness.connect import write_properties
 from harness.processes import wait_for
 
 LONG = pytest.mark.long
@@ -234,6 +237,38 @@ def test_a_truncation_within_a_line_joins_no_lines(make_worker, cluster, tmp_pat
     sink.write("whole")
     os.truncate(sink.out, 2)
     sink.expect("wh\nwhole\n", gaps=0)
+
+
+@LONG
+@pytest.mark.parametrize("restored", [["out"], ["out", "offsets"]], ids=["file", "both"])
+def test_a_restore_from_a_backup_loses_nothing(make_worker, cluster, tmp_path, name, restored):
+    sink = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{len(restored)}")
+    paths = [{"out": sink.out, "offsets": sink.worker.directory / "offsets"}[kind] for kind in restored]
+    sink.write("saved")
+    backup = {path: path.read_bytes() for path in paths}
+    sink.write("later")
+    sink.worker.stop()
+    for path, content in backup.items():
+        (tmp_path / "restored").write_bytes(content)
+        (tmp_path / "restored").rename(path)
+    sink.worker.start(sink.connector)
+    sink.expect("saved\nlater\n", gaps=0)
+
+
+@LONG
+def test_a_redirected_standard_output_gets_each_record_once(make_worker, cluster, tmp_path, name):
+    """The worker's log goes to the same file."""
+    worker, connector = make_worker(), {"name": name, "connector.class": "FileStreamSink", "topics": name} | TEXT
+    files = [str(write_properties(tmp_path / f"{i}.properties", it)) for i, it in enumerate([worker.settings, connector])]
+    (worker.directory / "worker.log").touch()
+    for count in (1, 2):
+        produce(cluster, name, [(None, f"record {count}".encode())])
+        with open(tmp_path / "out", "wb") as out:
+            worker.process = subprocess.Popen(worker.command(files), env=worker.environment, stdout=out, stderr=out)
+        wait_for("the worker", lambda: worker.call("GET", "/health")[0] == 200, 60)
+        wait_for_commit(worker, name, count)
+        worker.stop()
+        assert re.findall(r"^record \d$", (tmp_path / "out").read_text(), re.MULTILINE) == [f"record {count}"]
 
 
 @LONG

@@ -25,6 +25,8 @@ use crate::{Config, ConfigError, FileAccess, Kind, Record, Setting, Sink, SinkEr
 /// How often a put writes its lines, if a rotation interrupts each attempt.
 const MAX_ATTEMPTS: usize = 3;
 
+const STANDARD_OUTPUT: &str = "/dev/stdout";
+
 const ROTATED_DIRECTORY: Setting = Setting::optional(
     super::source::ROTATED_DIRECTORY,
     Kind::String,
@@ -50,7 +52,7 @@ struct Output {
     is_synced: bool,
     copies: Copies,
     repeat_micros: i64,
-    /// `None` for a pipe or a terminal.
+    /// `None` for a pipe, a terminal or the standard output.
     written: Option<Written>,
     /// Of the current put.
     origins: Origins,
@@ -70,7 +72,7 @@ struct Written {
 
 impl Sink for FileSink {
     const SETTINGS: &[Setting] = &[
-        Setting::with_default("file", Kind::String, "/dev/stdout", "The file to append to."),
+        Setting::with_default("file", Kind::String, STANDARD_OUTPUT, "The file to append to."),
         ROTATED_DIRECTORY,
         REPEAT,
     ];
@@ -222,7 +224,7 @@ impl Output {
         let file = open(&self.path)?;
         let metadata = file.metadata()?;
         let id = file_id(&metadata);
-        if !metadata.is_file() {
+        if !metadata.is_file() || self.path == Path::new(STANDARD_OUTPUT) {
             self.written = None;
         } else if let Some(written) = self.written.as_mut().filter(|it| is_first && it.spans.end().position > 0)
             && holds(&file, written.spans.end())?
@@ -231,7 +233,7 @@ impl Output {
             written.file = id;
         } else if self.written.as_ref().is_none_or(|written| written.file != id) {
             if is_first {
-                self.check_previous()?;
+                self.check_previous(&file)?;
             }
             let mut spans = Spans::default();
             // An earlier run may have written these lines, so their loss is a gap.
@@ -244,15 +246,16 @@ impl Output {
         self.check()
     }
 
-    /// Notices a truncation of the file of the last run, which has lost its name since.
-    fn check_previous(&mut self) -> io::Result<()> {
+    /// Notices a truncation of the file of the last run, which has lost its name since. `current` may be an earlier copy.
+    fn check_previous(&mut self, current: &fs::File) -> io::Result<()> {
         let Some(Written { file: id, spans }) = &self.written else { return Ok(()) };
         let time_micros = match self.copies.find_renamed(|metadata| file_id(metadata) == *id) {
             Some(file) if holds(&file, spans.end())? => return Ok(()),
             Some(file) => Some(modified(&file.metadata()?)),
             None => None,
         };
-        let copied = self.copies.copied_length(spans);
+        let held = spans.ends().take_while(|end| holds(current, *end).unwrap_or(false)).last();
+        let copied = self.copies.copied_length(spans).max(held.map(|end| end.position));
         // Otherwise it was deleted or moved away, and nothing suggests a truncation.
         if copied.is_some() || time_micros.is_some() {
             self.recover(&Truncation { copied, time_micros: time_micros.unwrap_or_default() });
@@ -348,6 +351,11 @@ fn end_line(file: &mut fs::File) -> io::Result<()> {
 }
 
 fn open(path: &Path) -> io::Result<fs::File> {
+    // Opened again, the file would get a position of its own, and the worker's log could overwrite the records.
+    #[cfg(not(vltava_sim))]
+    if path == Path::new(STANDARD_OUTPUT) && path.is_file() {
+        return std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map(fs::File::from);
+    }
     let mut file =
         fs::OpenOptions::new().create(true).read(path.is_file() || !path.exists()).append(true).open(path)?;
     end_line(&mut file)?;

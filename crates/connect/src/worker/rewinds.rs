@@ -2,7 +2,8 @@
 //! stored in the offset file together with the sink's state, which no longer has them.
 //!
 //! The sink's offsets only stand for its records while each partition continues where the sink left it, in the same topic.
-//! So the positions and the topic ids are stored too.
+//! So the positions and the topic ids are stored too. The sink marks its commits: one beyond the stored position shows that the
+//! state was restored from a backup, and any other that the partition was moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_client::TopicPartition;
+use vltava_client::consumer::OffsetAndMetadata;
 use vltava_types::{Offset, TopicId};
 
 use super::context::Context;
@@ -32,6 +34,8 @@ pub(super) struct Rewinds {
     /// The highest offsets that this sink may have left committed.
     positions: PartitionOffsets,
     topic_ids: BTreeMap<String, String>,
+    /// The metadata of this sink's commits. Empty unless it is recoverable.
+    mark: String,
     stored: Value,
 }
 
@@ -44,6 +48,7 @@ impl Rewinds {
             ends: PartitionOffsets::deserialize(&stored["ends"]).unwrap_or_default(),
             positions: PartitionOffsets::deserialize(&stored["positions"]).unwrap_or_default(),
             topic_ids: BTreeMap::deserialize(&stored["topic_ids"]).unwrap_or_default(),
+            mark: stored["mark"].as_str().map_or_else(new_mark, str::to_owned),
             stored,
             ..Self::default()
         }
@@ -64,6 +69,25 @@ impl Rewinds {
     /// The partitions with lost records that are not written again and committed yet.
     pub(super) fn partitions(&self) -> BTreeSet<TopicPartition> {
         self.lost().iter().map(|(partition, _)| partition).collect()
+    }
+
+    pub(super) fn mark(&self) -> &str {
+        &self.mark
+    }
+
+    /// Handles the group's offset of an assigned partition. Returns whether another writer has moved it forward.
+    pub(super) fn is_moved(&mut self, partition: &TopicPartition, committed: &OffsetAndMetadata) -> bool {
+        let Some(position) = self.position(partition).filter(|position| *position < committed.offset) else {
+            return false;
+        };
+        let is_own = committed.metadata == self.mark;
+        if is_own {
+            tracing::warn!(
+                "the sink's state is older than its commits, so it reads {partition} again from offset {position}"
+            );
+            self.pending.add(&partition.topic, partition.partition, position);
+        }
+        !is_own
     }
 
     pub(super) fn position(&self, partition: &TopicPartition) -> Option<Offset> {
@@ -132,6 +156,14 @@ impl Rewinds {
         self.pending.merge(std::mem::take(&mut self.uncommitted));
     }
 
+    /// A partition can leave the assignment without an event.
+    pub(super) fn on_unassigned(&mut self, is_assigned: impl Fn(&TopicPartition) -> bool) {
+        let mut unassigned = self.uncommitted.clone();
+        unassigned.retain(|partition| !is_assigned(partition));
+        self.uncommitted.retain(is_assigned);
+        self.pending.merge(unassigned);
+    }
+
     /// Until the commit has succeeded, the group may have the earlier offsets or these.
     pub(super) fn before_commit(&mut self, offsets: &BTreeMap<TopicPartition, Offset>) {
         self.positions.raise_all(offsets.clone());
@@ -169,8 +201,10 @@ impl Rewinds {
         let value = if state.is_null() && lost.is_empty() {
             Value::Null
         } else {
-            let Self { ends, positions, topic_ids, .. } = self;
-            json!({"sink": state, "lost": lost, "ends": ends, "positions": positions, "topic_ids": topic_ids})
+            let Self { ends, positions, topic_ids, mark, .. } = self;
+            json!({
+                "sink": state, "lost": lost, "ends": ends, "positions": positions, "topic_ids": topic_ids, "mark": mark,
+            })
         };
         if value == self.stored {
             return;
@@ -192,6 +226,10 @@ pub(super) async fn delete(offsets: &OffsetFile, connector: &str) {
     {
         tracing::warn!(connector, "the sink's state stays in the offset file until its next write: {error:#}");
     }
+}
+
+fn new_mark() -> String {
+    format!("vltava-sink-{:016x}", vltava_host::random::u64())
 }
 
 fn gap(partition: &TopicPartition, Offset(offset): Offset, reason: &str) -> String {
@@ -239,6 +277,17 @@ mod tests {
             rewinds.on_committed(&at(0, committed));
             assert_eq!(rewinds.forget(&at(0, 0).into_keys().collect()).len(), gaps, "committed at {committed}");
         }
+    }
+
+    #[test]
+    fn a_partition_that_leaves_during_its_repeat_waits_again() {
+        let mut rewinds = losing(1);
+        rewinds.begin(&at(0, 9), &at(0, 0));
+        let is_pending = [true, false].map(|is_assigned| {
+            rewinds.on_unassigned(|_| is_assigned);
+            rewinds.is_pending()
+        });
+        assert_eq!(is_pending, [false, true]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use vltava_client::consumer::{ConsumeError, OffsetReset, PositionReset, ResetCause};
+use vltava_client::consumer::{ConsumeError, OffsetAndMetadata, OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
 use vltava_types::{Offset, TopicId};
 
@@ -239,10 +239,8 @@ impl SinkTask<'_> {
         self.sink.take_gaps().into_iter().for_each(|gap| self.context.on_gap(gap));
         flushed?;
         offsets.extend(self.rewind_lost_records(undone).await);
-        // An empty assignment has no event.
-        if self.consumer.assignment().next().is_none() {
-            self.rewinds.on_assigned();
-        }
+        let assigned: BTreeSet<_> = self.consumer.assignment().collect();
+        self.rewinds.on_unassigned(|partition| assigned.contains(partition));
         let gaps = self.rewinds.expire(Instant::now(), self.consumer.generation_id().is_some());
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         if offsets != self.committed {
@@ -260,7 +258,12 @@ impl SinkTask<'_> {
             if let Some(dead_letters) = &self.dead_letters {
                 dead_letters.flush().await?;
             }
-            if let Err(error) = self.consumer.commit_offsets(offsets.clone()).await {
+            let mark = self.rewinds.mark();
+            let marked =
+                Vec::from_iter(offsets.iter().map(|(it, offset)| {
+                    (it.clone(), OffsetAndMetadata { offset: *offset, metadata: mark.to_owned() })
+                }));
+            if let Err(error) = self.consumer.commit_offsets(marked).await {
                 // The next commit includes these offsets, or the next owner delivers the records again.
                 self.context.on_error(format!("cannot commit offsets: {error}"));
                 // The commit may still have been applied.
@@ -312,7 +315,7 @@ impl SinkTask<'_> {
         }
         let committed = self.consumer.committed(&known).await?;
         let is_moved = |partition: &TopicPartition| match committed.get(partition) {
-            Some(committed) => Some(committed.offset) > self.rewinds.position(partition),
+            Some(committed) => self.rewinds.is_moved(partition, committed),
             None => self.context.clients.consumer.auto_offset_reset != OffsetReset::Earliest,
         };
         let moved = known.into_iter().filter(is_moved).collect();
@@ -355,8 +358,7 @@ impl SinkTask<'_> {
     /// Goes back to the start of the topics that were deleted and created again, and returns their names.
     async fn rewind_new_topics(&mut self) -> Result<BTreeSet<String>, ConsumeError> {
         let current = self.consumer.topic_ids().await?;
-        let recreated = self.rewinds.on_topic_ids(&current);
-        self.forget(&recreated);
+        let mut recreated = self.rewinds.on_topic_ids(&current);
         let known = std::mem::take(&mut self.topic_ids);
         let mut rewound = BTreeSet::new();
         for partition in self.consumer.assignment().cloned().collect::<Vec<_>>() {
@@ -365,9 +367,11 @@ impl SinkTask<'_> {
                 self.consumer.seek(partition.clone(), Start::Earliest);
                 self.committed.remove(&partition);
                 rewound.insert(partition.topic.clone());
+                recreated.insert(partition.clone());
             }
             self.topic_ids.extend(new.or(old).map(|id| (partition, *id)));
         }
+        self.forget(&recreated);
         for topic in &rewound {
             self.context
                 .on_gap(format!("topic {topic} was deleted and created again, so the sink reads it from its start"));
