@@ -37,7 +37,7 @@ mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -108,6 +108,8 @@ pub struct Partition {
     acknowledged: Notify,
     /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
     handed_over_in: AtomicI32,
+    /// The balancer is moving the partition, and may end with an election.
+    is_moving: AtomicBool,
     traffic: Traffic,
 }
 
@@ -253,6 +255,7 @@ impl Partition {
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
+            is_moving: AtomicBool::new(false),
             traffic: Traffic::default(),
         });
         if is_unflushed {

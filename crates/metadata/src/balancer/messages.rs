@@ -1,6 +1,6 @@
 //! What brokers and operators send to the balancer, and what it answers.
 
-use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, MetadataOffset, PartitionIndex, TopicPartition};
+use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, MetadataOffset, Offset, PartitionIndex, TopicPartition};
 
 use super::{BrokerState, Mode, Reason, Rebalance};
 
@@ -40,6 +40,7 @@ pub struct ReplicaLoad {
     pub size_bytes: u64,
     /// What clients have written and read, as a mean over some minutes.
     pub bytes_per_second: u64,
+    pub high_watermark: Offset,
 }
 
 /// Each can be repeated. All but [`BalancerRequest::Preview`] are answered with the [`Status`].
@@ -148,7 +149,7 @@ pub struct Obstacle {
     /// The first few, as `orders-0`.
     pub partitions: Vec<String>,
     pub partition_count: u64,
-    /// Whether only a change of the cluster's brokers or disks can remove it.
+    /// Whether it needs an operator.
     pub is_lasting: bool,
 }
 

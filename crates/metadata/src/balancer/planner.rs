@@ -68,7 +68,7 @@ pub struct Replica {
     pub broker: usize,
     /// `None` if it is not known.
     pub disk: Option<usize>,
-    /// Its log has failed, so it must move.
+    /// It cannot catch up where it is, so it must move to another broker.
     pub is_lost: bool,
 }
 
@@ -171,6 +171,9 @@ fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
 }
 
 impl Disk {
+    /// With this much available, a disk takes small urgent copies however full it is.
+    pub const AMPLE_BYTES: u64 = 10 << 30;
+
     /// For a broker that does not say how much space it has.
     pub const UNLIMITED: Self =
         Self { total_bytes: 1 << 56, available_bytes: 1 << 56, freeing_bytes: 0, is_cordoned: false };

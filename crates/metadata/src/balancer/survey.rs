@@ -8,7 +8,10 @@ use std::sync::Arc;
 use vltava_types::{BrokerId, DirectoryId, Offset, PartitionEpoch, TopicId, TopicPartition};
 
 use super::planner::{self, Cluster, Disk, Goals, Mobility, Replica, Role};
-use super::{Condition, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings};
+use super::{
+    BrokerState, Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview, Reason, Rebalance, Settings,
+};
+use crate::elections::{ElectionState, LogPosition};
 use crate::image::{ClusterImage, PartitionImage};
 use obstacles::{Blocker, Obstacles};
 
@@ -23,6 +26,8 @@ pub struct Survey {
     pub(crate) reports: BTreeMap<BrokerId, Arc<LoadReport>>,
     /// The replicas whose logs have failed, and whether that was long enough ago to replace them.
     pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), bool>,
+    /// The new copies that will not complete, of moves that cannot be cancelled.
+    pub(crate) abandoned: BTreeSet<(BrokerId, TopicPartition)>,
     pub(crate) is_thorough: bool,
 }
 
@@ -68,6 +73,13 @@ pub(crate) struct PlannedMove {
     pub directories: Vec<(BrokerId, DirectoryId)>,
     pub reason: Reason,
     pub bytes: u64,
+}
+
+/// Where a replica has stopped for lack of space. It must move to catch up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stall {
+    BesideAnotherDisk,
+    OnItsOnlyDisk,
 }
 
 /// What the reports say about one partition.
@@ -152,13 +164,20 @@ impl Survey {
             {
                 let id = TopicPartition { topic_id: topic_image.topic_id, partition: index };
                 let bytes = copies.iter().map(|(_, bytes)| *bytes).max().unwrap_or(0);
-                let replicas = Vec::from_iter(image.target_replicas().map(|it| self.replica(id, it, ids, &copies)));
+                let mut replicas = Vec::from_iter(image.target_replicas().map(|it| self.replica(id, it, ids, &copies)));
                 let is_at = |one: &Replica, other: &Replica| (one.broker, one.disk) == (other.broker, other.disk);
-                for replica in &replicas {
-                    let Some(disk) = replica.disk else { continue };
-                    let held = copies.iter().find(|(copy, _)| is_at(copy, replica)).map_or(0, |(_, bytes)| *bytes);
-                    let disk = &mut cluster.brokers[replica.broker].disks[disk];
-                    disk.available_bytes = disk.available_bytes.saturating_sub(bytes - held);
+                let mut is_lagging = false;
+                for replica in &mut replicas {
+                    let broker_id = ids[replica.broker];
+                    let (is_in_sync, stall) = (image.isr.contains(&broker_id), self.stall(image, broker_id, replica));
+                    replica.is_lost |= stall == Some(Stall::OnItsOnlyDisk) && self.basis.purpose.relieves_disks;
+                    is_lagging |= !is_in_sync && stall.is_none();
+                    let held = copies.iter().find(|(copy, _)| is_at(copy, replica)).map(|(_, bytes)| *bytes);
+                    // Replicas that are in sync differ by compaction and retention, and have nothing to copy.
+                    if let Some(disk) = replica.disk.filter(|_| !is_in_sync || held.is_none()) {
+                        let disk = &mut cluster.brokers[replica.broker].disks[disk];
+                        disk.available_bytes = disk.available_bytes.saturating_sub(bytes - held.unwrap_or(0));
+                    }
                 }
                 for (copy, bytes) in copies.iter().filter(|(copy, _)| !replicas.iter().any(|it| is_at(it, copy))) {
                     let disk = &mut cluster.brokers[copy.broker].disks[copy.disk.expect("it was reported on a disk")];
@@ -169,8 +188,9 @@ impl Survey {
                     Role::Active | Role::Held => replica.is_lost.then_some(Reason::Repair),
                 };
                 let need = replicas.iter().filter_map(why_leaving).min();
-                let staying = replicas.iter().filter(|it| why_leaving(it).is_none()).map(|it| ids[it.broker]);
-                let blocker = self.blocker(id, image, staying, need);
+                let (leaving, staying) = replicas.iter().partition::<Vec<&Replica>, _>(|it| why_leaving(it).is_some());
+                let [leaving, staying] = [leaving, staying].map(|all| all.into_iter().map(|it| ids[it.broker]));
+                let blocker = self.blocker(id, image, leaving, staying, need);
                 let is_pinned = self.image.balancer.pinned.contains_key(&id) && self.basis.purpose.rebalance.is_none();
                 let is_moving = image.is_reassigning() || self.image.balancer.moves.contains_key(&id);
                 let mobility = match blocker {
@@ -180,7 +200,7 @@ impl Survey {
                         Mobility::Fixed
                     }
                     None if is_pinned || is_moving => Mobility::RepairOnly,
-                    None if need.is_none() && image.isr.len() < image.replicas.len() => Mobility::RepairOnly,
+                    None if need.is_none() && is_lagging => Mobility::RepairOnly,
                     None => Mobility::Free,
                 };
                 cluster.partitions.push(planner::Partition { topic, replicas, bytes, bytes_per_second, mobility });
@@ -247,9 +267,19 @@ impl Survey {
         let disk = target
             .and_then(|target| directories.iter().position(|directory| directory.directory_id == target))
             .or_else(|| copies.iter().find(|(copy, _)| copy.broker == broker)?.0.disk)
-            .or((directories.len() == 1).then_some(0));
-        let is_lost = self.basis.purpose.repairs && self.offline.get(&(id, partition)) == Some(&true);
-        Replica { broker, disk, is_lost }
+            .or((directories.len() == 1 && !self.offline.contains_key(&(id, partition))).then_some(0));
+        let has_failed = self.basis.purpose.repairs && self.offline.get(&(id, partition)) == Some(&true);
+        Replica { broker, disk, is_lost: has_failed || self.abandoned.contains(&(id, partition)) }
+    }
+
+    /// Whether a replica has left the ISR on a full disk.
+    fn stall(&self, partition: &PartitionImage, id: BrokerId, replica: &Replica) -> Option<Stall> {
+        let directories = &self.reports.get(&id).filter(|_| !partition.isr.contains(&id))?.directories;
+        let has_room = |it: &DirectoryLoad| {
+            it.used_percent() < self.basis.settings.max_disk_percent && !self.basis.cordoned.contains(&it.directory_id)
+        };
+        let stall = if directories.iter().any(has_room) { Stall::BesideAnotherDisk } else { Stall::OnItsOnlyDisk };
+        (directories[replica.disk?].available_bytes == 0).then_some(stall)
     }
 
     /// Why a partition cannot move at all. `need` is the reason for which some of its replicas are leaving.
@@ -257,19 +287,22 @@ impl Survey {
         &self,
         id: TopicPartition,
         partition: &PartitionImage,
+        mut leaving: impl Iterator<Item = BrokerId>,
         mut staying: impl Iterator<Item = BrokerId>,
         need: Option<Reason>,
     ) -> Option<Blocker> {
         let is_down = |it: &BrokerId| !self.image.is_active(*it) || self.offline.contains_key(&(*it, id));
         let is_measured =
             |it: &BrokerId| self.reports.contains_key(it) || self.basis.conditions[it] == Condition::Active;
+        let of_leader = partition.leader.and_then(|leader| self.reports.get(&leader)).map(|report| &**report);
+        let is_foreign = partition.is_reassigning() && !self.image.balancer.moves.contains_key(&id);
         if partition.leader.is_none() {
             Some(Blocker::NoLeader)
-        } else if partition.is_reassigning() && !self.image.balancer.moves.contains_key(&id) {
+        } else if is_foreign && need != Some(Reason::Repair) {
             Some(Blocker::Reassigning)
         } else if let Some(down) = staying.find(is_down) {
             Some(Blocker::Down(down))
-        } else if need == Some(Reason::Repair) && may_hold_last_copy(&self.image, id, partition) {
+        } else if leaving.any(|replica| may_hold_last_copy(&self.image, id, replica, of_leader)) {
             Some(Blocker::LastCopy)
         } else {
             (!partition.isr.iter().any(is_measured)).then_some(Blocker::Unreported)
@@ -277,9 +310,25 @@ impl Survey {
     }
 }
 
-/// Whether a replica outside the ISR may have acknowledged records that the leader lacks.
-pub(crate) fn may_hold_last_copy(image: &ClusterImage, id: TopicPartition, partition: &PartitionImage) -> bool {
-    let has_absent_contender = partition.last_known_eligible_replicas.iter().any(|it| !image.is_active(*it));
-    let lacks_records = image.elections.get(&id).is_some_and(|state| state.missing_below > Offset(0));
-    partition.leader_recovering || has_absent_contender || lacks_records
+/// Whether a replica may have acknowledged records that the leader lacks, and could still bring them back. Draining its
+/// broker gives them up. `of_leader` is the leader's report.
+pub(crate) fn may_hold_last_copy(
+    image: &ClusterImage,
+    id: TopicPartition,
+    replica: BrokerId,
+    of_leader: Option<&LoadReport>,
+) -> bool {
+    let Some(partition) = image.partition(id.topic_id, id.partition) else { return false };
+    let is_draining = matches!(image.balancer.brokers.get(&replica), Some(BrokerState::Draining { .. }));
+    if is_draining || partition.isr.contains(&replica) || partition.adding_replicas.contains(&replica) {
+        return false;
+    }
+    let state = ElectionState::of(image, id);
+    // Once the leader has committed other records there, the replica's are set aside whether it stays or not.
+    let committed = of_leader.and_then(|report| report.find(id)).map(|(_, leader)| leader.high_watermark);
+    let is_undecided = |(_, end): LogPosition| state.unreported_fork.is_some() || committed <= Some(end);
+    partition.leader_recovering
+        || partition.last_known_eligible_replicas.contains(&replica)
+        || state.missing_below > Offset(0)
+        || (state.fork_point(replica).is_some_and(is_undecided) && !state.overruled.contains(&replica))
 }

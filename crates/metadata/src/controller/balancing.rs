@@ -7,7 +7,7 @@ mod moves;
 mod requests;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_types::{BrokerId, MetadataOffset, TopicPartition};
 
@@ -26,6 +26,9 @@ pub(super) use moves::on_assigned_by_operator;
 /// The least time between two plans, and between two that an operator's request is waiting for.
 const MIN_PLAN_GAP_MS: i64 = 250;
 const REQUESTED_PLAN_GAP_MS: i64 = 2000;
+
+/// A planner that has not answered by then has failed, and another starts.
+const MAX_PLANNING_MS: i64 = 60_000;
 
 /// How long a plan waits for reports that are newer than an election or an operator's request.
 const REPORT_WAIT_MS: i64 = 5000;
@@ -58,6 +61,10 @@ pub(super) struct Balancing {
     /// An imbalance was large enough to start moves, which go on until it is within the tolerance.
     is_settling: bool,
     progress: BTreeMap<TopicPartition, Progress>,
+    /// The first image in which this controller saw each move.
+    seen_at: BTreeMap<TopicPartition, MetadataOffset>,
+    /// See [`Survey::abandoned`].
+    abandoned: BTreeSet<(BrokerId, TopicPartition)>,
     completed_moves: u64,
 }
 
@@ -79,7 +86,8 @@ impl Controller {
     pub fn survey(&mut self, image: &ClusterImage, now_ms: i64) -> Option<Survey> {
         let balancing = &self.balancing;
         let age_ms = balancing.surveyed_ms.map_or(i64::MAX, |at_ms| now_ms.saturating_sub(at_ms));
-        if BALANCER_VERSION.level(image) < 1 || balancing.is_planning || age_ms < MIN_PLAN_GAP_MS {
+        let gap_ms = if balancing.is_planning { MAX_PLANNING_MS } else { MIN_PLAN_GAP_MS };
+        if BALANCER_VERSION.level(image) < 1 || age_ms < gap_ms {
             return None;
         }
         let settings = self.config.balancer_settings(image);
@@ -137,7 +145,7 @@ impl Controller {
         if image.balancer.rebalance.is_some() && is_complete && !is_unreported {
             draft.push(MetadataRecord::Balancer(BalancerRecord::Rebalance(None)));
         }
-        if settings.mode == Mode::Continuous {
+        if settings.mode == Mode::Continuous && basis.purpose.repairs {
             self.replace_dead_voter(image, &settings, now_ms).into_iter().for_each(|record| draft.push(record));
         }
         draft.into_records()
@@ -198,7 +206,8 @@ impl Controller {
         let offline = self.balancing.offline_since_ms.iter().map(|(replica, since_ms)| (*replica, is_lost(*since_ms)));
         let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
         let (offline, reports) = (offline.collect(), reports.collect());
-        Survey { image: image.clone(), basis, reports, offline, is_thorough: self.balancing.is_settling }
+        let abandoned = self.balancing.abandoned.clone();
+        Survey { image: image.clone(), basis, reports, offline, abandoned, is_thorough: self.balancing.is_settling }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A decision under construction: the records so far, and the image that results once they commit.
 
-use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
+use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
 use super::log_evidence::ReportedLog;
 use super::partition_update::PartitionUpdate;
@@ -82,6 +82,11 @@ impl<'a> Draft<'a> {
     /// Whether all the broker's log directories are cordoned.
     pub(super) fn is_cordoned(&self, broker_id: BrokerId) -> bool {
         self.sessions.is_cordoned(&self.image, broker_id)
+    }
+
+    pub(super) fn is_directory_cordoned(&self, broker_id: BrokerId, directory_id: DirectoryId) -> bool {
+        let mut directories = self.sessions.directories(&self.image, broker_id);
+        directories.any(|(directory, is_cordoned)| is_cordoned && directory.directory_id == directory_id)
     }
 
     /// Whether every log directory in which the broker could put a replica is above the balancer's limit.

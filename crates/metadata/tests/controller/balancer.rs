@@ -8,8 +8,8 @@ use vltava_metadata::balancer::{
 };
 use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::{BALANCER_VERSION, FeatureUpdate, SupportedFeatures, UpdateFeatures};
-use vltava_metadata::{ClusterImage, MetadataRecord};
-use vltava_types::{BrokerId, DirectoryId};
+use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord};
+use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 
 use crate::planner::Dice;
 use crate::world::World;
@@ -21,7 +21,12 @@ fn report(world: &mut World, size: impl Fn(usize) -> u64) {
     let image = world.image.clone();
     let mut hosted: std::collections::BTreeMap<BrokerId, Vec<ReplicaLoad>> = Default::default();
     for (index, (partition, state)) in image.partitions().enumerate() {
-        let replica = ReplicaLoad { partition, size_bytes: size(index), bytes_per_second: size(index) >> 10 };
+        let replica = ReplicaLoad {
+            partition,
+            size_bytes: size(index),
+            bytes_per_second: size(index) >> 10,
+            high_watermark: Offset(10),
+        };
         state.isr.iter().for_each(|id| hosted.entry(*id).or_default().push(replica));
     }
     for broker in image.live_brokers() {
@@ -161,6 +166,39 @@ fn a_move_to_a_broker_that_dies_is_cancelled_and_goes_elsewhere() {
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     let replicas = &world.image.partitions().next().unwrap().1.replicas;
     assert!(replicas.len() == 2 && !replicas.contains(&first) && !replicas.contains(&BrokerId(2)), "{replicas:?}");
+}
+
+#[test]
+fn a_repair_keeps_a_new_copy_that_is_in_sync_and_replaces_only_its_other_target() {
+    let mut world = world("up 1 2 3 4 5 6; create t on=1,2,3 min.insync.replicas=2; down 2; down 3");
+    wait(&mut world, TIMEOUT_SECONDS + 5);
+    let to = status(&mut world).running[0].to.clone();
+    world.run(&format!("isr t-0 1,{}", to[1]));
+    set(&mut world, to[2].value(), Some(BrokerState::Maintenance));
+    wait(&mut world, 5);
+    let partition = world.image.partitions().next().unwrap().1.clone();
+    assert_eq!(partition.isr, to[..2]);
+    assert!(partition.target_replicas().count() == 3 && !partition.replicas.contains(&to[2]), "{partition:?}");
+}
+
+#[test]
+fn a_replica_that_missed_an_unverified_election_stays_until_the_leader_has_committed_more() {
+    // The leader reports a high watermark of 10.
+    for (fork_end, replicas_left) in [(10, 1), (9, 0)] {
+        let mut world = world("up 1 2 3; create t on=1,2; down 2");
+        let (partition, mut state) = (world.image.partitions().next().unwrap().0, ElectionState::default());
+        state.fork_points = vec![(BrokerId(2), Some((LeaderEpoch(0), Offset(fork_end))))];
+        world.commit(&[MetadataRecord::ElectionState { partition, state }]);
+        replicate(&mut world, TIMEOUT_SECONDS + 10);
+        assert_eq!(world.image.replica_count(BrokerId(2)), replicas_left);
+    }
+}
+
+#[test]
+fn a_repair_redirects_an_operators_reassignment_that_cannot_complete() {
+    let mut world = world("up 1 2 3 4; create t on=1,2; down 2; reassign t-0 2,3");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_eq!(counts(&world), [1, 0, 1, 0]);
 }
 
 #[test]

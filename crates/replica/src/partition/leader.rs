@@ -186,7 +186,8 @@ impl Partition {
     }
 
     /// Waits until `appended` satisfies `acks`. [`Acks::Leader`] waits for the leader's own log, as its durability mode
-    /// requires, and [`Acks::All`] for the high watermark. After a handover, both do. The caller sets the timeout.
+    /// requires, and [`Acks::All`] for the high watermark. After a handover and during a move of the balancer, both do.
+    /// The caller sets the timeout.
     ///
     /// Fails with NOT_LEADER_OR_FOLLOWER if this replica has lost the leadership, or may have lost it without knowing.
     /// Fails with NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR is below `min.insync.replicas`, or too many of its
@@ -524,7 +525,10 @@ impl Partition {
             Role::Leader(leader) if state.leader_since_epoch <= appended.leader_epoch => leader,
             Role::Leader(_) | Role::Follower(_) => return ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
         };
-        if (acks == Acks::Leader && !self.has_handed_over(leader.leader_epoch())) || mutation::is_off("acks-all") {
+        // An election that nobody has asked for must lose no record. Without enough replicas, `acks=1` goes on.
+        let can_commit = || leader.ack_state(Offset(0)) == AckState::Committed && self.too_few_alive(leader).is_none();
+        let expects_election = || self.has_handed_over(leader.leader_epoch()) || (self.is_moving() && can_commit());
+        if (acks == Acks::Leader && !expects_election()) || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;
             let acknowledged = durability.acknowledged(offsets.log_end_offset, offsets.durable_offset);

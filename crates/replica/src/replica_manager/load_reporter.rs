@@ -2,6 +2,7 @@
 //! broker's log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::balancer::{CORDONED_LOG_DIRS, DirectoryLoad, LoadReport, ReplicaLoad, Settings};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_metadata::features::BALANCER_VERSION;
-use vltava_types::{DirectoryId, TopicPartition};
+use vltava_types::{DirectoryId, Offset, TopicPartition};
 
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
@@ -50,6 +51,7 @@ pub(super) struct LoadReporter {
 struct Measured {
     directory_id: DirectoryId,
     size_bytes: u64,
+    high_watermark: Offset,
     /// All that clients have written and read.
     client_bytes: u64,
     bytes_per_second: f64,
@@ -146,8 +148,13 @@ impl LoadReporter {
             let decay = (-elapsed.div_duration_f64(TRAFFIC_WINDOW)).exp();
             let bytes_per_second =
                 rate * decay + client_bytes.saturating_sub(counted) as f64 / TRAFFIC_WINDOW.as_secs_f64();
-            let measured =
-                Measured { directory_id, size_bytes: partition.size_bytes(), client_bytes, bytes_per_second };
+            let measured = Measured {
+                directory_id,
+                size_bytes: partition.size_bytes(),
+                high_watermark: partition.high_watermark(),
+                client_bytes,
+                bytes_per_second,
+            };
             self.replicas.insert(partition.id(), measured);
         }
         before.retain(|id, was| self.replicas.get(id).is_none_or(|is| is.directory_id != was.directory_id));
@@ -171,19 +178,34 @@ impl LoadReporter {
         // As for appends, a file system that does not report its space is not full.
         let unknown = fs::Space { total_bytes: 1 << 56, available_bytes: 1 << 56 };
         let space = fs::usable_space(path).ok().filter(|space| space.total_bytes > 0).unwrap_or(unknown);
+        // Directories on one file system each get a part, so that its space is promised only once.
+        let is_sharing = |other: &&Arc<Disk>| is_same_file_system(path, other.log_dir.path());
+        let sharing = self.log_dirs.healthy_disks().filter(is_sharing).count().max(1) as u64;
         let replicas = self.replicas.iter().filter(|(_, replica)| replica.directory_id == directory_id);
         let replicas = replicas.map(|(&partition, replica)| ReplicaLoad {
             partition,
             size_bytes: replica.size_bytes,
+            high_watermark: replica.high_watermark,
             bytes_per_second: replica.bytes_per_second as u64,
         });
         DirectoryLoad {
             directory_id,
             path: path.display().to_string(),
-            total_bytes: space.total_bytes,
-            available_bytes: space.available_bytes.saturating_sub(self.broker.config.storage.disk_reserve_bytes),
+            total_bytes: space.total_bytes / sharing,
+            available_bytes: space.available_bytes.saturating_sub(self.broker.config.storage.disk_reserve_bytes)
+                / sharing,
             freeing_bytes: self.removed.iter().filter(|(_, id, _)| *id == directory_id).map(|(.., bytes)| bytes).sum(),
             replicas: replicas.collect(),
         }
     }
+}
+
+fn is_same_file_system(one: &Path, other: &Path) -> bool {
+    #[cfg(not(vltava_sim))]
+    {
+        let device = |path| fs::metadata(path).ok().map(|it| std::os::unix::fs::MetadataExt::dev(&it));
+        device(one).is_some_and(|device_of_one| Some(device_of_one) == device(other))
+    }
+    #[cfg(vltava_sim)]
+    (one == other)
 }

@@ -75,6 +75,7 @@ impl RoleAssigner {
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
                 partition.set_restored_in(image.remote.restored_in(id));
                 partition.set_tier(Tier::of(image, id));
+                partition.set_moving(image.balancer.moves.contains_key(&id));
                 partition.note_former_leaders(state, &brokers);
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
@@ -93,6 +94,7 @@ impl RoleAssigner {
         self.set_roles(&assigned, image, &configs);
         self.apply_broker_changes(before, image, &assigned);
         self.apply_elections(before, image);
+        self.apply_moves(before, image);
         self.apply_tiers(before, image);
         self.apply_configs(&configs);
     }
@@ -221,6 +223,13 @@ impl RoleAssigner {
         let changed = image.elections.changes_since(&before.elections);
         for partition in changed.filter_map(|change| self.partitions.get(*change.key)) {
             partition.set_discard_policy(discard_policy(image, partition.id(), self.broker.id()));
+        }
+    }
+
+    /// A move can end without a change of its partition.
+    fn apply_moves(&self, before: &ClusterImage, image: &ClusterImage) {
+        for change in image.balancer.moves.changes_since(&before.balancer.moves) {
+            self.partitions.get(*change.key).inspect(|partition| partition.set_moving(change.after.is_some()));
         }
     }
 

@@ -7,6 +7,8 @@ use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
 use vltava_host::{clock, fs, random};
+use vltava_metadata::balancer::BalancerRecord;
+use vltava_metadata::features::BALANCER_VERSION;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::recovery::{CLEANUP_PAUSED_UNTIL, Recovery};
 use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord};
@@ -98,6 +100,10 @@ impl StoppedNode {
             name: CLEANUP_PAUSED_UNTIL.to_owned(),
             value: Some((clock::now().value() + RecoveryPlan::CLEANUP_PAUSE_HOURS * 3_600_000).to_string()),
         });
+        // The surviving log may lack an operator's later assignments, or a pause.
+        if BALANCER_VERSION.level(&recovered) >= 1 {
+            recovered.replay(&MetadataRecord::Balancer(BalancerRecord::Paused(true)));
+        }
         Ok(RecoveryPlan { recovered, surviving, voters, logs })
     }
 

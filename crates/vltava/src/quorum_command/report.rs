@@ -125,7 +125,8 @@ pub fn next_steps(config: &BrokerConfig, plan: &RecoveryPlan) -> String {
     }
     text + &format!(
         "\n4. Check the topics' retention and cleanup.policy. Retention and compaction are paused for {} hours from now, \
-         so disks fill up. To resume sooner, run `vltava configs unset broker default {CLEANUP_PAUSED_UNTIL}`.",
+         so disks fill up. To resume sooner, run `vltava configs unset broker default {CLEANUP_PAUSED_UNTIL}`.\n\
+         5. The balancer is paused. Check `vltava balancer plan`, and then run `vltava balancer resume`.",
         RecoveryPlan::CLEANUP_PAUSE_HOURS
     )
 }

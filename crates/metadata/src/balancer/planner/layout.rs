@@ -2,13 +2,16 @@
 
 use std::cell::Cell;
 
-use super::{Cluster, Goals, Mobility, Move, Outcome, Replica, Role, Shortage};
+use super::{Cluster, Disk, Goals, Mobility, Move, Outcome, Replica, Role, Shortage};
 use crate::balancer::Reason;
 use crate::random::Random;
 
 /// The search for moves that are not urgent ends after this many candidates or moves. The next plan continues it.
 const MAX_WORK: u64 = 20_000_000;
 const MAX_MOVES: usize = 5000;
+
+/// Repairs, drains and the spread over racks outrank the limit on disks, and may fill one up to here.
+pub(super) const CEILING_PERCENT: u64 = 90;
 
 /// Brokers count as even if they differ by at most this share of their mean.
 const TOLERANCE_PERCENT: u128 = 8;
@@ -165,10 +168,14 @@ impl<'a> Layout<'a> {
         let (disks, weight) = (&self.cluster.brokers[broker].disks, self.weight(partition));
         let with_room =
             disks.iter().zip(&self.loads[broker].incoming).enumerate().filter_map(|(index, (disk, added))| {
-                let available =
-                    disk.available_bytes.min(disk.total_bytes).checked_sub(added + self.bytes(partition))?;
+                let added_bytes = added + self.bytes(partition);
+                let available = disk.available_bytes.min(disk.total_bytes).checked_sub(added_bytes)?;
                 let free_share = available as f64 / disk.total_bytes.max(1) as f64;
-                let fits = available > 0 && (weight == 0 || free_share * 100.0 >= (100 - percent.min(100)) as f64);
+                let is_small = percent >= CEILING_PERCENT
+                    && percent > self.goals.max_disk_percent
+                    && available >= Disk::AMPLE_BYTES.max(added_bytes.saturating_mul(100));
+                let fits =
+                    available > 0 && (weight == 0 || is_small || free_share * 100.0 >= (100 - percent.min(100)) as f64);
                 (fits && !disk.is_cordoned).then_some((index, free_share))
             });
         let (disk, _) = with_room.rev().max_by(|(_, one), (_, other)| one.total_cmp(other))?;

@@ -2,12 +2,9 @@
 
 use std::cmp::Reverse;
 
-use super::layout::{Choice, Layout};
+use super::layout::{CEILING_PERCENT, Choice, Layout};
 use super::{Mobility, Replica, Role, Shortage};
 use crate::balancer::Reason;
-
-/// Repairs, drains and the spread over racks outrank the limit on disks, and may fill one up to here.
-const CEILING_PERCENT: u64 = 90;
 
 /// Moves the lost replicas, and those of leaving brokers.
 pub(super) fn replace_leaving(layout: &mut Layout<'_>) {

@@ -47,8 +47,14 @@ impl<'a> Obstacles<'a> {
         let (survey, ids) = (self.survey, self.ids);
         let mut obstacles = Vec::from_iter(survey.basis.purpose.restraint.clone());
         for ((reason, blocker), (partitions, partition_count)) in std::mem::take(&mut self.blocked) {
-            let is_lasting = matches!(blocker, Blocker::Shortage(..));
+            let is_lasting = matches!(blocker, Blocker::Shortage(..) | Blocker::LastCopy);
             obstacles.push(Obstacle { reason, text: self.describe(blocker), partitions, partition_count, is_lasting });
+        }
+        if survey.basis.purpose.rebalance.is_some() {
+            for (id, _) in survey.basis.conditions.iter().filter(|(_, it)| **it == Condition::Unreported) {
+                let text = format!("the rebalance waits for a report from broker {id}; see `vltava doctor`");
+                obstacles.push(Obstacle::general(Reason::Replicas, text, false));
+            }
         }
         if outcome.is_partial {
             return obstacles;

@@ -3,6 +3,7 @@
 use vltava_types::{BrokerId, TopicPartition};
 
 use super::Balancing;
+use crate::balancer::planner::Disk;
 use crate::balancer::{BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, may_hold_last_copy};
 use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
 use crate::controller::handover::Handovers;
@@ -40,11 +41,21 @@ pub(in crate::controller) fn on_assigned_by_operator(draft: &mut Draft<'_>, part
     }
 }
 
-/// Cancels an own move, unless that would need an unclean election. Returns whether it did.
-pub(super) fn cancel_move(draft: &mut Draft<'_>, partition: TopicPartition) -> bool {
-    let is_cancelled = !partition_of(&draft.image, partition).is_reassigning() || cancel(draft, partition).is_ok();
+/// Cancels an own move, unless that would drop a new copy that stands in for an absent one. Returns whether it did.
+pub(super) fn cancel_move(draft: &mut Draft<'_>, id: TopicPartition) -> bool {
+    let partition = partition_of(&draft.image, id);
+    let originals = partition.replicas.iter().filter(|replica| !partition.adding_replicas.contains(replica)).count();
+    cancel_keeping(draft, id, originals)
+}
+
+/// Cancels an own move, unless that would shrink the ISR to less than `in_sync`. Returns whether it did.
+fn cancel_keeping(draft: &mut Draft<'_>, id: TopicPartition, in_sync: usize) -> bool {
+    let partition = partition_of(&draft.image, id);
+    let left = partition.isr.iter().filter(|member| !partition.adding_replicas.contains(member)).count();
+    let is_safe = left >= in_sync.min(partition.isr.len());
+    let is_cancelled = !partition.is_reassigning() || (is_safe && cancel(draft, id).is_ok());
     if is_cancelled {
-        forget(draft, partition);
+        forget(draft, id);
     }
     is_cancelled
 }
@@ -54,19 +65,33 @@ impl Balancing {
     pub(super) fn end_moves(&mut self, draft: &mut Draft<'_>, handovers: &Handovers, settings: &Settings, now_ms: i64) {
         let image = draft.image.clone();
         self.progress.retain(|partition, _| image.balancer.moves.contains_key(partition));
+        self.seen_at.retain(|partition, _| image.balancer.moves.contains_key(partition));
+        let abandoned = std::mem::take(&mut self.abandoned);
         for (&id, own) in image.balancer.moves.iter() {
             let partition = partition_of(&image, id);
             let copying = Vec::from_iter(copies_in_progress(draft, id, partition, own));
-            let is_doomed = copying.iter().any(|broker| self.is_doomed(draft, id, *broker, settings, now_ms));
+            let doomed = copying.iter().filter(|broker| self.is_doomed(draft, id, **broker, settings, now_ms));
+            let doomed = Vec::from_iter(doomed.map(|broker| (*broker, id)));
+            let of_leader = partition.leader.and_then(|leader| draft.load(leader));
+            // A new controller waits for the report that may have allowed the move.
+            let is_known = of_leader.is_some() || partition.leader.is_none();
+            let may_lose_records =
+                is_known && partition.removing_replicas.iter().any(|it| may_hold_last_copy(&image, id, *it, of_leader));
+            let seen = *self.seen_at.entry(id).or_insert(image.offset);
             if !partition.is_reassigning() && copying.is_empty() {
+                // A leader that knows of the move acknowledges only what its successor has too.
+                if of_leader.is_some_and(|report| report.applied < seen) {
+                    continue;
+                }
                 self.completed_moves += 1;
                 forget(draft, id);
                 elect_preferred_leader(draft, handovers, id, own.reason);
-            } else if is_doomed || (own.reason == Reason::Repair && may_hold_last_copy(&image, id, partition)) {
-                if cancel_move(draft, id) {
-                    self.plan = None;
-                }
+            } else if may_lose_records && cancel_keeping(draft, id, draft.min_insync_replicas(id.topic_id, partition))
+                || !doomed.is_empty() && cancel_move(draft, id)
+            {
+                self.plan = None;
             } else {
+                self.abandoned.extend(doomed);
                 let (bytes, copied_bytes) = measure(draft, id, own);
                 let remaining = bytes - copied_bytes;
                 // A new controller knows no size until the brokers report, and zero would stay the least remainder.
@@ -75,6 +100,7 @@ impl Balancing {
                 }
             }
         }
+        self.plan.take_if(|_| !self.abandoned.is_subset(&abandoned));
     }
 
     /// Urgent moves do not wait for the others' places, and a move that cannot advance takes none.
@@ -84,7 +110,7 @@ impl Balancing {
             return;
         };
         let image = &draft.image;
-        let advancing = image.balancer.moves.iter().filter(|(id, _)| obstacle(image, **id).is_none());
+        let advancing = image.balancer.moves.iter().filter(|(id, _)| obstacle(draft, **id).is_none());
         let mut running = Vec::from_iter(advancing.map(|(_, own)| own.reason));
         for _ in 0..MAX_STARTS {
             let has_place = |next: &mut PlannedMove| {
@@ -112,11 +138,18 @@ impl Balancing {
         let since_ms = self.down_since_ms.get(&broker).or_else(|| self.offline_since_ms.get(&(broker, id)));
         let target = image.balancer.target_directory(id, broker);
         let is_unusable = draft.load(broker).is_some_and(|report| {
-            let directory = report.directories.iter().find(|it| Some(it.directory_id) == target);
-            let is_full = |percent| percent >= MAX_TARGET_PERCENT && percent > settings.max_disk_percent;
+            let Some(directory) = report.directories.iter().find(|it| Some(it.directory_id) == target) else {
+                return target.is_some();
+            };
+            let percent = directory.used_percent();
+            let is_full = percent >= MAX_TARGET_PERCENT
+                && percent > settings.max_disk_percent
+                && directory.available_bytes < Disk::AMPLE_BYTES;
+            // A copy from the leader goes to another directory instead.
+            let is_refused = !partition_of(image, id).adding_replicas.contains(&broker)
+                && draft.is_directory_cordoned(broker, directory.directory_id);
             // An empty replica fills nothing.
-            directory
-                .map_or(target.is_some(), |it| is_full(it.used_percent()) && measure_one(draft, id, broker) > 1 << 20)
+            is_refused || (is_full && measure_one(draft, id, broker) > 1 << 20)
         });
         since_ms.is_some_and(|since_ms| now_ms.saturating_sub(*since_ms) >= patience_ms)
             || image.balancer.brokers.contains_key(&broker)
@@ -152,13 +185,22 @@ impl Progress {
 }
 
 /// Why a move in progress cannot advance.
-pub(super) fn obstacle(image: &ClusterImage, id: TopicPartition) -> Option<String> {
-    let partition = partition_of(image, id);
+pub(super) fn obstacle(draft: &Draft<'_>, id: TopicPartition) -> Option<String> {
+    let partition = partition_of(&draft.image, id);
+    let target = |test: &dyn Fn(BrokerId) -> bool| partition.target_replicas().find(|broker| test(*broker));
     if partition.leader.is_none() {
-        return Some("there is no leader to copy from".to_owned());
+        Some("there is no leader to copy from".to_owned())
+    } else if let Some(down) = target(&|broker| !draft.image.is_active(broker)) {
+        Some(format!("a target replica is on fenced or unregistered broker {down}"))
+    } else if let Some(offline) = target(&|broker| draft.is_offline(broker, id)) {
+        Some(format!("a target replica is offline on broker {offline}"))
+    } else {
+        let is_copying =
+            target(&|it| partition.adding_replicas.contains(&it) && !partition.isr.contains(&it)).is_some();
+        let lagging = target(&|broker| !partition.isr.contains(&broker));
+        let lagging = lagging.filter(|_| partition.is_reassigning() && !is_copying)?;
+        Some(format!("the replica on broker {lagging} is not in sync; see `vltava doctor`"))
     }
-    let down = partition.target_replicas().find(|broker| !image.is_active(*broker))?;
-    Some(format!("a target replica is on fenced or unregistered broker {down}"))
 }
 
 /// The bytes of a move's new copies, and how many of them are copied.
@@ -210,7 +252,10 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     }
     let earlier = draft.image.balancer.moves.get(&id).into_iter().flat_map(|own| &own.directories);
     let directories = earlier.filter(|(broker, _)| planned.to.contains(broker)).chain(&planned.directories);
-    let own = OwnMove { reason, directories: directories.copied().collect() };
+    // A drain whose target is replaced stays a drain.
+    let is_drain = draft.image.balancer.moves.get(&id).is_some_and(|own| own.reason == Reason::Drain);
+    let own =
+        OwnMove { reason: if is_drain { Reason::Drain } else { reason }, directories: directories.copied().collect() };
     draft.push(MetadataRecord::Balancer(BalancerRecord::Move { partition: id, own: Some(own) }));
     true
 }

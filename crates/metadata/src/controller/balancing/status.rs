@@ -53,15 +53,11 @@ impl Controller {
     fn move_status(&self, draft: &Draft<'_>, id: TopicPartition, own: &OwnMove, now_ms: i64) -> MoveStatus {
         let (image, progress) = (&draft.image, self.balancing.progress.get(&id));
         let (partition, (bytes, copied_bytes)) = (partition_of(image, id), measure(draft, id, own));
-        let offline = || {
-            let broker = partition.target_replicas().find(|broker| draft.is_offline(*broker, id))?;
-            Some(format!("a target replica is offline on broker {broker}"))
-        };
         let stalled = || {
             let is_stalled = partition.is_reassigning() && progress?.is_stalled(now_ms);
             is_stalled.then(|| format!("it is not gaining on its producers; raise {THROTTLE}, or move fewer at a time"))
         };
-        let obstacle = obstacle(image, id).or_else(offline).or_else(stalled);
+        let obstacle = obstacle(draft, id).or_else(stalled);
         let rate = progress.filter(|_| obstacle.is_none()).and_then(|progress| progress.bytes_per_second(now_ms));
         MoveStatus {
             topic: image.topics[&id.topic_id].name.clone(),
