@@ -48,6 +48,8 @@ pub struct ClusterOptions {
     pub voters: u16,
     /// The number of voters without the broker role. Their ids follow those of the brokers.
     pub controllers: u16,
+    /// Whether the learners have the controller role, so that they can become voters.
+    pub has_spare_controllers: bool,
     pub data_threads: usize,
     /// How much simulated time may pass before the run counts as stuck.
     pub duration: Duration,
@@ -69,6 +71,7 @@ impl ClusterOptions {
             brokers: 3,
             voters: 3,
             controllers: 0,
+            has_spare_controllers: false,
             data_threads: 1,
             duration: Duration::from_secs(120),
             properties: BTreeMap::new(),
@@ -76,6 +79,11 @@ impl ClusterOptions {
             allows_broker_failures: false,
             data_disks: 0,
         }
+    }
+
+    /// Whether a node has both roles.
+    const fn is_combined(&self, id: u16) -> bool {
+        id <= self.voters || (self.has_spare_controllers && id <= self.brokers)
     }
 }
 
@@ -171,13 +179,13 @@ impl Cluster {
             processes.insert(i32::from(id), Rc::clone(&process));
             let machine = Machine::default();
             machines.insert(i32::from(id), machine.clone());
-            let (allows_broker_failures, is_voter) = (options.allows_broker_failures, id <= options.voters);
+            let (allows_broker_failures, is_combined) = (options.allows_broker_failures, options.is_combined(id));
             sim.host(host_name(id), move || {
                 let run = run_broker(host_name(id), mounted.clone(), Rc::clone(&process));
                 let (process, machine) = (Rc::clone(&process), machine.clone());
                 async move {
                     if process.is_down.get() {
-                        return close_client_connections(is_voter).await;
+                        return close_client_connections(is_combined).await;
                     }
                     machine.boot();
                     let exit = Pausable::new(run).await;
@@ -277,6 +285,13 @@ impl Cluster {
             _ => SimDisk::UNLIMITED,
         };
         self.disk(broker, disk).set_capacity(capacity);
+    }
+
+    /// The share of a disk that is used, or `None` if that cannot be read.
+    #[must_use]
+    pub fn used_percent(&self, broker: i32, disk: usize) -> Option<u64> {
+        let space = vltava_host::fs::space(Path::new(&mount_point(broker, disk))).ok()?;
+        ((space.total_bytes - space.available_bytes) * 100).checked_div(space.total_bytes)
     }
 
     /// The broker's metadata disk, followed by its data disks.
@@ -425,9 +440,13 @@ pub(crate) fn broker_name(id: i32) -> String {
 
 fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
     let controllers = options.brokers + 1..=options.brokers + options.controllers;
+    // A node with the controller role must be one of its own static voters.
+    let is_spare = options.voters < id && options.is_combined(id);
+    let quorum_key = if is_spare { "controller.quorum.bootstrap.servers" } else { "controller.quorum.voters" };
+    let prefix = |voter| if is_spare { String::new() } else { format!("{voter}@") };
     let voters: Vec<String> = (1..=options.voters)
         .chain(controllers)
-        .map(|voter| format!("{voter}@{}:{CONTROLLER_PORT}", host_name(voter)))
+        .map(|voter| format!("{}{}:{CONTROLLER_PORT}", prefix(voter), host_name(voter)))
         .collect();
     let name = host_name(id);
     let log_dirs: Vec<String> = log_dir_disks(options.data_disks).map(|disk| log_dir(i32::from(id), disk)).collect();
@@ -436,7 +455,7 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
     let advertised =
         if id <= options.brokers { &client_listener } else { &controller_listener }.replace("0.0.0.0", &name);
     let (roles, listeners) = match id {
-        id if id <= options.voters => ("broker,controller", format!("{client_listener},{controller_listener}")),
+        id if options.is_combined(id) => ("broker,controller", format!("{client_listener},{controller_listener}")),
         id if id <= options.brokers => ("broker", client_listener),
         _ => ("controller", controller_listener),
     };
@@ -447,7 +466,7 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
         ("advertised.listeners", advertised),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned()),
         ("controller.listener.names", "CONTROLLER".to_owned()),
-        ("controller.quorum.voters", voters.join(",")),
+        (quorum_key, voters.join(",")),
         ("log.dirs", log_dirs.join(",")),
         ("metadata.log.dir", log_dir(i32::from(id), 0)),
     ]
@@ -463,8 +482,8 @@ fn properties(id: u16, options: &ClusterOptions) -> BTreeMap<String, String> {
 ///
 /// Refusing them is not an option: turmoil never frees the port of a refused connection, and clients retry often enough
 /// to run out of ports. Nothing listens on a port that other nodes use, which includes a learner's client port.
-async fn close_client_connections(is_voter: bool) -> turmoil::Result {
-    if !is_voter {
+async fn close_client_connections(is_combined: bool) -> turmoil::Result {
+    if !is_combined {
         return std::future::pending().await;
     }
     let listener = vltava_host::net::bind("0.0.0.0", CLIENT_PORT).await?;

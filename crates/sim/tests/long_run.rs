@@ -20,6 +20,9 @@ fn a_minute_of_faults_causes_no_violation() {
     for seed in 100..103 {
         check(seed, Duration::from_secs(60));
     }
+    let early_commits = vltava_storage::EARLY_COMMITS.get();
+    println!("{early_commits} early commits");
+    assert!(early_commits > 0, "no run has reached the journal's early commits");
 }
 
 /// The suite also runs these seeds with every rule enabled.

@@ -35,6 +35,8 @@ use crate::lazy_file::LazyFile;
 use crate::pacer::{Flushed, pause};
 use crate::{Journal, LogDir, StorageError};
 
+#[cfg(vltava_sim)]
+pub use commit::EARLY_COMMITS;
 use cost::Costs;
 pub(crate) use cost::SYNC_BYTES;
 use queue::{Request, SyncQueue};

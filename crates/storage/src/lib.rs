@@ -66,6 +66,8 @@ pub use compat::Rival;
 pub use config::LogConfig;
 pub use deletion_guard::LogCheckpoint;
 pub use error::StorageError;
+#[cfg(vltava_sim)]
+pub use flusher::EARLY_COMMITS;
 pub use flusher::{Flush, Flushable, Flusher};
 pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
 pub use journal::{Commit, Journal};

@@ -3,7 +3,7 @@
 //! A [`Plan`] is generated from a seed, and [`run`] executes it:
 //! 1. The [`nemesis`] injects faults between simulation steps. Clients ([`workload`]) record their operations in the
 //!    [`history`], and the [`invariants`] module checks the brokers' internal state.
-//! 2. The nemesis heals all faults. Everything must work again within [`LIVENESS_LIMIT`].
+//! 2. The nemesis heals all faults. Everything must work again within [`LIVENESS_LIMIT`], and [`balancing`] must end.
 //! 3. Every partition is read a final time, and the [`checker`] compares the history with the result.
 //!
 //! A plan from [`Plan::draw_availability`] has one fault, and [`availability`] is checked while it lasts.
@@ -11,6 +11,7 @@
 //! [`shrink()`] reduces a failing plan to the parts that its failure needs.
 
 mod availability;
+mod balancing;
 mod checker;
 mod history;
 mod invariants;
@@ -29,14 +30,17 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterOptions};
 use availability::AvailabilityChecker;
+use balancing::BalancingChecker;
 use history::{History, Operations, Stage};
 use invariants::InvariantChecker;
 use nemesis::{Nemesis, World};
 use workload::{Context, Pace, Requests};
 
+pub use balancing::{Balancing, Move};
 pub use history::Violation;
 pub use plan::{
-    Action, AdminOp, Availability, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target, TransactionPlan,
+    Action, AdminOp, Availability, BalancerPlan, FailedFlushes, Fault, NetworkFault, Plan, Restarted, Step, Target,
+    TransactionPlan,
 };
 pub use shrink::shrink;
 
@@ -71,6 +75,7 @@ pub struct Report {
     pub recovery: Option<Duration>,
     /// The longest pause of any probe during the fault, if the plan requires availability.
     pub longest_pause: Option<Duration>,
+    pub balancing: Balancing,
 }
 
 impl Report {
@@ -87,6 +92,7 @@ impl Report {
             notes: vec![],
             recovery: None,
             longest_pause: None,
+            balancing: Balancing::default(),
         }
     }
 }
@@ -98,6 +104,7 @@ impl fmt::Display for Report {
             formatter,
             "{simulated:?}, {acknowledged} of {writes} values acknowledged, recovery {recovery:?}, digest {digest:016x}"
         )?;
+        write!(formatter, ", moves {:?}, {} voters replaced", self.balancing.counts(), self.balancing.voters.len())?;
         self.longest_pause.map_or(Ok(()), |pause| write!(formatter, ", longest pause {pause:?}"))
     }
 }
@@ -123,7 +130,15 @@ pub fn run(plan: &Plan) -> Report {
     options.properties = plan.properties.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     let transactional = plan.transactions.iter().flat_map(TransactionPlan::broker_properties);
     options.properties.extend(transactional.map(|(name, value)| (name.to_owned(), value)));
+    let balancing = plan.balancer.iter().flat_map(BalancerPlan::broker_properties);
+    options.properties.extend(balancing.map(|(name, value)| (name.to_owned(), value)));
+    options.has_spare_controllers = plan.balancer.as_ref().is_some_and(|balancer| balancer.has_spare_controllers);
     let mut cluster = Cluster::new(&options);
+    if let Some(racks) = plan.balancer.as_ref().map(|balancer| balancer.racks).filter(|racks| *racks > 0) {
+        for broker in 1..=i32::from(plan.brokers) {
+            cluster.configure(broker, [("broker.rack".to_owned(), format!("rack-{}", broker % racks))].into());
+        }
+    }
     let context = Context {
         plan: Arc::clone(&plan),
         history: Arc::new(Mutex::new(History::default())),
@@ -140,6 +155,7 @@ pub fn run(plan: &Plan) -> Report {
         context,
         invariants: InvariantChecker::default(),
         availability: None,
+        balancing: BalancingChecker::default(),
         nemesis: Nemesis::default(),
         phase: Phase::Setup,
         next_step: 0,
@@ -156,6 +172,7 @@ struct Run {
     context: Context,
     invariants: InvariantChecker,
     availability: Option<AvailabilityChecker>,
+    balancing: BalancingChecker,
     nemesis: Nemesis,
     phase: Phase,
     next_step: usize,
@@ -177,7 +194,7 @@ enum Phase {
         since: Duration,
         requested_at: Duration,
     },
-    /// Producers have stopped, and consumers catch up.
+    /// Producers have stopped, consumers catch up, and the balancer ends its moves.
     Draining {
         since: Duration,
     },
@@ -201,6 +218,7 @@ impl Run {
             if is_over {
                 break;
             }
+            self.balancing.check(&self.cluster, &self.context.plan, &mut self.context.history(), now);
             if self.with_world(now, |nemesis, world| nemesis.tick(world)) {
                 self.on_transition(now);
             }
@@ -216,7 +234,7 @@ impl Run {
         }
         let plan = Arc::clone(&self.context.plan);
         let mut history = self.context.history();
-        let violations = checker::check(&plan, &history);
+        let violations = checker::check(&plan, &history, &self.balancing.observed);
         history.violations.extend(violations);
     }
 
@@ -293,10 +311,12 @@ impl Run {
                 let history = self.context.history();
                 let missing = liveness::remaining_lag(&self.cluster, &self.invariants, &self.context.plan, &history);
                 drop(history);
-                if missing.is_empty() {
+                let activity = self.balancing.remaining_activity(&self.context.plan, since, now);
+                if missing.is_empty() && activity.is_none() {
                     self.enter(Stage::Auditing, Phase::Auditing { since: now }, now);
                 } else if since + LIVENESS_LIMIT <= now {
-                    self.context.history().violate(now, "lag-remains", missing.join("; "));
+                    let (kind, detail) = activity.map_or(("lag-remains", missing.join("; ")), |it| ("moves-go-on", it));
+                    self.context.history().violate(now, kind, detail);
                 }
             }
             Phase::Auditing { since } => {
@@ -339,6 +359,7 @@ impl Run {
             notes: history.notes.clone(),
             recovery: self.recovery,
             longest_pause: self.availability.as_ref().map(|checker| checker.longest_pause),
+            balancing: self.balancing.observed.clone(),
         }
     }
 }

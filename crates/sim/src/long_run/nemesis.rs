@@ -2,13 +2,16 @@
 //!
 //! It skips a fault that, together with the active ones, would exceed the failures that the cluster must tolerate.
 
+mod broker_states;
 mod decommission;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_host::disk::{Faults, SimDisk};
+use vltava_metadata::balancer::BrokerState;
 
+use self::broker_states::{BrokerStates, DRAINING};
 use self::decommission::Decommission;
 use super::history::History;
 use super::invariants::InvariantChecker;
@@ -60,6 +63,7 @@ pub struct Nemesis {
     has_bit_flips: bool,
     /// At most one at a time, so that three brokers remain.
     decommission: Option<Decommission>,
+    broker_states: BrokerStates,
     /// The number of healed network faults. Every second one also kills the connections that crossed it.
     healed_network_faults: u64,
 }
@@ -165,6 +169,8 @@ impl Nemesis {
             }
             Fault::Decommission(_) if self.decommission.is_some() => return,
             Fault::Decommission(broker) => self.decommission = Some(Decommission::new(*broker)),
+            // The next tick requests the state.
+            Fault::Drain(_) | Fault::Maintenance(_) => {}
             Fault::ClockSkew(broker, offset_ms) => {
                 world.invariants.on_clock_set(*broker, *offset_ms);
                 world.cluster.machine(*broker).set_clock_offset_ms(*offset_ms);
@@ -255,6 +261,13 @@ impl Nemesis {
         if let Some(decommission) = &mut self.decommission {
             decommission.tick(world, self.recovering.is_none());
         }
+        let states = self.active.iter().filter_map(|active| match active.fault {
+            Fault::Drain(broker) => Some((broker, DRAINING)),
+            Fault::Maintenance(broker) => Some((broker, BrokerState::Maintenance)),
+            _ => None,
+        });
+        let leaving = self.decommission.as_ref().and_then(Decommission::draining);
+        self.broker_states.tick(world, states.chain(leaving.map(|broker| (broker, DRAINING))));
         let (over, rest): (Vec<Active>, Vec<Active>) = std::mem::take(&mut self.active)
             .into_iter()
             .partition(|active| active.until <= world.now && !is_rolling(active));

@@ -17,6 +17,12 @@ use super::{Flush, Flushable, Shared, unless_ignored};
 use crate::pacer::Flushed;
 use crate::{Commit, Journal, StorageError};
 
+#[cfg(vltava_sim)]
+thread_local! {
+    /// The durable early commits of all simulated brokers, so that the simulator can assert that it reaches them.
+    pub static EARLY_COMMITS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// The logs of one commit. The lists are reused.
 #[derive(Default)]
 struct Group {
@@ -60,7 +66,7 @@ pub(super) async fn run_early(shared: Arc<Shared>) {
         group = task::blocking(move || {
             shared.commits.lock().dirty.move_to(&mut group.dirty);
             group.prepare(&shared, true);
-            group.commit(&shared, Journal::commit_beside, began);
+            group.commit(&shared, commit_early, began);
             let mut commits = shared.commits.lock();
             commits.schedule.end_early(shared.has_spare_file());
             shared.wake_committer(commits);
@@ -68,6 +74,13 @@ pub(super) async fn run_early(shared: Arc<Shared>) {
         })
         .await;
     }
+}
+
+fn commit_early(journal: &Journal, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
+    let commit = journal.commit_beside(flushes)?;
+    #[cfg(vltava_sim)]
+    EARLY_COMMITS.set(EARLY_COMMITS.get() + u64::from(commit == Commit::Durable));
+    Ok(commit)
 }
 
 fn open_ring(shared: &Shared) -> Option<Ring> {

@@ -1,41 +1,35 @@
 //! Decommissions a broker as `docs/operate/operations.md` describes, and lets a new one join under its id. Other faults
 //! continue meanwhile.
 
-use std::time::Duration;
-
 use vltava_host::disk::SimDisk;
 use vltava_types::BrokerId;
 
 use super::World;
+use super::broker_states::DRAINING;
 use crate::long_run::plan::AdminOp;
-
-/// Draining is repeated, because requests may be lost and other reassignments may move replicas back.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A decommission in progress.
 pub(super) struct Decommission {
     broker: i32,
-    next_drain: Duration,
     is_stopped: bool,
 }
 
 impl Decommission {
     pub fn new(broker: i32) -> Self {
-        Self { broker, next_drain: Duration::ZERO, is_stopped: false }
+        Self { broker, is_stopped: false }
     }
 
-    /// Drains the broker until it hosts no replica. Then stops and unregisters it, as soon as `may_stop` is true.
+    /// The broker, while it is to be drained.
+    pub fn draining(&self) -> Option<i32> {
+        (!self.is_stopped).then_some(self.broker)
+    }
+
+    /// Stops and unregisters the broker once it is drained and `may_stop` is true.
     pub fn tick(&mut self, world: &mut World<'_>, may_stop: bool) {
         let broker = self.broker;
-        if self.is_stopped {
-            return;
-        }
-        if world.invariants.newest().partitions_hosted_by(BrokerId(broker)).next().is_some() {
-            if self.next_drain <= world.now {
-                self.next_drain = world.now + RETRY_INTERVAL;
-                (world.request)(AdminOp::Drain { broker });
-            }
-        } else if may_stop && world.cluster.is_up(broker) {
+        let (image, id) = (world.invariants.newest(), BrokerId(broker));
+        let is_drained = image.balancer.brokers.get(&id) == Some(&DRAINING) && image.replica_count(id) == 0;
+        if !self.is_stopped && is_drained && may_stop && world.cluster.is_up(broker) {
             self.is_stopped = true;
             // A voter with a wiped disk counts only after the other voters readmit it, so all of them must be up.
             let is_replaced = world.is_fully_replicated();

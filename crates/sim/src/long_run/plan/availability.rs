@@ -163,6 +163,7 @@ impl Plan {
             topics,
             recreates: false,
             transactions: TransactionPlan::draw(seed | u64::from(is_quorum_away)),
+            balancer: None,
             availability: Some(availability),
             steps: vec![],
         };

@@ -60,6 +60,9 @@ impl fmt::Display for Plan {
         if let Some(transactions) = &self.transactions {
             writeln!(formatter, "  transactions: {transactions}")?;
         }
+        if let Some(balancer) = &self.balancer {
+            writeln!(formatter, "  balancer: {balancer}")?;
+        }
         for step in &self.steps {
             match &step.action {
                 Action::Fault(fault, target, duration) => {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::random::Draw;
 use super::{
-    DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan, TransactionPlan,
-    steps,
+    BalancerPlan, DELETE_RETENTION, GroupPlan, Plan, ProducerPlan, RETENTION, ReaderPlan, TopicKind, TopicPlan,
+    TransactionPlan, steps,
 };
 
 impl Plan {
@@ -16,6 +16,9 @@ impl Plan {
         let mut draw = Draw::new(seed ^ 0x5eed_0f10_6e55_a11d);
         let brokers = draw.choose(&[3, 3, 3, 3, 4, 5]);
         let voters = if brokers > 3 { draw.choose(&[3, brokers]) } else { brokers };
+        let mut for_balancer = Draw::new(seed ^ 0x6261_6c61_6e63_6572);
+        // Three replicas can move only if there is a fourth broker.
+        let brokers = if for_balancer.one_in(2) { brokers.max(4) } else { brokers };
         let bad_disk = draw.one_in(3).then(|| draw.broker(brokers));
         let page_cache = draw.one_in(5);
         let topics = topics(&mut draw, brokers, bad_disk.is_some(), page_cache);
@@ -40,12 +43,17 @@ impl Plan {
             readers,
             groups,
             transactions: TransactionPlan::draw(seed),
+            balancer: None,
             availability: None,
             steps: vec![],
         };
         plan.steps = steps::draw(&mut draw, &plan);
         plan.data_threads = draw.data_threads();
         plan.links = draw.one_in(4).then(|| draw.link_speed());
+        let balancer = BalancerPlan::draw(&mut for_balancer);
+        plan.steps.extend(balancer.steps(&mut for_balancer, &plan));
+        plan.steps.sort_by_key(|step| step.at);
+        plan.balancer = Some(balancer);
         plan
     }
 }

@@ -2,6 +2,7 @@
 //! starts, as plain data that can be printed, replayed and shrunk.
 
 mod availability;
+mod balancer;
 mod display;
 mod draw;
 mod random;
@@ -10,9 +11,12 @@ mod transactions;
 
 use std::time::Duration;
 
+use vltava_admin::balancer::messages::Request;
+
 use crate::network::LinkSpeed;
 
 pub use availability::Availability;
+pub use balancer::BalancerPlan;
 pub use transactions::TransactionPlan;
 
 /// Everything that a run does, and when. A plan stays valid if any step is removed.
@@ -44,6 +48,8 @@ pub struct Plan {
     /// Whether one topic is repeatedly deleted and recreated.
     pub recreates: bool,
     pub transactions: Option<TransactionPlan>,
+    /// Without one, the balancer has its default settings, and its moves are not checked.
+    pub balancer: Option<BalancerPlan>,
     pub availability: Option<Availability>,
     /// Ordered by start time.
     pub steps: Vec<Step>,
@@ -160,6 +166,10 @@ pub enum Fault {
     /// The broker is drained, stopped and unregistered, and joins as a new broker when the fault ends. It keeps running
     /// if draining takes longer than the fault.
     Decommission(i32),
+    /// The balancer drains the broker, which keeps running.
+    Drain(i32),
+    /// The broker is in maintenance, and keeps running.
+    Maintenance(i32),
     /// The wall clock jumps by this many milliseconds, and jumps back when the fault ends.
     ClockSkew(i32, i64),
     /// The machine loses power while all others are running, so unflushed records survive in their page caches.
@@ -211,6 +221,7 @@ impl Fault {
             | Self::LostSegments(..) => true,
             // The process stops only once it hosts no replica.
             Self::Decommission(_) => false,
+            Self::Drain(_) | Self::Maintenance(_) => false,
             Self::Pause(_) | Self::SlowDisk(..) | Self::FullDisk(..) | Self::ClockSkew(..) | Self::Network(_) => false,
         }
     }
@@ -249,6 +260,8 @@ impl Fault {
             Self::LyingDisk(broker, disk) => Self::LyingDisk(rename(*broker), *disk),
             Self::ClockSkew(broker, offset_ms) => Self::ClockSkew(rename(*broker), *offset_ms),
             Self::Decommission(broker) => Self::Decommission(rename(*broker)),
+            Self::Drain(broker) => Self::Drain(rename(*broker)),
+            Self::Maintenance(broker) => Self::Maintenance(rename(*broker)),
             Self::PageLoss(broker) => Self::PageLoss(rename(*broker)),
             Self::WipedDisk(broker, disk) => Self::WipedDisk(rename(*broker), *disk),
             Self::BitFlips(broker, logs) => Self::BitFlips(rename(*broker), *logs),
@@ -325,10 +338,7 @@ pub enum AdminOp {
         topic: usize,
         partition: i32,
     },
-    /// Moves every replica away from the broker.
-    Drain {
-        broker: i32,
-    },
+    Balancer(Request),
     Unregister {
         broker: i32,
     },
@@ -365,7 +375,7 @@ impl AdminOp {
             Self::CreatePartitions { .. } => "CreatePartitions",
             Self::Reassign { .. } => "AlterPartitionReassignments",
             Self::CancelReassignment { .. } => "CancelReassignment",
-            Self::Drain { .. } => "Drain",
+            Self::Balancer(_) => "Balancer",
             Self::Unregister { .. } => "UnregisterBroker",
             Self::DescribeQuorum => "DescribeQuorum",
             Self::ElectPreferred | Self::TransferLeadership { .. } => "ElectLeaders",
@@ -398,12 +408,11 @@ impl Plan {
         self.topics.iter().any(|topic| !topic.flushes())
     }
 
-    /// Whether each partition of the topic keeps the same leader for the whole run.
+    /// Whether each partition of the topic keeps the same leader for the whole run, unless the balancer moves it.
     #[must_use]
     pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
         let moves_it = |step: &Step| match &step.action {
             Action::Admin(AdminOp::Reassign { topic: moved, .. }) => self.topics[*moved].name == topic.name,
-            Action::Fault(Fault::Decommission(_), ..) => true,
             _ => false,
         };
         topic.replication_factor == 1 && !self.steps.iter().any(moves_it)

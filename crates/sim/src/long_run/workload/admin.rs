@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use vltava_admin::balancer::messages::{BALANCER, Status};
+use vltava_admin::rpc::Channel;
 use vltava_client::admin::{AdminError, ConfigChange, ConfigResourceType, ElectionType};
 use vltava_client::{Admin, ClientError};
 use vltava_host::task;
@@ -89,7 +91,13 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
         AdminOp::CancelReassignment { topic, partition } => {
             reassign(&mut admin, [((context.topic_name(*topic), *partition), None)].into()).await
         }
-        AdminOp::Drain { broker } => drain(context, &mut admin, *broker).await,
+        AdminOp::Balancer(request) => match Channel::new(admin, BALANCER).call::<Status>(request).await {
+            Ok(_) => Ok(()),
+            Err(failure) => {
+                context.history().note(now(), format!("the balancer has not taken a request: {failure}"));
+                Err(ClientError::Incomplete.into())
+            }
+        },
         AdminOp::Unregister { broker } => admin.unregister_broker(*broker).await,
         AdminOp::DescribeQuorum => {
             let response = admin.describe_quorum().await?;
@@ -138,21 +146,6 @@ async fn perform(context: &Context, op: &AdminOp) -> Result<(), AdminError> {
 
 async fn reassign(admin: &mut Admin, moves: BTreeMap<PartitionKey, Option<Vec<i32>>>) -> Result<(), AdminError> {
     admin.alter_reassignments(&moves, true).await?.into_values().try_for_each(|outcome| Ok(outcome?))
-}
-
-/// Reassigns each of the broker's partitions to three other brokers, preferring its current replicas.
-async fn drain(context: &Context, admin: &mut Admin, broker: i32) -> Result<(), AdminError> {
-    let mut moves = BTreeMap::new();
-    for topic in admin.topics(None).await? {
-        let Some(name) = &topic.name else { continue };
-        for partition in topic.partitions.iter().filter(|partition| partition.replica_nodes.contains(&broker)) {
-            let replicas = &partition.replica_nodes;
-            let spare = (1..=i32::from(context.plan.brokers)).filter(|other| !replicas.contains(other));
-            let target = replicas.iter().copied().filter(|replica| *replica != broker).chain(spare).take(3);
-            moves.insert((name.to_string(), partition.partition_index), Some(target.collect()));
-        }
-    }
-    reassign(admin, moves).await
 }
 
 /// Deletes the older half of the observed records of each partition.
