@@ -2,18 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::balancing::Balancing;
 use super::history::{FinalRead, History, Outcome, PartitionKey, Violation, Write, WriteId};
 use super::plan::{Plan, TopicKind};
 
 /// Returns the violations that only the complete history reveals.
 #[must_use]
-pub fn check(plan: &Plan, history: &History, balancing: &Balancing) -> Vec<Violation> {
+pub fn check(plan: &Plan, history: &History) -> Vec<Violation> {
     let mut checker = Checker { history, violations: vec![] };
     for (key, final_read) in &history.final_reads {
         let Some(topic) = plan.topic(&key.0) else { continue };
-        let is_moved = balancing.moves.iter().any(|started| started.topic == topic.name && started.reason.is_urgent());
-        checker.check_acknowledged(key, topic.kind, final_read, plan.has_one_leader(topic) && !is_moved);
+        checker.check_acknowledged(key, topic.kind, final_read, plan.has_one_leader(topic));
         checker.check_observed(key, topic.kind, final_read);
         checker.check_send_order(key);
         checker.check_producer_order(key);

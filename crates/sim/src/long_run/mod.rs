@@ -234,7 +234,7 @@ impl Run {
         }
         let plan = Arc::clone(&self.context.plan);
         let mut history = self.context.history();
-        let violations = checker::check(&plan, &history, &self.balancing.observed);
+        let violations = checker::check(&plan, &history);
         history.violations.extend(violations);
     }
 
