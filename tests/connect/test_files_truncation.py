@@ -259,7 +259,7 @@ def test_a_restore_from_a_backup_loses_nothing(make_worker, cluster, tmp_path, n
 def test_a_redirected_standard_output_gets_each_record_once(make_worker, cluster, tmp_path, name):
     """The worker's log goes to the same file."""
     worker, connector = make_worker(), {"name": name, "connector.class": "FileStreamSink", "topics": name} | TEXT
-    files = [str(write_properties(tmp_path / f"{i}.properties", it)) for i, it in enumerate([worker.settings, connector])]
+    files = [str(write_properties(tmp_path / str(i), it)) for i, it in enumerate([worker.settings, connector])]
     (worker.directory / "worker.log").touch()
     for count in (1, 2):
         produce(cluster, name, [(None, f"record {count}".encode())])

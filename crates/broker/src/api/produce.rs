@@ -121,10 +121,11 @@ struct Written {
 impl Written {
     /// As in Kafka, the request's timeout bounds the wait for followers, not the leader's own write.
     async fn wait_past_deadline(&self, acks: Acks) -> Result<(), ErrorCode> {
-        let wait = |acks| self.partition.wait_for_acks(acks, &self.appended);
         let timed_out = Err(ErrorCode::RequestTimedOut);
-        tokio::time::timeout(LEADER_FLUSH_TIMEOUT, wait(Acks::Leader)).await.unwrap_or(timed_out)?;
-        wait(acks).now_or_never().unwrap_or(timed_out)
+        tokio::time::timeout(LEADER_FLUSH_TIMEOUT, self.partition.wait_for_own_log(&self.appended))
+            .await
+            .unwrap_or(timed_out)?;
+        self.partition.wait_for_acks(acks, &self.appended).now_or_never().unwrap_or(timed_out)
     }
 }
 

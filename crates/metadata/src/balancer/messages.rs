@@ -41,6 +41,8 @@ pub struct ReplicaLoad {
     /// What clients have written and read, as a mean over some minutes.
     pub bytes_per_second: u64,
     pub high_watermark: Offset,
+    /// On the leader of a moving partition: all that it has acknowledged, and will acknowledge, is on the whole ISR.
+    pub is_ready_for_election: bool,
 }
 
 /// Each can be repeated. All but [`BalancerRequest::Preview`] are answered with the [`Status`].

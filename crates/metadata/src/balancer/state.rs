@@ -44,6 +44,8 @@ pub struct OwnMove {
     pub reason: Reason,
     /// Where each new copy goes. If its broker has a replica already, that moves between log directories.
     pub directories: Vec<(BrokerId, DirectoryId)>,
+    /// It has redirected another's reassignment, which a cancellation would undo.
+    pub is_adopted: bool,
 }
 
 /// The goal that a move serves, in order of priority.

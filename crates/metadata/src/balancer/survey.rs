@@ -18,6 +18,9 @@ use obstacles::{Blocker, Obstacles};
 /// A preview lists at most this many moves.
 const MAX_PREVIEWED_MOVES: usize = 50_000;
 
+/// A follower may find no room for its next batch with less than this available.
+const STALL_BYTES: u64 = 2 << 20;
+
 /// All that a plan is made from. It is cheap to take, and [`Survey::plan`] needs no controller.
 #[derive(Debug)]
 pub struct Survey {
@@ -170,7 +173,9 @@ impl Survey {
                 for replica in &mut replicas {
                     let broker_id = ids[replica.broker];
                     let (is_in_sync, stall) = (image.isr.contains(&broker_id), self.stall(image, broker_id, replica));
-                    replica.is_lost |= stall == Some(Stall::OnItsOnlyDisk) && self.basis.purpose.relieves_disks;
+                    replica.is_lost |= stall == Some(Stall::OnItsOnlyDisk)
+                        && self.basis.purpose.relieves_disks
+                        && !self.image.balancer.is_in_maintenance(broker_id);
                     is_lagging |= !is_in_sync && stall.is_none();
                     let held = copies.iter().find(|(copy, _)| is_at(copy, replica)).map(|(_, bytes)| *bytes);
                     // Replicas that are in sync differ by compaction and retention, and have nothing to copy.
@@ -279,7 +284,7 @@ impl Survey {
             it.used_percent() < self.basis.settings.max_disk_percent && !self.basis.cordoned.contains(&it.directory_id)
         };
         let stall = if directories.iter().any(has_room) { Stall::BesideAnotherDisk } else { Stall::OnItsOnlyDisk };
-        (directories[replica.disk?].available_bytes == 0).then_some(stall)
+        (directories[replica.disk?].available_bytes < STALL_BYTES).then_some(stall)
     }
 
     /// Why a partition cannot move at all. `need` is the reason for which some of its replicas are leaving.

@@ -19,7 +19,7 @@ wire_enum! {
 }
 wire_enum! { BrokerState { 0 => Draining { max_moves }, 1 => Maintenance {} } }
 wire_struct! { Rebalance { excluded, bytes_per_second, max_moves } }
-wire_struct! { OwnMove { reason, directories } }
+wire_struct! { OwnMove { reason, directories, is_adopted } }
 wire_enum! {
     Reason {
         0 => Repair {}, 1 => Drain {}, 2 => Racks {}, 3 => FullDisk {}, 4 => Bytes {}, 5 => Replicas {}, 6 => Leaders {},
@@ -28,7 +28,7 @@ wire_enum! {
 
 wire_struct! { LoadReport { broker_id, broker_epoch, applied, is_controller, cordoned, directories } }
 wire_struct! { DirectoryLoad { directory_id, path, total_bytes, available_bytes, freeing_bytes, replicas } }
-wire_struct! { ReplicaLoad { partition, size_bytes, bytes_per_second, high_watermark } }
+wire_struct! { ReplicaLoad { partition, size_bytes, bytes_per_second, high_watermark, is_ready_for_election } }
 
 wire_enum! {
     BalancerRequest {

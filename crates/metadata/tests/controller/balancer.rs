@@ -26,6 +26,7 @@ fn report(world: &mut World, size: impl Fn(usize) -> u64) {
             size_bytes: size(index),
             bytes_per_second: size(index) >> 10,
             high_watermark: Offset(10),
+            is_ready_for_election: true,
         };
         state.isr.iter().for_each(|id| hosted.entry(*id).or_default().push(replica));
     }
@@ -199,6 +200,17 @@ fn a_repair_redirects_an_operators_reassignment_that_cannot_complete() {
     let mut world = world("up 1 2 3 4; create t on=1,2; down 2; reassign t-0 2,3");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     assert_eq!(counts(&world), [1, 0, 1, 0]);
+}
+
+#[test]
+fn a_redirected_reassignment_is_never_undone() {
+    let mut world = world("up 1 2 3 4; create t on=1; reassign t-0 1,2,3; isr t-0 1,2; down 3");
+    wait(&mut world, TIMEOUT_SECONDS + 5);
+    set(&mut world, 4, Some(BrokerState::Maintenance));
+    wait(&mut world, 5);
+    set(&mut world, 4, None);
+    replicate(&mut world, 5);
+    assert_eq!(counts(&world), [1, 1, 0, 1]);
 }
 
 #[test]

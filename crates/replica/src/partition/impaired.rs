@@ -55,6 +55,14 @@ impl Partition {
         }
     }
 
+    /// Whether a move may end with an election that loses no `acks=1` record.
+    pub(crate) fn is_ready_for_election(&self) -> bool {
+        self.is_moving() && {
+            let state = self.state.lock();
+            state.acknowledged_alone_below <= state.role.offsets().high_watermark
+        }
+    }
+
     pub(super) fn is_moving(&self) -> bool {
         self.is_moving.load(Ordering::Relaxed)
     }

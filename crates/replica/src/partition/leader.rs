@@ -193,11 +193,26 @@ impl Partition {
     /// Fails with NOT_ENOUGH_REPLICAS_AFTER_APPEND if the ISR is below `min.insync.replicas`, or too many of its
     /// members are dead.
     pub async fn wait_for_acks(&self, acks: Acks, appended: &Appended) -> Result<(), ErrorCode> {
+        self.wait_until_acknowledged(acks, appended, true).await
+    }
+
+    /// Like [`Partition::wait_for_acks`] with [`Acks::Leader`], but a move does not make it wait for the followers. Its
+    /// success alone therefore acknowledges nothing.
+    pub async fn wait_for_own_log(&self, appended: &Appended) -> Result<(), ErrorCode> {
+        self.wait_until_acknowledged(Acks::Leader, appended, false).await
+    }
+
+    async fn wait_until_acknowledged(
+        &self,
+        acks: Acks,
+        appended: &Appended,
+        heeds_moves: bool,
+    ) -> Result<(), ErrorCode> {
         loop {
             let mut changed = pin!(self.acknowledged.notified());
             // Register before the check, so that no change is missed.
             changed.as_mut().enable();
-            if let ControlFlow::Break(outcome) = self.check_acks(acks, appended) {
+            if let ControlFlow::Break(outcome) = self.check_acks(acks, appended, heeds_moves) {
                 return outcome;
             }
             changed.await;
@@ -511,7 +526,7 @@ impl Partition {
         must_flush(&state.config, log_end_offset, durable_offset, has_rolled)
     }
 
-    fn check_acks(&self, acks: Acks, appended: &Appended) -> ControlFlow<Result<(), ErrorCode>> {
+    fn check_acks(&self, acks: Acks, appended: &Appended, heeds_moves: bool) -> ControlFlow<Result<(), ErrorCode>> {
         if acks == Acks::None {
             return ControlFlow::Break(Ok(()));
         }
@@ -527,7 +542,8 @@ impl Partition {
         };
         // An election that nobody has asked for must lose no record. Without enough replicas, `acks=1` goes on.
         let can_commit = || leader.ack_state(Offset(0)) == AckState::Committed && self.too_few_alive(leader).is_none();
-        let expects_election = || self.has_handed_over(leader.leader_epoch()) || (self.is_moving() && can_commit());
+        let expects_election =
+            || self.has_handed_over(leader.leader_epoch()) || (heeds_moves && self.is_moving() && can_commit());
         if (acks == Acks::Leader && !expects_election()) || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;

@@ -52,6 +52,7 @@ struct Measured {
     directory_id: DirectoryId,
     size_bytes: u64,
     high_watermark: Offset,
+    is_ready_for_election: bool,
     /// All that clients have written and read.
     client_bytes: u64,
     bytes_per_second: f64,
@@ -152,6 +153,7 @@ impl LoadReporter {
                 directory_id,
                 size_bytes: partition.size_bytes(),
                 high_watermark: partition.high_watermark(),
+                is_ready_for_election: partition.is_ready_for_election(),
                 client_bytes,
                 bytes_per_second,
             };
@@ -186,6 +188,7 @@ impl LoadReporter {
             partition,
             size_bytes: replica.size_bytes,
             high_watermark: replica.high_watermark,
+            is_ready_for_election: replica.is_ready_for_election,
             bytes_per_second: replica.bytes_per_second as u64,
         });
         DirectoryLoad {

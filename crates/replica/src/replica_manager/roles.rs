@@ -75,7 +75,9 @@ impl RoleAssigner {
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
                 partition.set_restored_in(image.remote.restored_in(id));
                 partition.set_tier(Tier::of(image, id));
-                partition.set_moving(image.balancer.moves.contains_key(&id));
+                if image.balancer.moves.contains_key(&id) {
+                    partition.set_moving(true);
+                }
                 partition.note_former_leaders(state, &brokers);
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
@@ -226,7 +228,7 @@ impl RoleAssigner {
         }
     }
 
-    /// A move can end without a change of its partition.
+    /// Call this after the roles are set: a move ends with its election, and a former leader must not acknowledge alone.
     fn apply_moves(&self, before: &ClusterImage, image: &ClusterImage) {
         for change in image.balancer.moves.changes_since(&before.balancer.moves) {
             self.partitions.get(*change.key).inspect(|partition| partition.set_moving(change.after.is_some()));

@@ -64,6 +64,9 @@ pub async fn before(arguments: &Arguments, console: &mut Console<'_>) -> anyhow:
             return Ok(console.complain(format_args!("warning: no scale-in is known, so this passes: {error:#}"))?);
         }
     };
+    if is_shrinking && scale_in.staying.is_empty() && scale_in.leaving.is_empty() {
+        return Err(anyhow::anyhow!("no broker advertises a pod of this StatefulSet").context(refused()));
+    }
     // After `kubectl scale`, running brokers are the only evidence of a scale-in.
     if !scale_in.leaving.is_empty() && (is_shrinking || !scale_in.running().is_empty()) {
         let settings = broker_counts(&mut client, &scale_in).await.with_context(refused)?;

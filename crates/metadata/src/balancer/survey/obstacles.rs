@@ -67,10 +67,14 @@ impl<'a> Obstacles<'a> {
             let Some(report) = survey.reports.get(&ids[broker]) else { continue };
             let (id, path, limit) =
                 (ids[broker], &report.directories[disk].path, survey.basis.settings.max_disk_percent);
-            let text = format!(
-                "{path} on broker {id} stays above {limit} %, because no other log directory can take its replicas; \
+            let text = if report.directories[disk].replicas.iter().all(|replica| replica.size_bytes == 0) {
+                format!("{path} on broker {id} is above {limit} %, and other files than its replicas fill it")
+            } else {
+                format!(
+                    "{path} on broker {id} stays above {limit} %, because no other log directory can take its replicas; \
                  add disks or brokers, or lower retention{pinned}"
-            );
+                )
+            };
             obstacles.push(Obstacle::general(Reason::FullDisk, text, true));
         }
         if let Some((light, heavy)) = outcome.uneven {

@@ -52,7 +52,8 @@ pub(super) fn cancel_move(draft: &mut Draft<'_>, id: TopicPartition) -> bool {
 fn cancel_keeping(draft: &mut Draft<'_>, id: TopicPartition, in_sync: usize) -> bool {
     let partition = partition_of(&draft.image, id);
     let left = partition.isr.iter().filter(|member| !partition.adding_replicas.contains(member)).count();
-    let is_safe = left >= in_sync.min(partition.isr.len());
+    let is_adopted = draft.image.balancer.moves.get(&id).is_some_and(|own| own.is_adopted);
+    let is_safe = left >= in_sync.min(partition.isr.len()) && !is_adopted;
     let is_cancelled = !partition.is_reassigning() || (is_safe && cancel(draft, id).is_ok());
     if is_cancelled {
         forget(draft, id);
@@ -79,8 +80,10 @@ impl Balancing {
                 is_known && partition.removing_replicas.iter().any(|it| may_hold_last_copy(&image, id, *it, of_leader));
             let seen = *self.seen_at.entry(id).or_insert(image.offset);
             if !partition.is_reassigning() && copying.is_empty() {
-                // A leader that knows of the move acknowledges only what its successor has too.
-                if of_leader.is_some_and(|report| report.applied < seen) {
+                let report = of_leader.filter(|report| report.applied >= seen).and_then(|report| report.find(id));
+                let is_ready = report.is_some_and(|(_, leader)| leader.is_ready_for_election);
+                let may_elect = partition.leader.is_some() && partition.leader != partition.preferred_leader();
+                if may_elect && !own.reason.is_urgent() && !is_ready {
                     continue;
                 }
                 self.completed_moves += 1;
@@ -241,6 +244,8 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     let &PlannedMove { partition: id, reason, .. } = planned;
     let is_pinned = draft.image.balancer.pinned.contains_key(&id);
     let current = draft.image.partition(id.topic_id, id.partition);
+    let is_reassigning = current.is_some_and(|current| current.is_reassigning());
+    let is_adopted = draft.image.balancer.moves.get(&id).map_or(is_reassigning, |own| own.is_adopted);
     if current.is_none_or(|current| current.partition_epoch != planned.partition_epoch)
         || (is_pinned && !reason.is_urgent() && !is_requested)
         || reassign(draft, id, &planned.to, true).is_err()
@@ -254,8 +259,11 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     let directories = earlier.filter(|(broker, _)| planned.to.contains(broker)).chain(&planned.directories);
     // A drain whose target is replaced stays a drain.
     let is_drain = draft.image.balancer.moves.get(&id).is_some_and(|own| own.reason == Reason::Drain);
-    let own =
-        OwnMove { reason: if is_drain { Reason::Drain } else { reason }, directories: directories.copied().collect() };
+    let own = OwnMove {
+        reason: if is_drain { Reason::Drain } else { reason },
+        directories: directories.copied().collect(),
+        is_adopted,
+    };
     draft.push(MetadataRecord::Balancer(BalancerRecord::Move { partition: id, own: Some(own) }));
     true
 }

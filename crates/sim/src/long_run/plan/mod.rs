@@ -408,7 +408,7 @@ impl Plan {
         self.topics.iter().any(|topic| !topic.flushes())
     }
 
-    /// Whether each partition of the topic keeps the same leader for the whole run, unless the balancer moves it.
+    /// Whether each partition of the topic keeps its leader for the whole run, or changes it only by a move of the balancer.
     #[must_use]
     pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
         let moves_it = |step: &Step| match &step.action {
