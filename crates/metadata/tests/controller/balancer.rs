@@ -76,7 +76,11 @@ fn replicate(world: &mut World, seconds: u32) {
                 .iter()
                 .filter(|it| image.is_active(**it) && !partition.removable_replicas().contains(it));
             let isr = Vec::from_iter(wanted.map(ToString::to_string)).join(",");
-            world.run(&format!("isr {}-{} {isr}", image.topic_name(id.topic_id).unwrap(), id.partition));
+            world.run(&format!(
+                "isr {}-{} {isr}",
+                image.topic_name(id.topic_id).expect("the topic exists"),
+                id.partition
+            ));
         }
     }
 }

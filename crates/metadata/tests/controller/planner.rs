@@ -182,7 +182,7 @@ fn carry_out(cluster: &Cluster, outcome: &Outcome) -> Cluster {
 }
 
 fn seeds(default: u64) -> std::ops::Range<u64> {
-    0..std::env::var("VLTAVA_PLANNER_SEEDS").map_or(default, |count| count.parse().unwrap())
+    0..std::env::var("VLTAVA_PLANNER_SEEDS").map_or(default, |count| count.parse().expect("a number"))
 }
 
 #[test]

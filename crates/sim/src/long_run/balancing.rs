@@ -73,7 +73,10 @@ impl BalancingChecker {
                 let violation = plan.balancer.as_ref().and_then(|it| self.check_move(cluster, it, id, own, now));
                 violation.into_iter().for_each(|(kind, detail)| history.violate(now, kind, detail));
             }
-            if !before.voters.is_empty() && before.voters != image.voters {
+            // Configured voters are recorded only with their first change.
+            let are_initial =
+                before.voters.is_empty() && image.voters.iter().map(|id| id.value()).eq(1..=image.voters.len() as i32);
+            if before.voters != image.voters && !are_initial {
                 history.note(now, format!("the voters are now {:?}", image.voters));
                 self.observed.voters.push(image.voters.iter().map(|id| id.value()).collect());
             }
