@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 
 import pytest
+from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import create_topic
 from test_balancer import PROMPT, TOPIC, let_it_plan, replica_counts, wait_for_obstacle, wait_for_replicas
 
@@ -103,6 +104,19 @@ def test_a_full_directory_is_relieved_to_a_sibling_and_gets_no_new_partitions(on
     wait_settled(cluster)
     assert (len(hosted(full.path)), len(hosted(sibling.path))) == (2, 6), "two replicas of 4 MiB suffice"
     assert read_all(cluster.bootstrap, TOPIC, 8) == written
+
+
+@pytest.mark.long
+def test_a_follower_that_has_stalled_on_a_full_disk_is_replaced(on_small_disks):
+    cluster, disks = on_small_disks(3, "a")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[1, 2]])])[TOPIC].result(30)
+    cluster.wait_in_sync(TOPIC)
+    fill_to(disks[2, "a"], 100)
+    written = fill(cluster, TOPIC, [64])
+    wait_for("the repair", lambda: assignment(cluster, TOPIC) == {0: [1, 3]}, 60)
+    cluster.wait_in_sync(TOPIC)
+    assert read_all(cluster.bootstrap, TOPIC, 1) == written
 
 
 @pytest.mark.long
