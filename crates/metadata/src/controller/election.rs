@@ -74,7 +74,9 @@ impl Controller {
         let mut elections = 0;
         for partition in imbalanced_partitions(image, self.config.leader_imbalance_per_broker_percentage) {
             let mut update = draft.update(partition);
-            if update.target.preferred_leader().is_some_and(|preferred| self.handovers.is_impaired(preferred)) {
+            let is_impaired = update.target.preferred_leader().is_some_and(|it| self.handovers.is_impaired(it));
+            // A move of the balancer ends with its own election, once the leader is ready for it.
+            if is_impaired || image.balancer.moves.contains_key(&partition) {
                 continue;
             }
             update.election = Election::Preferred;

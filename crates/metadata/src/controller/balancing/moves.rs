@@ -45,15 +45,15 @@ pub(in crate::controller) fn on_assigned_by_operator(draft: &mut Draft<'_>, part
 pub(super) fn cancel_move(draft: &mut Draft<'_>, id: TopicPartition) -> bool {
     let partition = partition_of(&draft.image, id);
     let originals = partition.replicas.iter().filter(|replica| !partition.adding_replicas.contains(replica)).count();
-    cancel_keeping(draft, id, originals)
+    let is_adopted = draft.image.balancer.moves.get(&id).is_some_and(|own| own.is_adopted);
+    !is_adopted && cancel_keeping(draft, id, originals)
 }
 
 /// Cancels an own move, unless that would shrink the ISR to less than `in_sync`. Returns whether it did.
 fn cancel_keeping(draft: &mut Draft<'_>, id: TopicPartition, in_sync: usize) -> bool {
     let partition = partition_of(&draft.image, id);
     let left = partition.isr.iter().filter(|member| !partition.adding_replicas.contains(member)).count();
-    let is_adopted = draft.image.balancer.moves.get(&id).is_some_and(|own| own.is_adopted);
-    let is_safe = left >= in_sync.min(partition.isr.len()) && !is_adopted;
+    let is_safe = left >= in_sync.min(partition.isr.len());
     let is_cancelled = !partition.is_reassigning() || (is_safe && cancel(draft, id).is_ok());
     if is_cancelled {
         forget(draft, id);
@@ -83,12 +83,16 @@ impl Balancing {
                 let report = of_leader.filter(|report| report.applied >= seen).and_then(|report| report.find(id));
                 let is_ready = report.is_some_and(|(_, leader)| leader.is_ready_for_election);
                 let may_elect = partition.leader.is_some() && partition.leader != partition.preferred_leader();
-                if may_elect && !own.reason.is_urgent() && !is_ready {
+                // Below its minimum ISR a leader never becomes ready, so it stays.
+                let can_commit = partition.isr.len() >= draft.min_insync_replicas(id.topic_id, partition);
+                if may_elect && can_commit && !own.reason.is_urgent() && !is_ready {
                     continue;
                 }
                 self.completed_moves += 1;
                 forget(draft, id);
-                elect_preferred_leader(draft, handovers, id, own.reason);
+                if can_commit {
+                    elect_preferred_leader(draft, handovers, id, own.reason);
+                }
             } else if may_lose_records && cancel_keeping(draft, id, draft.min_insync_replicas(id.topic_id, partition))
                 || !doomed.is_empty() && cancel_move(draft, id)
             {
