@@ -256,6 +256,38 @@ def test_a_restore_from_a_backup_loses_nothing(make_worker, cluster, tmp_path, n
 
 
 @LONG
+@pytest.mark.parametrize(("how", "text", "gaps"), [("renamed", "saved\nlater\n", 0), ("copied", "saved\nlater\n", 0),
+                                                   ("foreign", "other\n", 1)], ids=["renamed", "copied", "foreign"])
+def test_a_restore_under_a_running_sink(make_worker, cluster, tmp_path, name, how, text, gaps):
+    sink, backup = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{how}"), tmp_path / "backup"
+    sink.write("saved")
+    backup.write_text("other\n" if how == "foreign" else "saved\n")
+    sink.write("later")
+    if how == "copied":
+        os.truncate(sink.out, backup.stat().st_size)
+    else:
+        backup.rename(sink.out)
+    sink.expect(text, gaps)
+
+
+@LONG
+def test_a_restored_state_that_lacks_a_partition_is_a_gap(make_worker, cluster, tmp_path, name):
+    sink, other = Sink(make_worker, cluster, tmp_path, name), f"{name}-other"
+    sink.write("saved")
+    sink.worker.stop()
+    backup = {path: path.read_bytes() for path in (sink.out, sink.worker.directory / "offsets")}
+    produce(cluster, other, [(None, b"other")])
+    both = sink.connector | {"topics": f"{name},{other}"}
+    sink.worker.start(both)
+    expect_text(sink.out, "saved\nother\n")
+    sink.worker.stop()
+    for path, content in backup.items():
+        path.write_bytes(content)
+    sink.worker.start(both)
+    wait_for("the gap", lambda: sink.worker.task(f"{name}-sink")["gaps"] == 1)
+
+
+@LONG
 def test_a_redirected_standard_output_gets_each_record_once(make_worker, cluster, tmp_path, name):
     """The worker's log goes to the same file."""
     worker, connector = make_worker(), {"name": name, "connector.class": "FileStreamSink", "topics": name} | TEXT

@@ -125,8 +125,8 @@ impl Sink for FileSink {
         let Some(output) = self.output.as_mut().filter(|output| output.has_gap) else { return Vec::new() };
         output.has_gap = false;
         vec![format!(
-            "{} was truncated, and some lines are neither in a rotated file nor written again; if its copies are in \
-             another directory, set {}",
+            "{} was truncated or replaced, and some lines are neither in a rotated file nor written again; if its \
+             copies are in another directory, set {}",
             output.path.display(),
             ROTATED_DIRECTORY.name
         )]
@@ -232,7 +232,7 @@ impl Output {
             // It has all lines of the last run, even if it was moved to another volume.
             written.file = id;
         } else if self.written.as_ref().is_none_or(|written| written.file != id) {
-            if is_first {
+            if is_first || metadata.len() > 0 {
                 self.check_previous(&file)?;
             }
             let mut spans = Spans::default();
@@ -246,7 +246,7 @@ impl Output {
         self.check()
     }
 
-    /// Notices a truncation of the file of the last run, which has lost its name since. `current` may be an earlier copy.
+    /// Notices that the previous file, which has lost its name, was truncated or replaced. `current` may be a backup of it.
     fn check_previous(&mut self, current: &fs::File) -> io::Result<()> {
         let Some(Written { file: id, spans }) = &self.written else { return Ok(()) };
         let time_micros = match self.copies.find_renamed(|metadata| file_id(metadata) == *id) {
@@ -254,11 +254,12 @@ impl Output {
             Some(file) => Some(modified(&file.metadata()?)),
             None => None,
         };
-        let held = spans.ends().take_while(|end| holds(current, *end).unwrap_or(false)).last();
-        let copied = self.copies.copied_length(spans).max(held.map(|end| end.position));
-        // Otherwise it was deleted or moved away, and nothing suggests a truncation.
-        if copied.is_some() || time_micros.is_some() {
-            self.recover(&Truncation { copied, time_micros: time_micros.unwrap_or_default() });
+        let (copied, held) = (self.copies.copied_length(spans), held_length(current, spans));
+        if copied.or(held).is_some() || time_micros.is_some() {
+            self.recover(Truncation { copied, time_micros: time_micros.unwrap_or_default() }, held);
+        } else {
+            // It was deleted or moved away on purpose, unless another file has replaced it.
+            self.has_gap |= spans.end().position > 0 && current.metadata()?.len() > 0;
         }
         Ok(())
     }
@@ -271,14 +272,18 @@ impl Output {
         }
         let truncation =
             Truncation { time_micros: modified(&file.metadata()?), copied: self.copies.copied_length(spans) };
+        let held = held_length(file, spans);
         end_line(file)?;
-        self.recover(&truncation);
+        self.recover(truncation, held);
         Ok(())
     }
 
-    fn recover(&mut self, truncation: &Truncation) {
+    /// `held` is what the file itself has, as after a restore. All later lines are then repeated, however old it is.
+    fn recover(&mut self, mut truncation: Truncation, held: Option<u64>) {
         let Some(Written { spans, .. }) = &mut self.written else { return };
-        let recovery = spans.recover(truncation, self.repeat_micros);
+        let repeat_micros = if held > truncation.copied { i64::MAX } else { self.repeat_micros };
+        truncation.copied = truncation.copied.max(held);
+        let recovery = spans.recover(&truncation, repeat_micros);
         let (path, setting) = (self.path.display(), ROTATED_DIRECTORY.name);
         match truncation.copied {
             _ if recovery.records.is_empty() => {}
@@ -322,6 +327,11 @@ fn file_id(metadata: &fs::Metadata) -> FileId {
     (identity(metadata).1, created(metadata))
 }
 
+/// The end of the last span that the file has.
+fn held_length(file: &fs::File, spans: &Spans) -> Option<u64> {
+    spans.ends().take_while(|end| holds(file, *end).unwrap_or(false)).last().map(|end| end.position)
+}
+
 fn holds(file: &fs::File, end: Position) -> io::Result<bool> {
     let is_same = |found: Position| (found.checksum, found.head) == (end.checksum, end.head);
     Ok(end.position == 0 || position(file, end.position)?.is_some_and(is_same))
@@ -342,19 +352,28 @@ fn position(file: &fs::File, length: u64) -> io::Result<Option<Position>> {
 
 /// Ends a line that a crash, a full disk or a truncation left incomplete, so that the next record does not join it.
 fn end_line(file: &mut fs::File) -> io::Result<()> {
+    if has_open_line(file)? { file.write_all(b"\n") } else { Ok(()) }
+}
+
+fn has_open_line(file: &fs::File) -> io::Result<bool> {
     let (metadata, mut last) = (file.metadata()?, *b"\n");
     if metadata.is_file() && metadata.len() > 0 {
         // After another truncation, this reads nothing.
         file.read_at(&mut last, metadata.len() - 1)?;
     }
-    if last == *b"\n" { Ok(()) } else { file.write_all(b"\n") }
+    Ok(last != *b"\n")
 }
 
 fn open(path: &Path) -> io::Result<fs::File> {
     // Opened again, the file would get a position of its own, and the worker's log could overwrite the records.
     #[cfg(not(vltava_sim))]
     if path == Path::new(STANDARD_OUTPUT) && path.is_file() {
-        return std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map(fs::File::from);
+        let mut file = fs::File::from(std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?);
+        // The descriptor is not readable, and the worker may lack the right to read the file.
+        if fs::OpenOptions::new().read(true).open(path).and_then(|it| has_open_line(&it)).unwrap_or(false) {
+            file.write_all(b"\n")?;
+        }
+        return Ok(file);
     }
     let mut file =
         fs::OpenOptions::new().create(true).read(path.is_file() || !path.exists()).append(true).open(path)?;

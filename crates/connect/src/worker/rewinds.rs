@@ -36,6 +36,8 @@ pub(super) struct Rewinds {
     topic_ids: BTreeMap<String, String>,
     /// The metadata of this sink's commits. Empty unless it is recoverable.
     mark: String,
+    /// The stored state has not been compared with the group's offsets yet.
+    pub(super) is_unchecked: bool,
     stored: Value,
 }
 
@@ -49,6 +51,7 @@ impl Rewinds {
             positions: PartitionOffsets::deserialize(&stored["positions"]).unwrap_or_default(),
             topic_ids: BTreeMap::deserialize(&stored["topic_ids"]).unwrap_or_default(),
             mark: stored["mark"].as_str().map_or_else(new_mark, str::to_owned),
+            is_unchecked: stored["mark"].is_string(),
             stored,
             ..Self::default()
         }

@@ -308,12 +308,23 @@ impl SinkTask<'_> {
     /// whether an operator or another member has made it.
     async fn compare_assignment(&mut self, assigned: &[TopicPartition]) -> Result<(), ConsumeError> {
         self.rewind_new_topics().await?;
-        let known: Vec<_> =
-            assigned.iter().filter(|partition| self.rewinds.position(partition).is_some()).cloned().collect();
-        if known.is_empty() {
+        let (known, mut unknown): (Vec<_>, Vec<_>) =
+            assigned.iter().cloned().partition(|partition| self.rewinds.position(partition).is_some());
+        unknown.retain(|_| self.rewinds.is_unchecked);
+        if known.is_empty() && unknown.is_empty() {
             return Ok(());
         }
-        let committed = self.consumer.committed(&known).await?;
+        let committed = self.consumer.committed(&[&known[..], &unknown].concat()).await?;
+        self.rewinds.is_unchecked = false;
+        for partition in unknown {
+            if let Some(own) = committed.get(&partition).filter(|it| it.metadata == self.rewinds.mark()) {
+                self.context.on_gap(format!(
+                    "the sink's state is older than its first commit of {partition}, so its file may lack the records \
+                     below offset {}",
+                    own.offset
+                ));
+            }
+        }
         let is_moved = |partition: &TopicPartition| match committed.get(partition) {
             Some(committed) => self.rewinds.is_moved(partition, committed),
             None => self.context.clients.consumer.auto_offset_reset != OffsetReset::Earliest,
