@@ -70,6 +70,8 @@ pub struct PartitionAssignment {
     pub other_candidates: Vec<BrokerId>,
     /// The replicas that a reassignment removes as soon as they have subscribed to this leader.
     pub removing_replicas: Vec<BrokerId>,
+    /// Whether a reassignment replaces this leader once the target replicas are in the ISR.
+    pub removes_leader: bool,
     /// The number of replicas, without new ones that a reassignment is still filling. It caps `min.insync.replicas`.
     pub filled_replicas: usize,
 }
@@ -249,6 +251,8 @@ pub struct LeaderState {
     last_append_ms: i64,
     /// The former leaders that may serve under a promise of this broker, and until when.
     promises: Vec<(BrokerId, i64)>,
+    /// See [`LeaderState::is_handing_over`]. No record at or above this offset was acknowledged with `acks=1` alone.
+    handover_offset: Option<Offset>,
 }
 
 /// What the leader knows of one follower in this leader epoch.
@@ -304,6 +308,7 @@ impl LeaderState {
             lost_start: None,
             last_append_ms: i64::MIN,
             promises: Vec::new(),
+            handover_offset: None,
             assignment,
         };
         state.followers = state.initial_followers(now_ms);
@@ -848,9 +853,11 @@ impl LeaderState {
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         if joining.is_empty() {
+            self.handover_offset = None;
             return vec![];
         }
-        self.propose(self.isr.union(&joining).copied().collect())
+        let isr = self.isr.union(&joining).copied().collect();
+        if self.awaits_successors(&isr) { vec![] } else { self.propose(isr) }
     }
 
     /// Proposes to remove the followers that have not been caught up for `replica.lag.time.max.ms`.

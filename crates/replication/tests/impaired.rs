@@ -25,6 +25,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> PartitionAssignment {
         isr: isr.iter().copied().map(BrokerId).collect(),
         other_candidates: vec![],
         removing_replicas: vec![],
+        removes_leader: false,
         filled_replicas: 3,
     }
 }

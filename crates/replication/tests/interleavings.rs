@@ -277,6 +277,7 @@ impl World {
             isr: image.isr.iter().copied().map(broker).collect(),
             other_candidates: image.eligible.iter().copied().map(broker).collect(),
             removing_replicas: vec![],
+            removes_leader: false,
             filled_replicas: NODES,
         };
         let config = ReplicationConfig {

@@ -57,6 +57,7 @@ impl Scenario {
             isr: isr.iter().copied().map(BrokerId).collect(),
             other_candidates: vec![],
             removing_replicas: vec![],
+            removes_leader: false,
             filled_replicas: 3,
         };
         let leader = LeaderState::new(BrokerId(1), assignment.clone(), brokers.clone(), offsets, config, 0);
@@ -128,10 +129,11 @@ impl Scenario {
                 self.leader.on_isr_rejected(LeaderEpoch(5), PartitionEpoch(epoch), rejection, now)
             }
             // Each applies an image that changes one thing: the ISR, the ELR, or the replicas being removed.
-            "image" | "candidates" | "removing" => {
+            "image" | "candidates" | "remove-leader" | "removing" => {
                 match words[0] {
                     "image" => self.assignment.isr = brokers(1),
                     "candidates" => self.assignment.other_candidates = brokers(1),
+                    "remove-leader" => self.assignment.removes_leader = true,
                     _ => self.assignment.removing_replicas = brokers(1),
                 }
                 self.assignment.partition_epoch.0 += 1;
@@ -157,6 +159,7 @@ impl Scenario {
                 };
             }
             "acks-all?" => return format!("{:?}", self.leader.ack_state(Offset(number(1)))),
+            "handing-over?" => return self.leader.is_handing_over().to_string(),
             "latest?" => {
                 return self.leader.latest_offset().map_or_else(|error| error.to_string(), |offset| offset.to_string());
             }
@@ -903,6 +906,65 @@ fn reassigned_replica_leaves_the_isr_after_it_subscribes() {
             image 1 2 -> nothing
             ack 2 20 20 -> nothing
             ack 3 20 20 -> high watermark 20
+        "#]],
+    );
+}
+
+/// Offsets 10 to 19 were acknowledged with `acks=1`. Once broker 3 is in the ISR, the controller may elect broker 2.
+#[test]
+fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
+    check(
+        page_cache(10, &[1, 2]),
+        &[
+            "subscribe 2 10 5",
+            "append-to 20",
+            "remove-leader",
+            "handing-over?",
+            "subscribe 3 20 5",
+            "handing-over?",
+            "append-to 30",
+            "ack 2 20 20",
+            "rejected NEW_LEADER_ELECTED",
+            "handing-over?",
+        ],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            append-to 20 -> nothing
+            remove-leader -> nothing
+            handing-over? -> false
+            subscribe 3 20 5 -> nothing
+            handing-over? -> true
+            append-to 30 -> nothing
+            ack 2 20 20 -> propose [1@101 2@102 3@103] at partition epoch 2, high watermark 20
+            rejected NEW_LEADER_ELECTED -> nothing
+            handing-over? -> true
+        "#]],
+    );
+}
+
+#[test]
+fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
+    check(
+        page_cache(10, &[1, 2]),
+        &[
+            "subscribe 2 10 5",
+            "append-to 20",
+            "remove-leader",
+            "subscribe 3 20 5",
+            "wait 101",
+            "image 1",
+            "image 1 3",
+            "handing-over?",
+        ],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            append-to 20 -> nothing
+            remove-leader -> nothing
+            subscribe 3 20 5 -> nothing
+            wait 101 -> propose [1@101] at partition epoch 2
+            image 1 -> propose [1@101 3@103] at partition epoch 3
+            image 1 3 -> high watermark 20
+            handing-over? -> false
         "#]],
     );
 }

@@ -542,8 +542,8 @@ impl Partition {
         };
         // An election that nobody has asked for must lose no record. Without enough replicas, `acks=1` goes on.
         let can_commit = || leader.ack_state(Offset(0)) == AckState::Committed && self.too_few_alive(leader).is_none();
-        let expects_election =
-            || self.has_handed_over(leader.leader_epoch()) || (heeds_moves && self.is_moving() && can_commit());
+        let is_moving = || leader.is_handing_over() || (self.is_moving() && can_commit());
+        let expects_election = || self.has_handed_over(leader.leader_epoch()) || (heeds_moves && is_moving());
         if (acks == Acks::Leader && !expects_election()) || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;

@@ -53,6 +53,8 @@ impl Partition {
                 let actions = leader.on_image(assignment, brokers, replication, now_ms);
                 self.update_successors(&state);
                 self.wake_waiters(&state);
+                // A handover may have ended without an election.
+                self.acknowledged.notify_waiters();
                 actions
             }
             role => {

@@ -170,6 +170,7 @@ impl RoleAssigner {
                 isr: state.isr.clone(),
                 other_candidates,
                 removing_replicas: state.removable_replicas().to_vec(),
+                removes_leader: state.removing_replicas.contains(&self.broker.id()),
                 filled_replicas: state.filled_replicas(),
             };
             partition.lead(assignment, broker_statuses(state, image), config.cloned());

@@ -1,5 +1,7 @@
 //! What a leader owes to its predecessor, and who could succeed it (ADR 23).
 
+use std::collections::BTreeSet;
+
 use vltava_types::BrokerId;
 
 use super::LeaderState;
@@ -25,6 +27,26 @@ impl LeaderState {
 
     pub(super) fn expire_promises(&mut self, now_ms: i64) {
         self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
+    }
+
+    /// Whether a reassignment removes this leader, and a replica is about to join the ISR. That can complete the
+    /// reassignment and elect a successor, so `acks=1` must wait for the high watermark meanwhile.
+    #[must_use]
+    pub const fn is_handing_over(&self) -> bool {
+        self.handover_offset.is_some()
+    }
+
+    /// Whether the expansion to `isr` must wait, because it could elect a replica that lacks `acks=1` records. A
+    /// replica that does not catch up leaves the ISR, which ends the wait too.
+    pub(super) fn awaits_successors(&mut self, isr: &BTreeSet<BrokerId>) -> bool {
+        if !self.assignment.removes_leader {
+            self.handover_offset = None;
+            return false;
+        }
+        let offset = *self.handover_offset.get_or_insert(self.offsets.log_end_offset);
+        let members = isr.iter().filter_map(|id| self.followers.get(id));
+        let mut ends = members.map(|follower| follower.acknowledged(self.config.durability));
+        ends.any(|end| end.unwrap_or(self.offsets.high_watermark) < offset)
     }
 
     /// The other replicas that the controller may elect without an operator.
