@@ -26,6 +26,9 @@ const REPLICATION_FACTOR: usize = 3;
 /// The replicas of each broker in an even cluster.
 const SHARE: usize = PARTITIONS as usize * REPLICATION_FACTOR / SIZE.brokers as usize;
 
+/// No step of the demo needs to move every replica.
+const MAX_MOVES: usize = PARTITIONS as usize * REPLICATION_FACTOR;
+
 /// For each partition.
 const RECORDS_PER_SECOND: u32 = 10;
 const PADDING_BYTES: usize = 1024;
@@ -125,8 +128,20 @@ impl Demo {
         Ok(())
     }
 
-    /// Prints what the balancer does until `condition` holds.
+    /// Prints what the balancer does until `condition` holds. The time limit applies to each move, because the
+    /// throttle yields to the clients on a busy machine.
     async fn watch_until(&mut self, what: &str, condition: impl Fn(&Observed) -> bool) -> anyhow::Result<Observed> {
+        for _ in 0..MAX_MOVES {
+            let completed = self.shown.completed_moves;
+            let now = self.watch(what, |now| condition(now) || now.status.completed_moves > completed).await?;
+            if condition(&now) {
+                return Ok(now);
+            }
+        }
+        bail!("waited {MAX_MOVES} moves for {what}")
+    }
+
+    async fn watch(&mut self, what: &str, condition: impl Fn(&Observed) -> bool) -> anyhow::Result<Observed> {
         let mut last_error = None;
         let watched = within_limit(what, async {
             loop {
