@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import create_topic
 from test_balancer import PROMPT, TOPIC, let_it_plan, replica_counts, wait_for_obstacle, wait_for_replicas
 
-from harness.balancing import assignment, by_broker, configure, fill, status, wait_settled
+from harness.balancing import alter_broker_config, assignment, by_broker, configure, fill, status, wait_settled
 from harness.history import read_all
 from harness.processes import Cluster, wait_for
 from harness.small_disk import SmallDisk
@@ -66,7 +66,8 @@ def hosted(directory: Path, topic: str = TOPIC) -> set[int]:
     return {int(index) for path in directory.glob(f"{topic}-*") if (index := path.name[len(topic) + 1:]).isdigit()}
 
 
-def test_a_full_directory_is_relieved_to_another_broker_and_gets_no_new_partitions(on_small_disks):
+@pytest.mark.parametrize("is_cordoned", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_full_directory_is_relieved_to_another_broker_and_gets_no_new_partitions(on_small_disks, is_cordoned):
     cluster, disks = on_small_disks(3, "a")
     create_topic(cluster, TOPIC, 6, replicas=2)
     written = fill(cluster, TOPIC, [64] * 6)
@@ -76,6 +77,8 @@ def test_a_full_directory_is_relieved_to_another_broker_and_gets_no_new_partitio
     wait_for("the report", lambda: by_broker(cluster, "disk_percent")[1] > 80)
     create_topic(cluster, "new", 3, replicas=2)
     assert replica_counts(cluster, "new") == {2: 3, 3: 3}
+    if is_cordoned:
+        assert alter_broker_config(cluster, 1, "cordoned.log.dirs", "*")[0] == "NONE"
 
     configure(cluster, mode="continuous")
     wait_for("relief", lambda: by_broker(cluster, "disk_percent")[1] < 80, 60)
@@ -99,7 +102,11 @@ def test_a_full_directory_is_relieved_to_a_sibling_and_gets_no_new_partitions(on
     create_topic(cluster, "new", 2, replicas=1)
     wait_for("the new logs", lambda: hosted(sibling.path, "new") == {0, 1})
 
+    configure(cluster, throttle_bytes_per_second=256 << 10)
     configure(cluster, mode="continuous")
+    move = wait_for("an estimate", lambda: next((it for it in status(cluster)["running"] if it["remaining_ms"]), None))
+    assert 0 < move["copied_bytes"] < move["bytes"]
+    configure(cluster, throttle_bytes_per_second=100 * MIB)
     wait_for("relief", lambda: by_broker(cluster, "disk_percent")[1] < 80, 60)
     wait_settled(cluster)
     assert (len(hosted(full.path)), len(hosted(sibling.path))) == (2, 6), "two replicas of 4 MiB suffice"

@@ -38,6 +38,8 @@ pub struct ReplicaLoad {
     pub partition: TopicPartition,
     /// On the local disk.
     pub size_bytes: u64,
+    /// Of its copy in another log directory, while it moves there.
+    pub future_bytes: u64,
     /// What clients have written and read, as a mean over some minutes.
     pub bytes_per_second: u64,
     pub high_watermark: Offset,

@@ -38,6 +38,8 @@ pub enum Role {
     Active,
     /// It gains no replicas, and loses none for the sake of balance.
     Held,
+    /// Like [`Role::Held`], but its full disks are relieved.
+    Cordoned,
     /// All its replicas must move, for this reason.
     Leaving(Reason),
 }

@@ -190,7 +190,7 @@ impl Survey {
                 }
                 let why_leaving = |replica: &Replica| match cluster.brokers[replica.broker].role {
                     Role::Leaving(reason) => Some(reason),
-                    Role::Active | Role::Held => replica.is_lost.then_some(Reason::Repair),
+                    Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
                 };
                 let need = replicas.iter().filter_map(why_leaving).min();
                 let (leaving, staying) = replicas.iter().partition::<Vec<&Replica>, _>(|it| why_leaving(it).is_some());
@@ -219,6 +219,7 @@ impl Survey {
         let is_excluded = purpose.rebalance.as_ref().is_some_and(|rebalance| rebalance.excluded.contains(&id));
         let role = match self.basis.conditions[&id] {
             Condition::Active if !is_excluded => Role::Active,
+            Condition::Cordoned if !is_excluded => Role::Cordoned,
             Condition::Draining => Role::Leaving(Reason::Drain),
             Condition::Dead if purpose.repairs => Role::Leaving(Reason::Repair),
             _ => Role::Held,

@@ -28,7 +28,9 @@ wire_enum! {
 
 wire_struct! { LoadReport { broker_id, broker_epoch, applied, is_controller, cordoned, directories } }
 wire_struct! { DirectoryLoad { directory_id, path, total_bytes, available_bytes, freeing_bytes, replicas } }
-wire_struct! { ReplicaLoad { partition, size_bytes, bytes_per_second, high_watermark, is_ready_for_election } }
+wire_struct! {
+    ReplicaLoad { partition, size_bytes, future_bytes, bytes_per_second, high_watermark, is_ready_for_election }
+}
 
 wire_enum! {
     BalancerRequest {

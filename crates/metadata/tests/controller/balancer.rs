@@ -24,6 +24,7 @@ fn report(world: &mut World, size: impl Fn(usize) -> u64) {
         let replica = ReplicaLoad {
             partition,
             size_bytes: size(index),
+            future_bytes: 0,
             bytes_per_second: size(index) >> 10,
             high_watermark: Offset(10),
             is_ready_for_election: true,

@@ -51,6 +51,7 @@ pub(super) struct LoadReporter {
 struct Measured {
     directory_id: DirectoryId,
     size_bytes: u64,
+    future_bytes: u64,
     high_watermark: Offset,
     is_ready_for_election: bool,
     /// All that clients have written and read.
@@ -136,6 +137,8 @@ impl LoadReporter {
         let (now, config) = (Instant::now(), Arc::clone(&self.broker.config));
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
         let mut before = std::mem::take(&mut self.replicas);
+        let futures = self.log_dirs.healthy_disks().flat_map(|disk| self.mover.future_replicas_on(disk));
+        let futures = BTreeMap::from_iter(futures.map(|future| (future.partition.id(), future.size_bytes)));
         for partition in self.partitions.all() {
             let (disk, traffic) = (partition.disk(), partition.traffic());
             if disk.has_failed.load(Ordering::Acquire) {
@@ -152,6 +155,7 @@ impl LoadReporter {
             let measured = Measured {
                 directory_id,
                 size_bytes: partition.size_bytes(),
+                future_bytes: futures.get(&partition.id()).copied().unwrap_or(0),
                 high_watermark: partition.high_watermark(),
                 is_ready_for_election: partition.is_ready_for_election(),
                 client_bytes,
@@ -187,6 +191,7 @@ impl LoadReporter {
         let replicas = replicas.map(|(&partition, replica)| ReplicaLoad {
             partition,
             size_bytes: replica.size_bytes,
+            future_bytes: replica.future_bytes,
             high_watermark: replica.high_watermark,
             is_ready_for_election: replica.is_ready_for_election,
             bytes_per_second: replica.bytes_per_second as u64,

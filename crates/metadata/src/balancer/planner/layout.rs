@@ -184,7 +184,8 @@ impl<'a> Layout<'a> {
 
     /// The brokers and disks that can be relieved.
     pub(super) fn disks(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
-        let brokers = self.cluster.brokers.iter().enumerate().filter(|(_, broker)| broker.role == Role::Active);
+        let brokers = self.cluster.brokers.iter().enumerate();
+        let brokers = brokers.filter(|(_, broker)| matches!(broker.role, Role::Active | Role::Cordoned));
         brokers.flat_map(|(index, broker)| (0..broker.disks.len()).map(move |disk| (index, disk)))
     }
 

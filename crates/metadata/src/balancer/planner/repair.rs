@@ -11,7 +11,7 @@ pub(super) fn replace_leaving(layout: &mut Layout<'_>) {
     let cluster = layout.cluster;
     let why_leaving = |replica: &Replica| match cluster.brokers[replica.broker].role {
         Role::Leaving(reason) => Some(reason),
-        Role::Active | Role::Held => replica.is_lost.then_some(Reason::Repair),
+        Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
     };
     let mut affected = vec![];
     for (index, partition) in cluster.partitions.iter().enumerate() {

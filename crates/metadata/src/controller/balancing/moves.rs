@@ -22,6 +22,9 @@ const MAX_TARGET_PERCENT: u64 = 95;
 /// A move counts as stalled once it has come no closer to its end for this long.
 const STALL_MS: i64 = 60_000;
 
+/// A move's rate is measured over at least this long. Reports can be a second old.
+const MIN_RATE_WINDOW_MS: i64 = 3000;
+
 /// How a move has advanced since this controller first measured it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
@@ -180,10 +183,11 @@ impl Progress {
         }
     }
 
-    /// `None` until the move has advanced.
+    /// `None` until the move has advanced, and has run long enough for its first burst to say little.
     pub(super) fn bytes_per_second(&self, now_ms: i64) -> Option<u64> {
         let gained = self.first_remaining_bytes - self.least_remaining_bytes;
-        Some(gained.saturating_mul(1000) / (now_ms - self.began_ms).max(1).unsigned_abs()).filter(|rate| *rate > 0)
+        let elapsed_ms = Some(now_ms - self.began_ms).filter(|ms| *ms >= MIN_RATE_WINDOW_MS)?;
+        Some(gained.saturating_mul(1000) / elapsed_ms.unsigned_abs()).filter(|rate| *rate > 0)
     }
 
     pub(super) const fn is_stalled(&self, now_ms: i64) -> bool {
@@ -214,10 +218,16 @@ pub(super) fn obstacle(draft: &Draft<'_>, id: TopicPartition) -> Option<String> 
 pub(super) fn measure(draft: &Draft<'_>, id: TopicPartition, own: &OwnMove) -> (u64, u64) {
     let partition = partition_of(&draft.image, id);
     let size = partition.isr.iter().map(|member| measure_one(draft, id, *member)).max().unwrap_or(0);
-    let copied = own.directories.iter().map(|(broker, _)| match partition.adding_replicas.contains(broker) {
-        true if !partition.isr.contains(broker) => measure_one(draft, id, *broker).min(size),
-        true => size,
-        false => 0,
+    let copying = Vec::from_iter(copies_in_progress(draft, id, partition, own));
+    let copied = own.directories.iter().map(|(broker, _)| {
+        let is_new = partition.adding_replicas.contains(broker);
+        match draft.load(*broker).and_then(|report| report.find(id)) {
+            Some((_, replica)) if copying.contains(broker) => {
+                size.min(if is_new { replica.size_bytes } else { replica.future_bytes })
+            }
+            None if !partition.isr.contains(broker) => 0,
+            _ => size,
+        }
     });
     (size.saturating_mul(own.directories.len() as u64), copied.fold(0, u64::saturating_add))
 }

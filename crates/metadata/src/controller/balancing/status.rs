@@ -54,7 +54,7 @@ impl Controller {
         let (image, progress) = (&draft.image, self.balancing.progress.get(&id));
         let (partition, (bytes, copied_bytes)) = (partition_of(image, id), measure(draft, id, own));
         let stalled = || {
-            let is_stalled = partition.is_reassigning() && progress?.is_stalled(now_ms);
+            let is_stalled = (partition.is_reassigning() || copied_bytes < bytes) && progress?.is_stalled(now_ms);
             is_stalled.then(|| format!("it is not gaining on its producers; raise {THROTTLE}, or move fewer at a time"))
         };
         let obstacle = obstacle(draft, id).or_else(stalled);
