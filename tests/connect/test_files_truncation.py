@@ -271,6 +271,23 @@ def test_a_restore_under_a_running_sink(make_worker, cluster, tmp_path, name, ho
 
 
 @LONG
+@pytest.mark.parametrize("first", ["renamed", "copied", "identical"])
+def test_an_idle_sink_completes_each_of_two_restores(make_worker, cluster, tmp_path, name, first):
+    sink, backup = Sink(make_worker, cluster, tmp_path, f"{name[:30]}-{first}"), tmp_path / "backup"
+    for line in "abc":
+        sink.write(line)
+    if first == "copied":
+        os.truncate(sink.out, len("a\nb\n"))
+    else:
+        backup.write_text("a\nb\n" if first == "renamed" else "a\nb\nc\n")
+        backup.rename(sink.out)
+    expect_text(sink.out, "a\nb\nc\n")
+    sink.write("d")
+    os.truncate(sink.out, len("a\n"))
+    sink.expect("a\nb\nc\nd\n", gaps=0)
+
+
+@LONG
 def test_a_restored_state_that_lacks_a_partition_is_a_gap(make_worker, cluster, tmp_path, name):
     sink, other = Sink(make_worker, cluster, tmp_path, name), f"{name}-other"
     sink.write("saved")

@@ -118,7 +118,7 @@ impl Sink for FileSink {
     }
 
     async fn flush(&mut self) -> anyhow::Result<()> {
-        self.run("write", |output| output.check().and_then(|()| output.sync())).await
+        self.run("write", Output::flush).await
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
@@ -199,6 +199,13 @@ impl Output {
         Err(io::Error::other("it was rotated during each write"))
     }
 
+    /// A rotation waits for the next record, but a backup that has replaced the file is completed at once.
+    fn flush(&mut self) -> io::Result<()> {
+        let has_content = fs::metadata(&self.path).is_ok_and(|named| named.len() > 0);
+        if has_content { self.follow() } else { self.check() }?;
+        self.sync()
+    }
+
     /// Whether the file still has its name, its earlier lines and the `bytes` of the last write.
     fn confirm(&mut self, bytes: u64) -> io::Result<bool> {
         let is_current = self.is_current()?;
@@ -235,9 +242,10 @@ impl Output {
             if is_first || metadata.len() > 0 {
                 self.check_previous(&file)?;
             }
-            let mut spans = Spans::default();
-            // An earlier run may have written these lines, so their loss is a gap.
-            if let Some(end) = position(&file, metadata.len())?.filter(|end| is_first && end.position > 0) {
+            let held = |Written { spans, .. }| held_length(&file, &spans).map(|length| spans.up_to(length));
+            let mut spans = self.written.take().and_then(held).unwrap_or_default();
+            // The sink may have written the other lines too, so their loss is a gap.
+            if let Some(end) = position(&file, metadata.len())?.filter(|end| end.position > spans.end().position) {
                 spans.push(end, Origins::default());
             }
             self.written = Some(Written { file: id, spans });
@@ -256,7 +264,7 @@ impl Output {
         };
         let (copied, held) = (self.copies.copied_length(spans), held_length(current, spans));
         if copied.or(held).is_some() || time_micros.is_some() {
-            self.recover(Truncation { copied, time_micros: time_micros.unwrap_or_default() }, held);
+            self.recover(Truncation { copied, held, time_micros: time_micros.unwrap_or_default() });
         } else {
             // It was deleted or moved away on purpose, unless another file has replaced it.
             self.has_gap |= spans.end().position > 0 && current.metadata()?.len() > 0;
@@ -270,19 +278,18 @@ impl Output {
         if holds(file, spans.end())? {
             return Ok(());
         }
-        let truncation =
-            Truncation { time_micros: modified(&file.metadata()?), copied: self.copies.copied_length(spans) };
+        let (time_micros, copied) = (modified(&file.metadata()?), self.copies.copied_length(spans));
         let held = held_length(file, spans);
         end_line(file)?;
-        self.recover(truncation, held);
+        self.recover(Truncation { copied, held, time_micros });
         Ok(())
     }
 
-    /// `held` is what the file itself has, as after a restore. All later lines are then repeated, however old it is.
-    fn recover(&mut self, mut truncation: Truncation, held: Option<u64>) {
+    /// After a restore, all later lines are repeated, however old the backup is.
+    fn recover(&mut self, mut truncation: Truncation) {
         let Some(Written { spans, .. }) = &mut self.written else { return };
-        let repeat_micros = if held > truncation.copied { i64::MAX } else { self.repeat_micros };
-        truncation.copied = truncation.copied.max(held);
+        let repeat_micros = if truncation.held > truncation.copied { i64::MAX } else { self.repeat_micros };
+        truncation.copied = truncation.copied.max(truncation.held);
         let recovery = spans.recover(&truncation, repeat_micros);
         let (path, setting) = (self.path.display(), ROTATED_DIRECTORY.name);
         match truncation.copied {

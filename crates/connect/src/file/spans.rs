@@ -41,6 +41,8 @@ struct Span {
 pub(super) struct Truncation {
     /// The end of the last span that a copy has, if there is such a copy.
     pub(super) copied: Option<u64>,
+    /// The end of the last span that the file itself still has, as after a restore.
+    pub(super) held: Option<u64>,
     /// The file's modification time afterwards.
     pub(super) time_micros: i64,
 }
@@ -90,8 +92,14 @@ impl Spans {
         self.written.get(partition).or_else(|| self.emptied.get(partition)).is_some()
     }
 
+    /// The spans up to `length`, for another file that begins with them.
+    pub(super) fn up_to(mut self, length: u64) -> Self {
+        self.parts.retain(|span| span.end.position <= length);
+        self
+    }
+
     /// Without a copy, that is the lines of the last `guess_micros`: one may have been made that the sink cannot find.
-    /// No span remains.
+    /// Only the spans that the file holds remain.
     pub(super) fn recover(&mut self, truncation: &Truncation, guess_micros: i64) -> Recovery {
         let end = self.end();
         let (since_micros, min_start) = match truncation.copied {
@@ -102,8 +110,10 @@ impl Spans {
                 (truncation.time_micros.saturating_sub(guess_micros), end.position.saturating_sub(MAX_GUESSED_BYTES))
             }
         };
-        let (mut recovery, mut start) = (Recovery { records: PartitionOffsets::default(), is_complete: true }, 0);
-        for Span { end, records, has_others } in mem::take(&mut self.parts) {
+        let lost = self.parts.split_off(self.parts.partition_point(|span| Some(span.end.position) <= truncation.held));
+        let mut recovery = Recovery { records: PartitionOffsets::default(), is_complete: true };
+        let mut start = self.end().position;
+        for Span { end, records, has_others } in lost {
             if truncation.copied < Some(end.position) {
                 if end.modified > Some(since_micros) && start >= min_start {
                     recovery.records.merge(records);
@@ -114,7 +124,7 @@ impl Spans {
             }
             start = end.position;
         }
-        let written = mem::take(&mut self.written);
+        let written = if self.parts.is_empty() { mem::take(&mut self.written) } else { PartitionOffsets::default() };
         if truncation.copied.is_some() {
             self.emptied = PartitionOffsets::default();
             return recovery;
@@ -150,7 +160,7 @@ mod tests {
         assert!(spans.parts.len() <= MAX_SPANS);
         let copied =
             copied.and_then(|count| spans.ends().map(|end| end.position).filter(|end| *end <= count * bytes).last());
-        let truncation = Truncation { copied, time_micros: (count.cast_signed() + idle_seconds) * SECOND };
+        let truncation = Truncation { copied, held: None, time_micros: (count.cast_signed() + idle_seconds) * SECOND };
         let recovery = spans.recover(&truncation, 60 * SECOND);
         (recovery.records.iter().next().map(|(_, offset)| offset.0), recovery.is_complete)
     }
@@ -162,7 +172,7 @@ mod tests {
     }
 
     fn empty(spans: &mut Spans) -> (Option<i64>, bool) {
-        let recovery = spans.recover(&Truncation { copied: None, time_micros: 0 }, SECOND);
+        let recovery = spans.recover(&Truncation { copied: None, held: None, time_micros: 0 }, SECOND);
         (recovery.records.iter().next().map(|(_, offset)| offset.0), recovery.is_complete)
     }
 
@@ -182,7 +192,7 @@ mod tests {
         (0..3).for_each(|offset| write(&mut spans, offset..offset + 1));
         spans.forget(&BTreeSet::from([TopicPartition::new("t", 0)]));
         (10..1000).for_each(|offset| write(&mut spans, offset..offset + 1));
-        let recovery = spans.recover(&Truncation { copied: Some(1), time_micros: 0 }, SECOND);
+        let recovery = spans.recover(&Truncation { copied: Some(1), held: None, time_micros: 0 }, SECOND);
         assert_eq!(
             (recovery.records.get(&TopicPartition::new("t", 0)), recovery.is_complete),
             (Some(Offset(10)), false)
