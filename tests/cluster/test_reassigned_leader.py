@@ -2,6 +2,7 @@
 
 import time
 
+import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -16,7 +17,8 @@ TOPIC = "reassigned"
 RECORDS = 256
 
 
-def test_the_successor_has_every_acks_1_record(make_cluster):
+@pytest.mark.parametrize("adds_a_replica", [True, False])
+def test_the_successor_has_every_acks_1_record(make_cluster, adds_a_replica):
     cluster = make_cluster(3, broker_session_timeout_ms="30000", vltava_balancer_mode="off")
     # The controller is the new replica, so that the pause causes no election in the quorum.
     new = cluster.broker(cluster.controller())
@@ -33,7 +35,7 @@ def test_the_successor_has_every_acks_1_record(make_cluster):
     for value in written.values():
         producer.produce(TOPIC, value, partition=0, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(60) == 0 and not any(errors)
-    target = [successor.node_id, new.node_id]
+    target = [successor.node_id, new.node_id] if adds_a_replica else [successor.node_id]
     with new.connect() as connection:
         assert wire.reassign(connection, TOPIC, 0, target) == "NONE"
     # The time for a wrong election. A slow machine can only hide one.

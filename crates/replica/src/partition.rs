@@ -161,6 +161,8 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
+    /// Whether `acks=1` requests may be waiting for a reassignment's election. They are woken if it does not come.
+    was_handing_over: bool,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
 }
@@ -242,6 +244,7 @@ impl Partition {
             matched_in: None,
             sole_copy_in: None,
             acknowledged_alone_below: offsets.log_end_offset,
+            was_handing_over: false,
             unflushed_since_ms: None,
         };
         let partition = Arc::new_cyclic(|weak_self| Self {

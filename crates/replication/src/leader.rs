@@ -68,7 +68,8 @@ pub struct PartitionAssignment {
     /// The replicas outside the ISR that the controller may elect even if they never follow this leader: the ELR and
     /// the last known ELR (KIP-966).
     pub other_candidates: Vec<BrokerId>,
-    /// The replicas that a reassignment removes as soon as they have subscribed to this leader.
+    /// The replicas that a reassignment removes as soon as they have subscribed to this leader. If the leader is one of
+    /// them, the controller waits for its confirmation: see [`LeaderState::is_handing_over`].
     pub removing_replicas: Vec<BrokerId>,
     /// Whether a reassignment replaces this leader once the target replicas are in the ISR.
     pub removes_leader: bool,
@@ -683,6 +684,7 @@ impl LeaderState {
         self.proposed.is_none()
             && self.lost_start.is_none()
             && self.promises.is_empty()
+            && !removing.contains(&self.broker_id)
             && self.followers.iter().all(is_idle)
     }
 
@@ -852,7 +854,8 @@ impl LeaderState {
             (is_complete && is_alive && is_wanted).then_some(*id)
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
-        if joining.is_empty() {
+        // A leader that only waits to be replaced confirms its ISR instead.
+        if joining.is_empty() && !removing.contains(&self.broker_id) {
             self.handover_offset = None;
             return vec![];
         }

@@ -942,6 +942,23 @@ fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
     );
 }
 
+/// The target replicas are in the ISR already, so the leader proposes the same ISR when it is ready.
+#[test]
+fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
+    check(
+        page_cache(10, &[1, 2]),
+        &["subscribe 2 10 5", "append-to 20", "remove-leader", "removing 1", "handing-over?", "ack 2 20 20"],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            append-to 20 -> nothing
+            remove-leader -> nothing
+            removing 1 -> nothing
+            handing-over? -> true
+            ack 2 20 20 -> propose [1@101 2@102] at partition epoch 3, high watermark 20
+        "#]],
+    );
+}
+
 #[test]
 fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
     check(

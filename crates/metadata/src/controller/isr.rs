@@ -56,7 +56,10 @@ fn alter_partition(
         return Err(refusal);
     }
     let mut update = draft.update(partition);
-    update.target.isr = proposal.new_isr.iter().map(|(member, _)| *member).collect();
+    let isr = Vec::from_iter(proposal.new_isr.iter().map(|(member, _)| *member));
+    // A leader that is being removed proposes its ISR, or a larger one, only when it is ready.
+    update.is_leader_ready = update.target.isr.iter().all(|member| isr.contains(member));
+    update.target.isr = isr;
     update.target.leader_recovering &= !proposal.leader_recovered;
     draft.apply(update);
 

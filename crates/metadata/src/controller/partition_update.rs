@@ -33,6 +33,7 @@ use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 use super::draft::Draft;
 use super::log_comparison::Comparison;
 use crate::elections::ElectionState;
+use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionChange};
 
@@ -53,6 +54,8 @@ pub(super) struct PartitionUpdate {
     pub(super) target: PartitionImage,
     pub(super) election: Election,
     pub(super) state: ElectionState,
+    /// Whether the leader has confirmed that the ISR has all its `acks=1` records. A reassignment replaces it only then.
+    pub(super) is_leader_ready: bool,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
     /// The replicas that may lead only after a comparison of the logs.
@@ -67,6 +70,7 @@ impl PartitionUpdate {
             target: PartitionImage::clone(before),
             election: Election::Online,
             state,
+            is_leader_ready: false,
             partition,
             before: Arc::clone(before),
             to_compare: vec![],
@@ -177,10 +181,13 @@ impl PartitionUpdate {
     /// Steps 1 and 2 of the order of election.
     fn eligible_leader(&self, draft: &Draft<'_>) -> Option<BrokerId> {
         let target = &self.target;
-        let leaving = target.removable_replicas();
+        // The leader of an older release sends no confirmation.
+        let is_awaited = !self.is_leader_ready && BALANCER_VERSION.level(&draft.image) >= 1;
+        let is_leaving =
+            |id: &BrokerId| target.removable_replicas().contains(id) && !(is_awaited && target.leader == Some(*id));
         let is_clean = |candidate: &BrokerId| {
             let eligible = if target.isr.is_empty() { &target.eligible_leader_replicas } else { &target.isr };
-            let is_staying = target.replicas.contains(candidate) && !leaving.contains(candidate);
+            let is_staying = target.replicas.contains(candidate) && !is_leaving(candidate);
             is_staying && eligible.contains(candidate) && draft.may_lead(*candidate, self.partition)
         };
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);

@@ -104,6 +104,7 @@ fn a_reassignment_completes_when_the_isr_equals_the_target_replicas() {
         isr t-0 2,3,4
         reassign t-0 2,3 same-factor
         reassign t-0 2,3
+        isr t-0 2,3,4
         isr t-0 2,3
         reassign t-0 3,2
         cancel t-0
@@ -120,8 +121,10 @@ fn a_reassignment_completes_when_the_isr_equals_the_target_replicas() {
                 t-0: 4,2,3 leader 4 epoch 2 isr 2,3,4
             reassign t-0 2,3 same-factor -> INVALID_REPLICATION_FACTOR: The replication factor is changed from 3 to 2
             reassign t-0 2,3 -> ok
+                t-0: 2,3,4 leader 4 epoch 2 isr 2,3,4 removing 4
+            isr t-0 2,3,4 -> NEW_LEADER_ELECTED
                 t-0: 2,3,4 leader 2 epoch 3 isr 2,3,4 removing 4
-            isr t-0 2,3 -> isr 2,3 at 5
+            isr t-0 2,3 -> isr 2,3 at 6
                 t-0: 2,3 leader 2 epoch 4 isr 2,3
             reassign t-0 3,2 -> ok
                 t-0: 3,2 leader 2 epoch 4 isr 2,3
@@ -160,6 +163,31 @@ fn a_reassignment_waits_until_the_removed_leader_follows_or_is_fenced() {
                 t-0: 1,2 leader 1 epoch 3 isr 2,1 adding 1 removing 2
             down 2
                 t-0: 1 leader 1 epoch 4 isr 1
+        "#]],
+    );
+}
+
+/// A smaller ISR does not say that its members have the leader's `acks=1` records.
+#[test]
+fn a_removed_leader_stays_until_it_confirms_its_isr() {
+    check(
+        "
+        up 1 2 3
+        create t on=1,2,3
+        reassign t-0 2
+        isr t-0 1,2
+        isr t-0 1,2
+        ",
+        expect![[r#"
+            up 1 2 3
+            create t on=1,2,3 -> 1x3
+                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
+            reassign t-0 2 -> ok
+                t-0: 2,1,3 leader 1 epoch 0 isr 1,2,3 removing 1,3
+            isr t-0 1,2 -> isr 1,2 at 2
+                t-0: 2,1,3 leader 1 epoch 0 isr 1,2 removing 1,3
+            isr t-0 1,2 -> NEW_LEADER_ELECTED
+                t-0: 2,1,3 leader 2 epoch 1 isr 1,2 removing 1,3
         "#]],
     );
 }
@@ -210,6 +238,7 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
         isr t-0 1,3
         elect preferred t-0
         cancel t-0
+        isr t-0 1,3
         isr t-0 1
         ",
         expect![[r#"
@@ -225,8 +254,10 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
             elect preferred t-0 -> t-0 NONE
                 t-0: 3,2,1 leader 3 epoch 1 isr 1,3 adding 3 removing 1
             cancel t-0 -> ok
+                t-0: 2,1,3 leader 3 epoch 1 isr 1,3 adding 3 removing 3
+            isr t-0 1,3 -> NEW_LEADER_ELECTED
                 t-0: 2,1,3 leader 1 epoch 2 isr 1,3 adding 3 removing 3
-            isr t-0 1 -> isr 1 at 6
+            isr t-0 1 -> isr 1 at 7
                 t-0: 2,1 leader 1 epoch 3 isr 1
         "#]],
     );
@@ -421,6 +452,7 @@ fn a_cancellation_that_would_lose_records_is_refused() {
         heartbeat 1
         isr t-0 3,1
         cancel t-0
+        isr t-0 3,1
         ",
         expect![[r#"
             up 1 2 3
@@ -437,6 +469,8 @@ fn a_cancellation_that_would_lose_records_is_refused() {
             isr t-0 3,1 -> isr 3,1 at 4
                 t-0: 3,2,1 leader 3 epoch 1 isr 3,1 adding 3 removing 1
             cancel t-0 -> ok
+                t-0: 2,1,3 leader 3 epoch 1 isr 3,1 adding 3 removing 3
+            isr t-0 3,1 -> NEW_LEADER_ELECTED
                 t-0: 2,1,3 leader 1 epoch 2 isr 3,1 adding 3 removing 3
         "#]],
     );
@@ -464,6 +498,7 @@ fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
         heartbeat 3 end=t-0:0:100
         isr t-0 3,2
         cancel t-0
+        isr t-0 3,2
         ",
         expect![[r#"
             up 1 2 3 4
@@ -493,6 +528,8 @@ fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
             isr t-0 3,2 -> isr 3,2 at 9
                 t-0: 3,4,1,2 leader 3 epoch 3 isr 3,2 adding 3,4 removing 1,2
             cancel t-0 -> ok
+                t-0: 1,2,3,4 leader 3 epoch 3 isr 3,2 adding 3,4 removing 3,4
+            isr t-0 3,2 -> NEW_LEADER_ELECTED
                 t-0: 1,2,3,4 leader 2 epoch 4 isr 3,2 adding 3,4 removing 3,4
         "#]],
     );

@@ -53,8 +53,6 @@ impl Partition {
                 let actions = leader.on_image(assignment, brokers, replication, now_ms);
                 self.update_successors(&state);
                 self.wake_waiters(&state);
-                // A handover may have ended without an election.
-                self.acknowledged.notify_waiters();
                 actions
             }
             role => {
@@ -272,6 +270,10 @@ impl Partition {
                     self.context.isr_proposals.add(self.id, proposal);
                 }
             }
+        }
+        let is_handing_over = matches!(&state.role, Role::Leader(leader) if leader.is_handing_over());
+        if std::mem::replace(&mut state.was_handing_over, is_handing_over) && !is_handing_over {
+            self.acknowledged.notify_waiters();
         }
         self.schedule_tick_unless_idle(state);
     }

@@ -29,14 +29,14 @@ impl LeaderState {
         self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
     }
 
-    /// Whether a reassignment removes this leader, and a replica is about to join the ISR. That can complete the
-    /// reassignment and elect a successor, so `acks=1` must wait for the high watermark meanwhile.
+    /// Whether a reassignment removes this leader, which is about to propose its ISR or a larger one. That can elect a
+    /// successor, so `acks=1` must wait for the high watermark meanwhile.
     #[must_use]
     pub const fn is_handing_over(&self) -> bool {
         self.handover_offset.is_some()
     }
 
-    /// Whether the expansion to `isr` must wait, because it could elect a replica that lacks `acks=1` records. A
+    /// Whether the proposal of `isr` must wait, because it could elect a replica that lacks `acks=1` records. A
     /// replica that does not catch up leaves the ISR, which ends the wait too.
     pub(super) fn awaits_successors(&mut self, isr: &BTreeSet<BrokerId>) -> bool {
         if !self.assignment.removes_leader {

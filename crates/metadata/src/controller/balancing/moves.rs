@@ -48,7 +48,8 @@ pub(in crate::controller) fn on_assigned_by_operator(draft: &mut Draft<'_>, part
 pub(super) fn cancel_move(draft: &mut Draft<'_>, id: TopicPartition) -> bool {
     let partition = partition_of(&draft.image, id);
     let originals = partition.replicas.iter().filter(|replica| !partition.adding_replicas.contains(replica)).count();
-    let is_adopted = draft.image.balancer.moves.get(&id).is_some_and(|own| own.is_adopted);
+    let is_adopted =
+        partition.is_reassigning() && draft.image.balancer.moves.get(&id).is_some_and(|own| own.is_adopted);
     !is_adopted && cancel_keeping(draft, id, originals)
 }
 
