@@ -1,5 +1,6 @@
-"""A reassignment that removes the leader loses no `acks=1` record, although the next leader lags."""
+"""A reassignment or a maintenance that replaces the leader loses no `acks=1` record, although the next leader lags."""
 
+import subprocess
 import time
 
 import pytest
@@ -9,7 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import wire
 from harness.balancing import assignment, filler
 from harness.history import EAGER, read_all
-from harness.processes import wait_for
+from harness.processes import binary, wait_for
 
 TOPIC = "reassigned"
 
@@ -17,8 +18,8 @@ TOPIC = "reassigned"
 RECORDS = 256
 
 
-@pytest.mark.parametrize("adds_a_replica", [True, False])
-def test_the_successor_has_every_acks_1_record(make_cluster, adds_a_replica):
+@pytest.mark.parametrize("change", ["move", "removal", "maintenance"])
+def test_the_successor_has_every_acks_1_record(make_cluster, change):
     cluster = make_cluster(3, broker_session_timeout_ms="30000", vltava_balancer_mode="off")
     # The controller is the new replica, so that the pause causes no election in the quorum.
     new = cluster.broker(cluster.controller())
@@ -35,13 +36,17 @@ def test_the_successor_has_every_acks_1_record(make_cluster, adds_a_replica):
     for value in written.values():
         producer.produce(TOPIC, value, partition=0, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(60) == 0 and not any(errors)
-    target = [successor.node_id, new.node_id] if adds_a_replica else [successor.node_id]
+    target = [successor.node_id, *{"move": [new.node_id], "removal": [], "maintenance": [leader.node_id]}[change]]
     with new.connect() as connection:
         assert wire.reassign(connection, TOPIC, 0, target) == "NONE"
+    if change == "maintenance":
+        command = [binary(), "brokers", "maintenance", str(leader.node_id), "--bootstrap-server", new.address]
+        subprocess.run(command, check=True, capture_output=True, timeout=60)
     # The time for a wrong election. A slow machine can only hide one.
     time.sleep(3)
     successor.resume()
 
     wait_for("the reassignment", lambda: assignment(cluster, TOPIC) == {0: target}, 60)
+    cluster.wait_replaced(leader, TOPIC)
     cluster.wait_in_sync(TOPIC)
     assert sorted(read_all(cluster.bootstrap, TOPIC, 1)) == sorted(written)

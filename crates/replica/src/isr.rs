@@ -59,7 +59,7 @@ pub(crate) async fn send_proposals(
         }
         let request = request(broker_id, broker_epoch(), &sent);
         let answer = controller.call(request, Instant::now() + CALL_TIMEOUT).await;
-        let (outcomes, failure): (BTreeMap<_, _>, _) = match answer {
+        let (mut outcomes, failure): (BTreeMap<_, _>, _) = match answer {
             Ok(ControllerResponse::AlterPartitions(Ok(outcomes))) => (outcomes.into_iter().collect(), None),
             Ok(ControllerResponse::AlterPartitions(Err(error))) => {
                 tracing::warn!(
@@ -73,6 +73,15 @@ pub(crate) async fn send_proposals(
                 (BTreeMap::new(), None)
             }
         };
+        // A leader's confirmation changes nothing if no successor has space, so no image would end its proposal.
+        for (id, outcome) in &mut outcomes {
+            if outcome
+                .as_ref()
+                .is_ok_and(|it| sent.get(id).is_some_and(|sent| sent.partition_epoch == it.partition_epoch))
+            {
+                *outcome = Err(ErrorCode::OperationNotAttempted);
+            }
+        }
         // A rejected change may be proposed again at once, so give newer images time to arrive.
         let pause = sent.len() > outcomes.values().filter(|outcome| outcome.is_ok()).count();
         report_outcomes(&sent, &outcomes, failure, &partition);

@@ -68,13 +68,22 @@ pub struct PartitionAssignment {
     /// The replicas outside the ISR that the controller may elect even if they never follow this leader: the ELR and
     /// the last known ELR (KIP-966).
     pub other_candidates: Vec<BrokerId>,
-    /// The replicas that a reassignment removes as soon as they have subscribed to this leader. If the leader is one of
-    /// them, the controller waits for its confirmation: see [`LeaderState::is_handing_over`].
+    /// The replicas that a reassignment removes as soon as they have subscribed to this leader.
     pub removing_replicas: Vec<BrokerId>,
-    /// Whether a reassignment replaces this leader once the target replicas are in the ISR.
-    pub removes_leader: bool,
+    pub departure: Departure,
     /// The number of replicas, without new ones that a reassignment is still filling. It caps `min.insync.replicas`.
     pub filled_replicas: usize,
+}
+
+/// Whether a reassignment or the broker's maintenance replaces the leader. The controller waits for the leader's
+/// confirmation: see [`LeaderState::is_handing_over`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    None,
+    /// Once more replicas are in the ISR.
+    Planned,
+    /// The ISR has a successor.
+    Due,
 }
 
 /// The registration of a broker that hosts a replica, from the metadata image.
@@ -684,7 +693,7 @@ impl LeaderState {
         self.proposed.is_none()
             && self.lost_start.is_none()
             && self.promises.is_empty()
-            && !removing.contains(&self.broker_id)
+            && self.assignment.departure != Departure::Due
             && self.followers.iter().all(is_idle)
     }
 
@@ -855,7 +864,7 @@ impl LeaderState {
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         // A leader that only waits to be replaced confirms its ISR instead.
-        if joining.is_empty() && !removing.contains(&self.broker_id) {
+        if joining.is_empty() && self.assignment.departure != Departure::Due {
             self.handover_offset = None;
             return vec![];
         }

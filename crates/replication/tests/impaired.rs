@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use vltava_replication::Reachability::{self, Disconnected, Reachable, Unreachable};
 use vltava_replication::{
-    BrokerStatus, Durability, EpochCache, FlushTimes, FollowerSubscription, IsrProposal, LeaderAction, LeaderState,
-    LogOffsets, PartitionAssignment, ReplicationConfig, SuspectFollower,
+    BrokerStatus, Departure, Durability, EpochCache, FlushTimes, FollowerSubscription, IsrProposal, LeaderAction,
+    LeaderState, LogOffsets, PartitionAssignment, ReplicationConfig, SuspectFollower,
 };
 use vltava_types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
@@ -25,7 +25,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> PartitionAssignment {
         isr: isr.iter().copied().map(BrokerId).collect(),
         other_candidates: vec![],
         removing_replicas: vec![],
-        removes_leader: false,
+        departure: Departure::None,
         filled_replicas: 3,
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use proptest::prelude::*;
 use vltava_replication::{
-    BrokerStatus, Durability, EpochCache, EpochEndOffset, FetchPosition, FollowerAction, FollowerState,
+    BrokerStatus, Departure, Durability, EpochCache, EpochEndOffset, FetchPosition, FollowerAction, FollowerState,
     FollowerSubscription, IsrProposal, IsrRejection, LeaderAction, LeaderState, LogOffsets, PartitionAssignment,
     ReplicationConfig,
 };
@@ -277,7 +277,7 @@ impl World {
             isr: image.isr.iter().copied().map(broker).collect(),
             other_candidates: image.eligible.iter().copied().map(broker).collect(),
             removing_replicas: vec![],
-            removes_leader: false,
+            departure: Departure::None,
             filled_replicas: NODES,
         };
         let config = ReplicationConfig {

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
 use vltava_replication::{
-    BrokerStatus, Durability, EpochCache, EpochEntry, FetchPosition, FollowerAction, FollowerState,
+    BrokerStatus, Departure, Durability, EpochCache, EpochEntry, FetchPosition, FollowerAction, FollowerState,
     FollowerSubscription, IsrRejection, LeaderAction, LeaderState, LogOffsets, PartitionAssignment, ReplicationConfig,
     check_leader_epoch, fetch_position,
 };
@@ -57,7 +57,7 @@ impl Scenario {
             isr: isr.iter().copied().map(BrokerId).collect(),
             other_candidates: vec![],
             removing_replicas: vec![],
-            removes_leader: false,
+            departure: Departure::None,
             filled_replicas: 3,
         };
         let leader = LeaderState::new(BrokerId(1), assignment.clone(), brokers.clone(), offsets, config, 0);
@@ -128,12 +128,13 @@ impl Scenario {
                 let rejection = IsrRejection::from_code(code);
                 self.leader.on_isr_rejected(LeaderEpoch(5), PartitionEpoch(epoch), rejection, now)
             }
-            // Each applies an image that changes one thing: the ISR, the ELR, or the replicas being removed.
-            "image" | "candidates" | "remove-leader" | "removing" => {
+            // Each applies an image that changes one thing: the ISR, the ELR, the departure, or the replicas being removed.
+            "image" | "candidates" | "departure" | "removing" => {
                 match words[0] {
                     "image" => self.assignment.isr = brokers(1),
                     "candidates" => self.assignment.other_candidates = brokers(1),
-                    "remove-leader" => self.assignment.removes_leader = true,
+                    "departure" if words[1] == "due" => self.assignment.departure = Departure::Due,
+                    "departure" => self.assignment.departure = Departure::Planned,
                     _ => self.assignment.removing_replicas = brokers(1),
                 }
                 self.assignment.partition_epoch.0 += 1;
@@ -918,7 +919,7 @@ fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
         &[
             "subscribe 2 10 5",
             "append-to 20",
-            "remove-leader",
+            "departure planned",
             "handing-over?",
             "subscribe 3 20 5",
             "handing-over?",
@@ -930,7 +931,7 @@ fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
-            remove-leader -> nothing
+            departure planned -> nothing
             handing-over? -> false
             subscribe 3 20 5 -> nothing
             handing-over? -> true
@@ -947,14 +948,13 @@ fn a_reassigned_leader_expands_the_isr_once_every_successor_has_its_records() {
 fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
     check(
         page_cache(10, &[1, 2]),
-        &["subscribe 2 10 5", "append-to 20", "remove-leader", "removing 1", "handing-over?", "ack 2 20 20"],
+        &["subscribe 2 10 5", "append-to 20", "departure due", "handing-over?", "ack 2 20 20"],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
-            remove-leader -> nothing
-            removing 1 -> nothing
+            departure due -> nothing
             handing-over? -> true
-            ack 2 20 20 -> propose [1@101 2@102] at partition epoch 3, high watermark 20
+            ack 2 20 20 -> propose [1@101 2@102] at partition epoch 2, high watermark 20
         "#]],
     );
 }
@@ -966,7 +966,7 @@ fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
         &[
             "subscribe 2 10 5",
             "append-to 20",
-            "remove-leader",
+            "departure planned",
             "subscribe 3 20 5",
             "wait 101",
             "image 1",
@@ -976,7 +976,7 @@ fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
         expect![[r#"
             subscribe 2 10 5 -> nothing
             append-to 20 -> nothing
-            remove-leader -> nothing
+            departure planned -> nothing
             subscribe 3 20 5 -> nothing
             wait 101 -> propose [1@101] at partition epoch 2
             image 1 -> propose [1@101 3@103] at partition epoch 3

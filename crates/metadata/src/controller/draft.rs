@@ -9,7 +9,7 @@ use super::{ControllerConfig, ControllerError, Decision};
 use crate::balancer::{LoadReport, Settings};
 use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
-use crate::record::{ConfigResource, MetadataRecord};
+use crate::record::{ConfigResource, MetadataRecord, PartitionChange};
 
 /// How long the controller waits for an absent broker before it continues without it, where that is possible.
 pub(super) const MAX_ABSENCE_MS: i64 = 60_000;
@@ -72,6 +72,14 @@ impl<'a> Draft<'a> {
     /// Whether the broker should lead the partition only if no other replica can.
     pub(super) fn is_last_choice(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
         self.is_full(broker_id, partition) || self.image.balancer.is_in_maintenance(broker_id)
+    }
+
+    pub(super) fn bump_partition_epoch(&mut self, TopicPartition { topic_id, partition }: TopicPartition) {
+        self.push(MetadataRecord::PartitionChange(PartitionChange {
+            topic_id,
+            partition,
+            ..PartitionChange::default()
+        }));
     }
 
     /// The broker's recent report of its load.

@@ -9,7 +9,6 @@ use super::{
     AlterPartition, AlterPartitions, AlteredPartition, AlteredPartitions, Controller, ControllerError, Decision,
 };
 use crate::image::ClusterImage;
-use crate::record::{MetadataRecord, PartitionChange};
 
 impl Controller {
     pub(super) fn alter_partitions(
@@ -49,15 +48,13 @@ fn alter_partition(
             // The leader now advances the high watermark without the replica. A delayed duplicate of this proposal
             // could arrive when the replica is eligible again but lacks committed records. An empty change bumps the
             // partition epoch, so that the duplicate is rejected.
-            let TopicPartition { topic_id, partition } = partition;
-            let change = PartitionChange { topic_id, partition, ..PartitionChange::default() };
-            draft.push(MetadataRecord::PartitionChange(change));
+            draft.bump_partition_epoch(partition);
         }
         return Err(refusal);
     }
     let mut update = draft.update(partition);
     let isr = Vec::from_iter(proposal.new_isr.iter().map(|(member, _)| *member));
-    // A leader that is being removed proposes its ISR, or a larger one, only when it is ready.
+    // A leader that is to be replaced proposes its ISR, or a larger one, only when it is ready.
     update.is_leader_ready = update.target.isr.iter().all(|member| isr.contains(member));
     update.target.isr = isr;
     update.target.leader_recovering &= !proposal.leader_recovered;

@@ -54,7 +54,8 @@ pub(super) struct PartitionUpdate {
     pub(super) target: PartitionImage,
     pub(super) election: Election,
     pub(super) state: ElectionState,
-    /// Whether the leader has confirmed that the ISR has all its `acks=1` records. A reassignment replaces it only then.
+    /// Whether the leader has confirmed that the ISR has all its `acks=1` records. A reassignment or its maintenance
+    /// replaces it only then.
     pub(super) is_leader_ready: bool,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
@@ -182,9 +183,8 @@ impl PartitionUpdate {
     fn eligible_leader(&self, draft: &Draft<'_>) -> Option<BrokerId> {
         let target = &self.target;
         // The leader of an older release sends no confirmation.
-        let is_awaited = !self.is_leader_ready && BALANCER_VERSION.level(&draft.image) >= 1;
-        let is_leaving =
-            |id: &BrokerId| target.removable_replicas().contains(id) && !(is_awaited && target.leader == Some(*id));
+        let awaited = target.leader.filter(|_| !self.is_leader_ready && BALANCER_VERSION.level(&draft.image) >= 1);
+        let is_leaving = |id: &BrokerId| target.removable_replicas().contains(id) && awaited != Some(*id);
         let is_clean = |candidate: &BrokerId| {
             let eligible = if target.isr.is_empty() { &target.eligible_leader_replicas } else { &target.isr };
             let is_staying = target.replicas.contains(candidate) && !is_leaving(candidate);
@@ -195,7 +195,11 @@ impl PartitionUpdate {
             preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
         // A replica with a full disk or in maintenance is elected only if all candidates are. In that case the leader
         // stays. Maintenance yields to a full disk.
-        let fit = clean.clone().find(|candidate| !draft.is_last_choice(*candidate, self.partition));
+        let is_fit = |id: &BrokerId| match awaited == Some(*id) {
+            true => !draft.is_full(*id, self.partition),
+            false => !draft.is_last_choice(*id, self.partition),
+        };
+        let fit = clean.clone().find(is_fit);
         let with_space = fit.or_else(|| clean.clone().find(|candidate| !draft.is_full(*candidate, self.partition)));
         with_space.or_else(|| target.leader.filter(is_clean)).or_else(|| clean.next())
     }

@@ -243,6 +243,8 @@ fn a_drain_outlasts_its_controller_and_its_end_cancels_its_moves() {
 fn a_broker_in_maintenance_leads_nothing_and_keeps_its_replicas() {
     let mut world = world("up 1 2 3 4; create t 4x2");
     set(&mut world, 1, Some(BrokerState::Maintenance));
+    assert_eq!(world.image.partitions_led_by(BrokerId(1)).count(), 1, "it has not confirmed its ISR");
+    replicate(&mut world, 1);
     assert_eq!(world.image.partitions_led_by(BrokerId(1)).count(), 0);
     world.run("down 1");
     replicate(&mut world, TIMEOUT_SECONDS * 2);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vltava_host::task;
 use vltava_metadata::{ClusterImage, ConfigResource, ElectionState, PartitionImage};
-use vltava_replication::{BrokerStatus, DiscardPolicy, PartitionAssignment};
+use vltava_replication::{BrokerStatus, Departure, DiscardPolicy, PartitionAssignment};
 use vltava_storage::SetAsideReason;
 use vltava_types::{BrokerId, TopicId, TopicPartition};
 
@@ -170,7 +170,7 @@ impl RoleAssigner {
                 isr: state.isr.clone(),
                 other_candidates,
                 removing_replicas: state.removable_replicas().to_vec(),
-                removes_leader: state.removing_replicas.contains(&self.broker.id()),
+                departure: departure(self.broker.id(), state, image),
                 filled_replicas: state.filled_replicas(),
             };
             partition.lead(assignment, broker_statuses(state, image), config.cloned());
@@ -281,4 +281,16 @@ fn broker_statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap
         Some((*id, status))
     };
     partition.replicas.iter().filter_map(status).collect()
+}
+
+fn departure(leader: BrokerId, partition: &PartitionImage, image: &ClusterImage) -> Departure {
+    let is_in_maintenance = |id: &BrokerId| image.balancer.is_in_maintenance(*id);
+    let can_be_relieved = is_in_maintenance(&leader) && !partition.isr.iter().all(is_in_maintenance);
+    if can_be_relieved || partition.removable_replicas().contains(&leader) {
+        Departure::Due
+    } else if is_in_maintenance(&leader) || partition.removing_replicas.contains(&leader) {
+        Departure::Planned
+    } else {
+        Departure::None
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_types::BrokerId;
 
-use super::LeaderState;
+use super::{Departure, LeaderState};
 
 impl LeaderState {
     /// Keeps a promise to a former leader: until `end_ms`, or until that broker subscribes, this leader commits no
@@ -29,7 +29,7 @@ impl LeaderState {
         self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
     }
 
-    /// Whether a reassignment removes this leader, which is about to propose its ISR or a larger one. That can elect a
+    /// Whether this leader is to be replaced, and is about to propose its ISR or a larger one. That can elect a
     /// successor, so `acks=1` must wait for the high watermark meanwhile.
     #[must_use]
     pub const fn is_handing_over(&self) -> bool {
@@ -39,7 +39,7 @@ impl LeaderState {
     /// Whether the proposal of `isr` must wait, because it could elect a replica that lacks `acks=1` records. A
     /// replica that does not catch up leaves the ISR, which ends the wait too.
     pub(super) fn awaits_successors(&mut self, isr: &BTreeSet<BrokerId>) -> bool {
-        if !self.assignment.removes_leader {
+        if self.assignment.departure == Departure::None {
             self.handover_offset = None;
             return false;
         }

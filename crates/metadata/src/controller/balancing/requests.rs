@@ -72,7 +72,7 @@ fn change(draft: &mut Draft<'_>, request: &BalancerRequest) -> Result<(), Contro
             for &broker_id in brokers {
                 if draft.image.balancer.brokers.get(&broker_id) != state.as_ref() {
                     push(draft, BalancerRecord::Broker { broker_id, state: *state });
-                    on_state_changed(draft, broker_id, *state);
+                    on_state_changed(draft, broker_id, *state, before.balancer.is_in_maintenance(broker_id));
                 }
             }
         }
@@ -103,8 +103,8 @@ fn change(draft: &mut Draft<'_>, request: &BalancerRequest) -> Result<(), Contro
     Ok(())
 }
 
-/// Cancels the moves of a drain that has ended, and moves the leaderships off a broker in maintenance.
-fn on_state_changed(draft: &mut Draft<'_>, broker_id: BrokerId, state: Option<BrokerState>) {
+/// Cancels the moves of a drain that has ended, and lets the leaders that a maintenance concerns look for a successor.
+fn on_state_changed(draft: &mut Draft<'_>, broker_id: BrokerId, state: Option<BrokerState>, was_in_maintenance: bool) {
     let image = draft.image.clone();
     if !matches!(state, Some(BrokerState::Draining { .. })) {
         for (&id, _) in image.balancer.moves.iter().filter(|(_, own)| own.reason == Reason::Drain) {
@@ -113,10 +113,12 @@ fn on_state_changed(draft: &mut Draft<'_>, broker_id: BrokerId, state: Option<Br
             }
         }
     }
-    if state == Some(BrokerState::Maintenance) {
-        for (partition, _) in image.partitions_led_by(broker_id) {
-            let update = draft.update(partition);
-            draft.apply(update);
+    if was_in_maintenance || state == Some(BrokerState::Maintenance) {
+        let is_concerned = |leader| leader == broker_id || image.balancer.is_in_maintenance(leader);
+        let partitions = image.partitions().filter(|(_, it)| it.isr.contains(&broker_id));
+        // The new partition epoch also voids the proposals from before the change.
+        for (id, _) in partitions.filter(|(_, it)| it.leader.is_some_and(is_concerned)) {
+            draft.bump_partition_epoch(id);
         }
     }
 }
