@@ -288,6 +288,18 @@ def test_an_idle_sink_completes_each_of_two_restores(make_worker, cluster, tmp_p
 
 
 @LONG
+def test_a_header_from_the_rotation_is_neither_a_gap_nor_a_backup(make_worker, cluster, tmp_path, name):
+    sink, new = Sink(make_worker, cluster, tmp_path, name), tmp_path / "new"
+    sink.write("a")
+    sink.out.rename(tmp_path / "out.1")
+    new.write_text("header\n")
+    new.rename(sink.out)
+    sink.write("b")
+    os.truncate(sink.out, 0)
+    sink.expect("b\n", gaps=0)
+
+
+@LONG
 def test_a_restored_state_that_lacks_a_partition_is_a_gap(make_worker, cluster, tmp_path, name):
     sink, other = Sink(make_worker, cluster, tmp_path, name), f"{name}-other"
     sink.write("saved")

@@ -244,8 +244,9 @@ impl Output {
             }
             let held = |Written { spans, .. }| held_length(&file, &spans).map(|length| spans.up_to(length));
             let mut spans = self.written.take().and_then(held).unwrap_or_default();
-            // The sink may have written the other lines too, so their loss is a gap.
-            if let Some(end) = position(&file, metadata.len())?.filter(|end| end.position > spans.end().position) {
+            // An earlier run may have written the other lines, so their loss is a gap.
+            let has_others = |end: &Position| is_first && end.position > spans.end().position;
+            if let Some(end) = position(&file, metadata.len())?.filter(has_others) {
                 spans.push(end, Origins::default());
             }
             self.written = Some(Written { file: id, spans });
