@@ -392,15 +392,14 @@ fn data_lost_by_a_failed_flush_is_not_trusted_after_a_restart() {
 /// forget that the record between two entries has the largest timestamp (seed 3513 with a full disk).
 #[test]
 fn lookups_are_correct_after_a_torn_index_rebuild() {
-    for seed in 0..DISKS {
-        for power_fails_at in 1..20 {
-            let removed = [None, Some("index"), Some("timeindex")][seed as usize % 3];
-            check_torn_rebuild(seed, power_fails_at, removed);
-        }
+    for (seed, removed) in (0..DISKS).flat_map(|seed| [None, Some("index"), Some("timeindex")].map(|it| (seed, it))) {
+        let has_finished = (1..200).any(|power_fails_at| check_torn_rebuild(seed, power_fails_at, removed));
+        assert!(has_finished, "disk {seed}: the power never lasted to the end of the recovery");
     }
 }
 
-fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
+/// Returns whether the recovery ended before the power failed.
+fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) -> bool {
     /// The record with the largest timestamp. It precedes the last indexed record below the recovery point, where the
     /// next recovery starts to scan.
     const NEWEST: i64 = 2;
@@ -427,7 +426,7 @@ fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
         fs::sync_dir(&directory).expect("the disk works");
     }
     disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
-    drop(try_load());
+    let has_finished = try_load().is_ok();
     disk.lose_power();
     let (_, loaded) = load(&disk);
     let log = loaded.log;
@@ -437,6 +436,7 @@ fn check_torn_rebuild(seed: u64, power_fails_at: u64, removed: Option<&str>) {
         let found = found.map(|found| found.offset.value());
         assert_eq!(found, Some(expected), "disk {seed}, power failure {power_fails_at}, since {timestamp}");
     }
+    has_finished
 }
 
 fn checkpoint(log_dir: &LogDir, log: &Log) {
@@ -592,30 +592,37 @@ fn a_producer_is_known_after_its_records_are_deleted() {
 /// reappear.
 #[test]
 fn a_move_leaves_one_log_whenever_the_power_fails() {
-    for (seed, power_fails_at) in (0..30).flat_map(|seed| (1..100).map(move |change| (seed, change))) {
-        let disk = mount(seed);
-        let (log_dir, other) = (open(), open_other().expect("the disk works"));
-        let mut log = create(&log_dir);
-        (0..4).for_each(|_| append(&mut log).expect("appended"));
-        log.flush().expect("flushed");
-        disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
-        let moved = relocate(&log_dir, &other, log);
-        drop((log_dir, other));
-        disk.lose_power();
-        disk.restore_power();
-        let here = try_load().ok();
-        let other = open_other().expect("the disk works");
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
-        let (there, _) = runtime.block_on(other.load(1, false, |_| config())).expect("loaded");
-        let context = format!("disk {seed}, power failure {power_fails_at}");
-        let ends: Vec<_> =
-            here.iter().map(|(_, loaded)| loaded).chain(&there).map(|l| l.log.log_end_offset()).collect();
-        assert!(ends.contains(&Offset(4)), "{context}: records are lost, {ends:?}");
-        assert!(moved.is_err() || here.is_none(), "{context}: the deleted log has reappeared");
-        if here.is_some() && !there.is_empty() {
-            assert!(there[0].as_duplicate().replaces.is_some(), "{context}: neither log replaces the other");
-        }
+    for seed in 0..30 {
+        let has_finished = (1..300).any(|power_fails_at| check_move(seed, power_fails_at));
+        assert!(has_finished, "disk {seed}: the power never lasted to the end of the move");
     }
+}
+
+/// Returns whether the move ended before the power failed.
+fn check_move(seed: u64, power_fails_at: u64) -> bool {
+    let disk = mount(seed);
+    let (log_dir, other) = (open(), open_other().expect("the disk works"));
+    let mut log = create(&log_dir);
+    (0..4).for_each(|_| append(&mut log).expect("appended"));
+    log.flush().expect("flushed");
+    disk.set_faults(Faults { power_fails_at: Some(power_fails_at), ..Faults::default() });
+    let moved = relocate(&log_dir, &other, log);
+    drop((log_dir, other));
+    disk.lose_power();
+    disk.restore_power();
+    let here = try_load().ok();
+    let other = open_other().expect("the disk works");
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without a driver");
+    let (there, _) = runtime.block_on(other.load(1, false, |_| config())).expect("loaded");
+    let context = format!("disk {seed}, power failure {power_fails_at}");
+    let ends: Vec<_> = here.iter().map(|(_, loaded)| loaded).chain(&there).map(|l| l.log.log_end_offset()).collect();
+    assert!(ends.contains(&Offset(4)), "{context}: records are lost, {ends:?}");
+    assert!(moved.is_err() || here.is_none(), "{context}: the deleted log has reappeared");
+    assert!(here.is_some() || there[0].high_watermark == Offset(4), "{context}: the high watermark is lost");
+    if here.is_some() && !there.is_empty() {
+        assert!(there[0].as_duplicate().replaces.is_some(), "{context}: neither log replaces the other");
+    }
+    moved.is_ok()
 }
 
 fn open_other() -> Result<Arc<LogDir>, StorageError> {
