@@ -6,6 +6,7 @@ import signal
 from contextlib import contextmanager
 
 import pytest
+from harness import wire
 from harness.processes import Cluster, wait_for
 
 from shell import DEADLINE, Shell, running
@@ -190,6 +191,15 @@ def test_a_broker_in_maintenance_gives_up_its_leaderships_and_keeps_its_replicas
     assert shell.rows("brokers activate 1")[0]["condition"] == "active"
     shell.run("elect preferred")
     wait_for("the preferred leader", lambda: cluster.topic("t")[0]["leader"] == 1)
+
+
+def test_a_reassignment_to_a_broker_in_maintenance_completes(shell, cluster):
+    shell.create("t", "1:2")
+    cluster.wait_in_sync("t")
+    shell.run("brokers maintenance 1")
+    assert cluster.ask(lambda connection: wire.reassign(connection, "t", 0, [1])) == "NONE"
+    wait_for("the reassignment", lambda: replicas(cluster) == [[1]])
+    shell.run("brokers activate 1")
 
 
 def test_an_interrupted_drain_leaves_a_broker_in_maintenance_as_it_was(shell):

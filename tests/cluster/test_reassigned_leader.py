@@ -41,10 +41,13 @@ def test_the_successor_has_every_acks_1_record(make_cluster, change):
         assert wire.reassign(connection, TOPIC, 0, target) == "NONE"
     if change == "maintenance":
         command = [binary(), "brokers", "maintenance", str(leader.node_id), "--bootstrap-server", new.address]
-        subprocess.run(command, check=True, capture_output=True, timeout=60)
+        maintenance = subprocess.Popen(command)
     # The time for a wrong election. A slow machine can only hide one.
     time.sleep(3)
+    if change == "maintenance":
+        assert maintenance.poll() is None or cluster.topic_as_known_by(new, TOPIC)[0]["isr"] == [leader.node_id]
     successor.resume()
+    assert change != "maintenance" or maintenance.wait(90) == 0
 
     wait_for("the reassignment", lambda: assignment(cluster, TOPIC) == {0: target}, 60)
     cluster.wait_replaced(leader, TOPIC)

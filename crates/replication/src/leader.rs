@@ -235,6 +235,9 @@ impl IsrRejection {
     }
 }
 
+/// The controller may have no successor with space. Other ISR changes and `acks=1` go on during this pause.
+const CONFIRMATION_BACKOFF_MS: i64 = 5000;
+
 /// The leader's state of one partition, for one leader epoch. Owns no file, socket or clock.
 ///
 /// Times are milliseconds of any monotonic clock.
@@ -263,6 +266,8 @@ pub struct LeaderState {
     promises: Vec<(BrokerId, i64)>,
     /// See [`LeaderState::is_handing_over`]. No record at or above this offset was acknowledged with `acks=1` alone.
     handover_offset: Option<Offset>,
+    /// After a rejection, the ISR is not confirmed again before this time.
+    next_confirmation_ms: i64,
 }
 
 /// What the leader knows of one follower in this leader epoch.
@@ -319,6 +324,7 @@ impl LeaderState {
             last_append_ms: i64::MIN,
             promises: Vec::new(),
             handover_offset: None,
+            next_confirmation_ms: i64::MIN,
             assignment,
         };
         state.followers = state.initial_followers(now_ms);
@@ -713,6 +719,7 @@ impl LeaderState {
         match rejection {
             IsrRejection::NotApplied => {
                 self.proposed = None;
+                self.next_confirmation_ms = now_ms + CONFIRMATION_BACKOFF_MS;
                 self.advance_high_watermark(now_ms)
             }
             IsrRejection::AwaitImage => vec![],
@@ -864,7 +871,8 @@ impl LeaderState {
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         // A leader that only waits to be replaced confirms its ISR instead.
-        if joining.is_empty() && self.assignment.departure != Departure::Due {
+        let confirms = self.assignment.departure == Departure::Due && self.next_confirmation_ms <= now_ms;
+        if joining.is_empty() && !confirms {
             self.handover_offset = None;
             return vec![];
         }

@@ -960,6 +960,29 @@ fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
 }
 
 #[test]
+fn a_rejected_confirmation_holds_up_no_other_isr_change() {
+    check(
+        page_cache(10, &[1, 2]),
+        &[
+            "subscribe 2 10 5",
+            "departure due",
+            "rejected OPERATION_NOT_ATTEMPTED",
+            "append-to 20",
+            "wait 101",
+            "handing-over?",
+        ],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            departure due -> propose [1@101 2@102] at partition epoch 2
+            rejected OPERATION_NOT_ATTEMPTED -> nothing
+            append-to 20 -> nothing
+            wait 101 -> propose [1@101] at partition epoch 2
+            handing-over? -> false
+        "#]],
+    );
+}
+
+#[test]
 fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
     check(
         page_cache(10, &[1, 2]),

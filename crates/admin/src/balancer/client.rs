@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use vltava_client::Admin;
 
 use super::messages::{BALANCER, Broker, Preview, Rebalance, Request, Status};
+use super::status::MAINTENANCE;
 use crate::failures::Failures;
 use crate::rpc::{Channel, Failure};
+
+/// Twice the default of `replica.lag.time.max.ms`, for which a stalled follower can delay a handover.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Lets the last attempt bring its own error, which is the more exact one.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -44,6 +49,28 @@ impl Client {
         self.ask(&Request::Describe).await?.check_known(&ids.iter().copied().collect())?;
         let brokers = self.ask(&request(ids.to_vec())).await?.brokers;
         Ok(brokers.into_iter().filter(|broker| ids.contains(&broker.id)).collect())
+    }
+
+    /// Waits until those of `ids` that are in maintenance lead only where no other replica can.
+    pub async fn await_handovers(&mut self, ids: &[i32]) -> anyhow::Result<()> {
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        loop {
+            let mut brokers = self.ask(&Request::Describe).await?.brokers;
+            brokers.retain(|broker| broker.condition == MAINTENANCE);
+            let is_in_maintenance = |id: &i32| brokers.iter().any(|broker| broker.id == *id);
+            let topics = self.admin().topics(None).await?;
+            let led = topics.iter().flat_map(|topic| &topic.partitions).filter(|it| ids.contains(&it.leader_id));
+            let left = led.filter(|it| is_in_maintenance(&it.leader_id) && !it.isr_nodes.iter().all(is_in_maintenance));
+            let left = left.count();
+            if left == 0 {
+                return Ok(());
+            }
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "the maintenance has begun, but {left} leaderships have not moved yet; see `vltava doctor`"
+            );
+            sleep(HANDOVER_POLL_INTERVAL).await;
+        }
     }
 
     /// Returns the topics that are unpinned, and those that were refused.

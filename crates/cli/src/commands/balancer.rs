@@ -58,7 +58,9 @@ pub async fn set_state(
     request: fn(Vec<i32>) -> Request,
     console: &mut Console<'_>,
 ) -> Outcome {
-    let changed = Client::new(common.admin(console).await?).change_brokers(&brokers, request).await?;
+    let mut client = Client::new(common.admin(console).await?);
+    let changed = client.change_brokers(&brokers, request).await?;
+    client.await_handovers(&brokers).await?;
     common.show(&brokers_report(&changed), console)
 }
 

@@ -285,8 +285,9 @@ fn broker_statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap
 
 fn departure(leader: BrokerId, partition: &PartitionImage, image: &ClusterImage) -> Departure {
     let is_in_maintenance = |id: &BrokerId| image.balancer.is_in_maintenance(*id);
-    let can_be_relieved = is_in_maintenance(&leader) && !partition.isr.iter().all(is_in_maintenance);
-    if can_be_relieved || partition.removable_replicas().contains(&leader) {
+    let removable = partition.removable_replicas();
+    let is_successor = |id: &BrokerId| !is_in_maintenance(id) && !removable.contains(id);
+    if removable.contains(&leader) || (is_in_maintenance(&leader) && partition.isr.iter().any(is_successor)) {
         Departure::Due
     } else if is_in_maintenance(&leader) || partition.removing_replicas.contains(&leader) {
         Departure::Planned
