@@ -18,6 +18,9 @@ const IMAGE_DELAY: Duration = Duration::from_secs(1);
 /// No goal may copy a replica to a disk that is fuller than this.
 const FULL_PERCENT: u64 = 90;
 
+/// The default of `vltava.balancer.max.disk.percent`. A replica that leaves the ISR on a fuller disk may be repaired at once.
+const LIMIT_PERCENT: u64 = 80;
+
 /// A plan can rest on a report of this age, so only a disk that has been full for longer counts.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(40);
 
@@ -56,6 +59,8 @@ pub struct BalancingChecker {
     lagging_since: BTreeMap<(BrokerId, TopicPartition), Duration>,
     /// Since when all of a broker's log directories have been full.
     full_since: BTreeMap<i32, Duration>,
+    /// When a broker last had a log directory above the limit.
+    above_limit_at: BTreeMap<i32, Duration>,
     next_disk_check: Duration,
     /// When the balancer last had a move or a request.
     busy_at: Duration,
@@ -88,10 +93,12 @@ impl BalancingChecker {
         }
         if self.next_disk_check <= now {
             self.next_disk_check = now + DISK_CHECK_INTERVAL;
-            let is_full = |broker: &i32| {
-                log_dir_disks(plan.data_disks).all(|disk| cluster.used_percent(*broker, disk) > Some(FULL_PERCENT))
-            };
-            self.full_since = since(&self.full_since, (1..=i32::from(plan.brokers)).filter(is_full), now);
+            let brokers = || 1..=i32::from(plan.brokers);
+            let usage = |broker: i32| log_dir_disks(plan.data_disks).map(move |it| cluster.used_percent(broker, it));
+            let full = brokers().filter(|broker| usage(*broker).all(|used| used > Some(FULL_PERCENT)));
+            self.full_since = since(&self.full_since, full, now);
+            let above_limit = brokers().filter(|broker| usage(*broker).any(|used| used >= Some(LIMIT_PERCENT)));
+            self.above_limit_at.extend(above_limit.map(|broker| (broker, now)));
         }
     }
 
@@ -124,9 +131,14 @@ impl BalancingChecker {
     ) -> Option<(&'static str, String)> {
         let partition = self.image.partition(id.topic_id, id.partition)?;
         let name = format!("{}-{}", self.image.topic_name(id.topic_id)?, id.partition);
-        let lagging = self.lagging_since.iter().filter(|((_, of), _)| *of == id).map(|(_, since)| since);
-        let longest_absence = self.down_since.values().chain(lagging).map(|since| now - *since).max();
-        if own.reason == Reason::Repair && longest_absence < Some(settings.dead_broker_timeout - IMAGE_DELAY) {
+        let lagging = || self.lagging_since.iter().filter(|((_, of), _)| *of == id);
+        let absent_since = self.down_since.values().chain(lagging().map(|(_, since)| since));
+        let longest_absence = absent_since.map(|since| now - *since).max();
+        let is_early = longest_absence < Some(settings.dead_broker_timeout - IMAGE_DELAY);
+        let lacks_space = lagging().any(|((broker, _), _)| {
+            self.above_limit_at.get(&broker.value()).is_some_and(|at| now < *at + MAX_REPORT_AGE)
+        });
+        if own.reason == Reason::Repair && is_early && !lacks_space {
             return Some(("early-repair", format!("{name} is repaired after {longest_absence:?}: {partition:?}")));
         }
         let is_full = |id: &&BrokerId| self.full_since.get(&id.value()).is_some_and(|at| *at + MAX_REPORT_AGE < now);

@@ -35,9 +35,13 @@ fn operations(plan: &Plan) -> Vec<AdminOp> {
 
 /// Requests each admin operation that has not succeeded since the faults were healed.
 pub fn request_operations(context: &Context) {
-    for op in operations(&context.plan) {
-        let done = context.history().operations.get(op.kind()).map_or(0, |done| done.succeeded_after_healing);
-        if done == 0 {
+    let all = operations(&context.plan);
+    let is_due =
+        |op: &AdminOp| context.history().operations.get(op.kind()).is_none_or(|it| it.succeeded_after_healing == 0);
+    // A request that the faults delayed can cancel or replace the reassignment on which the move depends.
+    let is_move_due = all.iter().any(|op| matches!(op, AdminOp::MoveReplica { .. }) && is_due(op));
+    for op in all {
+        if is_due(&op) || (is_move_due && matches!(op, AdminOp::Reassign { .. })) {
             context.request(op);
         }
     }
