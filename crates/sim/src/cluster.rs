@@ -287,11 +287,10 @@ impl Cluster {
         self.disk(broker, disk).set_capacity(capacity);
     }
 
-    /// The share of a disk that is used, or `None` if that cannot be read.
+    /// A disk's size and free space, or `None` if they cannot be read.
     #[must_use]
-    pub fn used_percent(&self, broker: i32, disk: usize) -> Option<u64> {
-        let space = vltava_host::fs::space(Path::new(&mount_point(broker, disk))).ok()?;
-        ((space.total_bytes - space.available_bytes) * 100).checked_div(space.total_bytes)
+    pub fn space(&self, broker: i32, disk: usize) -> Option<vltava_host::fs::Space> {
+        vltava_host::fs::space(Path::new(&mount_point(broker, disk))).ok()
     }
 
     /// The broker's metadata disk, followed by its data disks.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_host::fs::Space;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::balancer::{OwnMove, Reason};
 use vltava_types::{BrokerId, TopicPartition};
@@ -18,8 +19,8 @@ const IMAGE_DELAY: Duration = Duration::from_secs(1);
 /// No goal may copy a replica to a disk that is fuller than this.
 const FULL_PERCENT: u64 = 90;
 
-/// The default of `vltava.balancer.max.disk.percent`. A replica that leaves the ISR on a fuller disk may be repaired at once.
-const LIMIT_PERCENT: u64 = 80;
+/// A replica that is out of sync may be repaired at once if its disk has less available: 2 MiB above the brokers' reserve.
+const STALL_BYTES: u64 = (2 << 20) + (64 << 10);
 
 /// A plan can rest on a report of this age, so only a disk that has been full for longer counts.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(40);
@@ -59,8 +60,8 @@ pub struct BalancingChecker {
     lagging_since: BTreeMap<(BrokerId, TopicPartition), Duration>,
     /// Since when all of a broker's log directories have been full.
     full_since: BTreeMap<i32, Duration>,
-    /// When a broker last had a log directory above the limit.
-    above_limit_at: BTreeMap<i32, Duration>,
+    /// When a broker last had a log directory with less than [`STALL_BYTES`].
+    short_of_space_at: BTreeMap<i32, Duration>,
     next_disk_check: Duration,
     /// When the balancer last had a move or a request.
     busy_at: Duration,
@@ -94,11 +95,11 @@ impl BalancingChecker {
         if self.next_disk_check <= now {
             self.next_disk_check = now + DISK_CHECK_INTERVAL;
             let brokers = || 1..=i32::from(plan.brokers);
-            let usage = |broker: i32| log_dir_disks(plan.data_disks).map(move |it| cluster.used_percent(broker, it));
-            let full = brokers().filter(|broker| usage(*broker).all(|used| used > Some(FULL_PERCENT)));
+            let spaces = |broker: i32| log_dir_disks(plan.data_disks).map(move |disk| cluster.space(broker, disk));
+            let full = brokers().filter(|broker| spaces(*broker).all(|space| space.is_some_and(is_full)));
             self.full_since = since(&self.full_since, full, now);
-            let above_limit = brokers().filter(|broker| usage(*broker).any(|used| used >= Some(LIMIT_PERCENT)));
-            self.above_limit_at.extend(above_limit.map(|broker| (broker, now)));
+            let short = brokers().filter(|broker| spaces(*broker).flatten().any(|it| it.available_bytes < STALL_BYTES));
+            self.short_of_space_at.extend(short.map(|broker| (broker, now)));
         }
     }
 
@@ -136,7 +137,7 @@ impl BalancingChecker {
         let longest_absence = absent_since.map(|since| now - *since).max();
         let is_early = longest_absence < Some(settings.dead_broker_timeout - IMAGE_DELAY);
         let lacks_space = lagging().any(|((broker, _), _)| {
-            self.above_limit_at.get(&broker.value()).is_some_and(|at| now < *at + MAX_REPORT_AGE)
+            self.short_of_space_at.get(&broker.value()).is_some_and(|at| now < *at + MAX_REPORT_AGE)
         });
         if own.reason == Reason::Repair && is_early && !lacks_space {
             return Some(("early-repair", format!("{name} is repaired after {longest_absence:?}: {partition:?}")));
@@ -174,6 +175,10 @@ impl Balancing {
         self.moves.iter().for_each(|started| *counts.entry(started.reason).or_default() += 1);
         counts
     }
+}
+
+fn is_full(space: Space) -> bool {
+    ((space.total_bytes - space.available_bytes) * 100).checked_div(space.total_bytes) > Some(FULL_PERCENT)
 }
 
 /// When each of `current` began, given the earlier answer.
