@@ -278,9 +278,10 @@ impl Survey {
         Replica { broker, disk, is_lost: has_failed || self.abandoned.contains(&(id, partition)) }
     }
 
-    /// Whether a replica has left the ISR on a full disk.
+    /// Whether a running broker's replica has left the ISR on a full disk. A broker may have stopped to get a larger one.
     fn stall(&self, partition: &PartitionImage, id: BrokerId, replica: &Replica) -> Option<Stall> {
-        let directories = &self.reports.get(&id).filter(|_| !partition.isr.contains(&id))?.directories;
+        let is_behind = self.image.is_active(id) && !partition.isr.contains(&id);
+        let directories = &self.reports.get(&id).filter(|_| is_behind)?.directories;
         let has_room = |it: &DirectoryLoad| {
             it.used_percent() < self.basis.settings.max_disk_percent && !self.basis.cordoned.contains(&it.directory_id)
         };

@@ -16,8 +16,8 @@ use crate::world::World;
 
 const TIMEOUT_SECONDS: u32 = 60;
 
-/// Lets every broker that is unfenced report. Each replica has `size` bytes.
-fn report(world: &mut World, size: impl Fn(usize) -> u64) {
+/// Lets every broker that is unfenced report. Each replica has `size` bytes, and the broker `full` has no space.
+fn report(world: &mut World, size: impl Fn(usize) -> u64, full: Option<BrokerId>) {
     let image = world.image.clone();
     let mut hosted: std::collections::BTreeMap<BrokerId, Vec<ReplicaLoad>> = Default::default();
     for (index, (partition, state)) in image.partitions().enumerate() {
@@ -36,7 +36,7 @@ fn report(world: &mut World, size: impl Fn(usize) -> u64) {
             directory_id: DirectoryId::from_random([broker.broker_id.value() as u8; 16]),
             path: "/data".to_owned(),
             total_bytes: 1 << 44,
-            available_bytes: 1 << 43,
+            available_bytes: if full == Some(broker.broker_id) { 0 } else { 1 << 43 },
             freeing_bytes: 0,
             replicas: hosted.remove(&broker.broker_id).unwrap_or_default(),
         };
@@ -53,12 +53,16 @@ fn report(world: &mut World, size: impl Fn(usize) -> u64) {
 
 /// Lets time pass without any replica catching up.
 fn wait(world: &mut World, seconds: u32) {
+    wait_with_full_disk(world, seconds, None);
+}
+
+fn wait_with_full_disk(world: &mut World, seconds: u32, full: Option<BrokerId>) {
     for _ in 0..seconds {
         world.now_ms += 1000;
         for broker in world.image.clone().live_brokers() {
             world.run(&format!("heartbeat {}", broker.broker_id));
         }
-        report(world, |_| 1 << 30);
+        report(world, |_| 1 << 30, full);
         world.tick();
         if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
             world.controller.on_planned(survey.plan());
@@ -150,6 +154,17 @@ fn nothing_moves_while_much_of_the_cluster_is_down() {
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     assert_obstacle(&mut world, "2 of 4 brokers are down");
     assert_eq!(counts(&world), [1, 1, 1, 1, 0]);
+}
+
+#[test]
+fn a_replica_on_a_full_disk_is_replaced_at_once_only_while_its_broker_runs() {
+    for (event, is_replaced) in [("isr t-0 1,2", true), ("down 3", false)] {
+        let mut world = world("up 1 2 3 4; create t on=1,2,3");
+        wait_with_full_disk(&mut world, 2, Some(BrokerId(3)));
+        world.run(event);
+        wait_with_full_disk(&mut world, TIMEOUT_SECONDS - 10, Some(BrokerId(3)));
+        assert_eq!(world.image.replica_count(BrokerId(4)) == 1, is_replaced, "{event}");
+    }
 }
 
 #[test]
@@ -306,7 +321,7 @@ fn plans_of_a_large_cluster() {
         let size = |index: usize| (1 + Dice(index as u64 * 7919).below(1000) as u64).pow(2) << 10;
         for _ in 0..2 {
             world.now_ms += 1200;
-            report(&mut world, size);
+            report(&mut world, size, None);
             world.tick();
         }
         let began = std::time::Instant::now();
