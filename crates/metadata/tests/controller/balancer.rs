@@ -306,13 +306,18 @@ fn a_cordoned_broker_gets_no_replica() {
 #[ignore = "a benchmark"]
 #[expect(clippy::disallowed_methods, reason = "it measures real time")]
 fn plans_of_a_large_cluster() {
-    for (case, filled, down) in
-        [("even", 100, 0), ("ten new brokers", 90, 0), ("doubled", 50, 0), ("a dead rack", 100, 33)]
-    {
+    for (case, filled, down, racks) in [
+        ("even", 100, 0, &[0, 1, 2][..]),
+        ("ten new brokers", 90, 0, &[0, 1, 2]),
+        ("doubled", 50, 0, &[0, 1, 2]),
+        ("a dead rack", 100, 33, &[0, 1, 2]),
+        ("one rack of twice the size", 100, 0, &[0, 1, 2, 2]),
+        ("no racks, ten new brokers", 90, 0, &[0]),
+    ] {
         let mut world = World::new(ControllerConfig { max_partitions_per_request: 100_000, ..Default::default() });
         world.run("config brokers vltava.balancer.dead.broker.timeout.ms=1000");
         let start = |world: &mut World, ids: std::ops::Range<i32>| {
-            ids.for_each(|id| _ = world.run(&format!("up {id}@{}", id % 3)))
+            ids.for_each(|id| _ = world.run(&format!("up {id}@{}", racks[id as usize % racks.len()])))
         };
         start(&mut world, 0..filled);
         (0..67).for_each(|topic| _ = world.run(&format!("create t{topic} 1000x3")));
@@ -330,7 +335,10 @@ fn plans_of_a_large_cluster() {
         let preview = survey.preview();
         let reasons = BTreeSet::from_iter(preview.moves.iter().map(|it| it.reason));
         let (moves, elapsed) = (preview.moves.len(), began.elapsed());
-        println!("{case}: {moves} moves {reasons:?} in {elapsed:?}, of which {surveyed:?} on the controller's thread");
+        let extent = if preview.is_partial { "partial" } else { "complete" };
+        println!(
+            "{case}: {moves} moves {reasons:?}, {extent}, in {elapsed:?}; {surveyed:?} on the controller's thread"
+        );
         assert!(filled - down == 100 || moves > 0);
     }
 }

@@ -242,3 +242,25 @@ fn racks_of_unequal_size_are_even_within() {
     let leaders = [0, 1, 2, 3].map(|broker| layout.iter().filter(|brokers| brokers[0] == broker).count());
     assert_eq!(leaders, [15; 4]);
 }
+
+#[test]
+fn a_new_broker_is_filled_cheaply_from_brokers_with_hundreds_of_replicas() {
+    let dice = &mut Dice(1);
+    let partition = |index: usize| Partition {
+        topic: index / 90,
+        replicas: [index % 3, (index + 1) % 3].map(|broker| Replica { broker, disk: Some(0), is_lost: false }).to_vec(),
+        bytes: (1 + dice.below(100) as u64) * MIB,
+        bytes_per_second: 0,
+        mobility: Mobility::Free,
+    };
+    let broker = Broker { rack: None, role: Role::Active, disks: vec![Disk::UNLIMITED] };
+    let cluster = Cluster { brokers: vec![broker; 4], partitions: (0..900).map(partition).collect() };
+    let outcome = plan(&cluster, &GOALS);
+    let layout = layout_of(&carry_out(&cluster, &outcome));
+    let bytes = [0, 1, 2, 3].map(|broker| bytes_on(&cluster, &layout, broker));
+    let mean = bytes.iter().sum::<u64>() / 4;
+    assert!(bytes.iter().max().unwrap() - bytes.iter().min().unwrap() <= mean * 8 / 100, "{bytes:?}");
+    // The new broker is at most 6 % below the mean when it is within 8 % of the three others.
+    let (planned, fewest) = (outcome.moves.iter().map(|it| it.bytes).sum::<u64>(), mean * 94 / 100);
+    assert!(planned * 5 <= fewest * 6, "{planned} bytes instead of {fewest}");
+}

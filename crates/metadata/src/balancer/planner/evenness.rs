@@ -5,11 +5,15 @@
 
 use std::cmp::Reverse;
 
+use super::Replica;
 use super::layout::{Choice, Layout, tolerance};
 use crate::balancer::Reason;
 
 /// These moves leave a disk this far below the limit, so that a little growth does not send them back.
 const HEADROOM_PERCENT: u64 = 5;
+
+/// A step is the best among this many of a broker's partitions, so that its cost does not grow with their number.
+const SAMPLE_SIZE: usize = 64;
 
 pub(super) fn even_out(layout: &mut Layout<'_>) {
     layout.update_byte_tolerance();
@@ -89,7 +93,6 @@ impl Measure {
         // The pairs of brokers without a step. Later steps could open one, which the next plan finds.
         let mut is_exhausted = vec![false; count * count];
         let (mut sources, mut targets) = (layout.active.clone(), layout.active.clone());
-        let percent = layout.goals.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
         while !layout.is_exhausted() {
             let bytes = |broker: usize| layout.loads[broker].bytes;
             let load = |it: usize| if self.reason == Reason::Bytes { bytes(it) } else { self.hosted[it].len() as u64 };
@@ -103,18 +106,15 @@ impl Measure {
                     if is_exhausted[from * count + to] {
                         return None;
                     }
-                    let movable = self.hosted[from].iter().filter(|it| layout.may_move(**it, from, to));
-                    let ranked = movable.filter_map(|&partition| {
-                        let rank = rank(layout, Step { partition, from, to, least_bytes, most_bytes })?;
-                        Some((
-                            (layout.noise(Choice::Partition, partition), rank),
-                            partition,
-                            layout.place(partition, to, percent)?,
-                        ))
+                    let hosted = &self.hosted[from];
+                    let best = best_step(layout, hosted, from, to, |partition| {
+                        rank(layout, Step { partition, from, to, least_bytes, most_bytes })
                     });
-                    let best = ranked.max_by(|one, other| one.0.cmp(&other.0));
                     is_exhausted[from * count + to] = best.is_none();
-                    best.map(|(_, partition, new)| (partition, from, new))
+                    if best.is_none() && !hosted.iter().any(|it| layout.may_move_to_rack(*it, from, to)) {
+                        layout.rack_of(to).for_each(|other| is_exhausted[from * count + other] = true);
+                    }
+                    best.map(|(partition, new)| (partition, from, new))
                 })
             });
             let Some((partition, from, new)) = found else { return };
@@ -123,6 +123,27 @@ impl Measure {
             layout.replace(partition, from, new, self.reason);
         }
     }
+}
+
+/// The partition with the highest rank and its new place, from the first sample of `hosted` that has one.
+fn best_step<R: Ord>(
+    layout: &Layout<'_>,
+    hosted: &[usize],
+    from: usize,
+    to: usize,
+    rank: impl Fn(usize) -> Option<R>,
+) -> Option<(usize, Replica)> {
+    let percent = layout.goals.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
+    let samples = hosted.len().div_ceil(SAMPLE_SIZE);
+    (0..samples).find_map(|sample| {
+        // Every sample spans all topics, and each step begins with another one.
+        let sample = hosted.iter().skip((sample + layout.steps() as usize) % samples).step_by(samples);
+        let ranked = sample.filter(|it| layout.may_move(**it, from, to)).filter_map(|&partition| {
+            let rank = (layout.noise(Choice::Partition, partition), rank(partition)?);
+            Some((rank, partition, layout.place(partition, to, percent)?))
+        });
+        ranked.max_by(|one, other| one.0.cmp(&other.0)).map(|(_, partition, new)| (partition, new))
+    })
 }
 
 /// Prefers the step that removes the most imbalance for each byte that it copies.

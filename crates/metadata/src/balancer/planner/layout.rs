@@ -158,9 +158,17 @@ impl<'a> Layout<'a> {
 
     /// Whether a replica can move between two brokers without crowding a rack.
     pub(super) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
-        self.lacks(partition, to)
-            && self.is_free(partition)
-            && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
+        self.lacks(partition, to) && self.may_move_to_rack(partition, from, to)
+    }
+
+    /// The part of [`Layout::may_move`] that is the same for all brokers in the rack of `to`.
+    pub(super) fn may_move_to_rack(&self, partition: usize, from: usize, to: usize) -> bool {
+        self.is_free(partition) && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
+    }
+
+    /// The brokers in the rack of `broker`, with itself.
+    pub(super) fn rack_of(&self, broker: usize) -> impl Iterator<Item = usize> {
+        (0..self.racks.len()).filter(move |other| self.racks[*other] == self.racks[broker])
     }
 
     /// A new copy on the emptiest disk of `broker`, if that stays within `percent`.
@@ -230,6 +238,10 @@ impl<'a> Layout<'a> {
         }
         let step = Random::new(self.seed << 32 | self.steps << 2 | choice as u64).next();
         if step % 4 <= self.seed % 4 { Random::new(step ^ candidate as u64).next() } else { 0 }
+    }
+
+    pub(super) const fn steps(&self) -> u64 {
+        self.steps
     }
 
     pub(super) fn work(&self) -> u64 {
