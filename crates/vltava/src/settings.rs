@@ -5,6 +5,7 @@ mod data_directory;
 mod environment;
 mod image_listeners;
 mod image_secrets;
+mod other_services;
 mod unused_voters;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::{BrokerConfig, ReadConfig};
 use vltava_broker::security::Security;
 use vltava_cli::formatted::{self, Formatted};
@@ -37,13 +38,20 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
     image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
     let mut properties = BTreeMap::new();
     let mut image_log_dir = None;
+    let mut has_own_file = false;
     if let Some(file) = file(named_file.map(Path::to_owned), !environment.is_empty()) {
         properties = read_properties(&file)?;
         if named_file.is_none() && std::env::var_os(IMAGE_SETTINGS).is_some_and(|own| file == own) {
             // The operator did not choose this directory, so a mounted volume may replace it.
             image_log_dir = properties.remove("log.dirs");
+        } else {
+            has_own_file = true;
         }
     }
+    let is_configured_by_variables =
+        std::env::var_os(IMAGE_SETTINGS).is_some() && !has_own_file && overrides.is_empty();
+    let other_service =
+        other_services::mismatch(&variables().collect(), &environment).filter(|_| is_configured_by_variables);
     properties.extend(environment);
     for pair in overrides {
         let (name, value) = split_override(pair)?;
@@ -68,6 +76,14 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
             .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))
     };
     let mut read = validate(&properties)?;
+    if let Some(mismatch) = other_service {
+        // A container that has run as a broker may hold records, so it stays one.
+        ensure!(
+            data_directory::holds_data(&read.config.metadata_log_dir),
+            "{mismatch}. To run a broker here, give the command `serve --override node.id=1`"
+        );
+        warnings.push(format!("starting a broker because of its existing data, although {mismatch}"));
+    }
     // These depend on the listeners, which are known only now.
     let additions = bitnami::users::additions(&read.config, &variables)?;
     if !additions.properties.is_empty() {

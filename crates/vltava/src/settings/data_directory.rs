@@ -68,7 +68,7 @@ fn select<'a>(
 }
 
 /// A controller-only node may have a metadata log and no `meta.properties`.
-fn holds_data(directory: &Path) -> bool {
+pub fn holds_data(directory: &Path) -> bool {
     ["meta.properties", "__cluster_metadata-0"].iter().any(|name| directory.join(name).exists())
 }
 
