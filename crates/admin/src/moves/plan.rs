@@ -22,6 +22,7 @@ const DRAIN: Goals = Goals {
     evens_replicas: false,
     evens_leaders: false,
     is_thorough: true,
+    is_interruptible: false,
     max_disk_percent: 80,
     min_imbalance_bytes: 64 << 20,
 };

@@ -91,6 +91,9 @@ pub struct Goals {
     pub evens_leaders: bool,
     /// Whether to act on an imbalance above the tolerance. Otherwise it takes twice that, so that noise moves nothing.
     pub is_thorough: bool,
+    /// Whether the plan may be replaced after any of its moves. It then evens out with each partition at most once. Two
+    /// steps would form one move, which would run before the steps between them, and plans could undo each other forever.
+    pub is_interruptible: bool,
     pub max_disk_percent: u64,
     /// Brokers may always differ by this much.
     pub min_imbalance_bytes: u64,
@@ -156,10 +159,11 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
             }
         }
     }
+    let is_final = !(0..cluster.partitions.len()).any(|partition| best.is_deferred(partition));
     if goals.evens_leaders {
         leaders::even_out(&mut best);
     }
-    let uneven = evenness::uneven_brokers(&best).filter(|_| goals.evens_replicas);
+    let uneven = evenness::uneven_brokers(&best).filter(|_| goals.evens_replicas && is_final);
     Outcome { uneven, ..best.into_outcome() }
 }
 

@@ -97,6 +97,10 @@ impl Survey {
     /// Takes up to a second on a large cluster.
     #[must_use]
     pub fn plan(&self) -> Plan {
+        self.make_plan(!self.basis.purpose.is_advice)
+    }
+
+    fn make_plan(&self, is_interruptible: bool) -> Plan {
         let Basis { settings, purpose, .. } = &self.basis;
         let ids = Vec::from_iter(self.basis.conditions.keys().copied());
         let partitions = Vec::from_iter(self.image.partitions());
@@ -107,6 +111,7 @@ impl Survey {
             evens_replicas: purpose.evens_replicas,
             evens_leaders: purpose.evens_leaders,
             is_thorough: self.is_thorough || purpose.rebalance.is_some(),
+            is_interruptible,
             max_disk_percent: settings.max_disk_percent,
             min_imbalance_bytes: settings.min_imbalance_bytes,
         };
@@ -135,10 +140,10 @@ impl Survey {
         Plan { basis: self.basis.clone(), moves, obstacles, is_partial: outcome.is_partial }
     }
 
-    /// [`Survey::plan`] for an operator to read.
+    /// For an operator to read: the moves that [`Survey::plan`] may spread over several plans.
     #[must_use]
     pub fn preview(&self) -> Preview {
-        let Plan { moves, obstacles, is_partial, .. } = self.plan();
+        let Plan { moves, obstacles, is_partial, .. } = self.make_plan(false);
         let shown = moves.iter().take(MAX_PREVIEWED_MOVES).map(|planned| {
             let TopicPartition { topic_id, partition } = planned.partition;
             let topic = &self.image.topics[&topic_id];

@@ -14,6 +14,7 @@ const GOALS: Goals = Goals {
     evens_replicas: true,
     evens_leaders: true,
     is_thorough: true,
+    is_interruptible: false,
     max_disk_percent: 80,
     min_imbalance_bytes: MIB,
 };
@@ -221,6 +222,32 @@ fn plans_follow_each_other_only_a_few_times() {
         });
         assert!(has_ended, "seed {seed}");
     }
+}
+
+/// The controller plans again while a plan is still being carried out.
+#[test]
+fn moves_end_although_each_plan_is_replaced_after_its_first_moves() {
+    let (mut moved_bytes, mut previewed_bytes) = (0, 0);
+    // Seeds 18 and 33 never end with plans that are not interruptible.
+    for seed in seeds(4).chain([18, 33]) {
+        let dice = &mut Dice(seed);
+        let (brokers, partitions) = (4 + dice.below(3), 10 + dice.below(20));
+        let mut cluster = random_cluster(dice, brokers, partitions);
+        for partition in &mut cluster.partitions {
+            (partition.topic, partition.bytes) = (dice.below(7), partition.bytes >> dice.below(8));
+        }
+        cluster.brokers.iter_mut().for_each(|broker| broker.disks = vec![Disk::UNLIMITED]);
+        previewed_bytes += plan(&cluster, &GOALS).moves.iter().map(|it| it.bytes).sum::<u64>();
+        let has_ended = (0..partitions * 3).any(|_| {
+            let mut outcome = plan(&cluster, &Goals { is_interruptible: true, ..GOALS });
+            outcome.moves.truncate(1);
+            moved_bytes += outcome.moves.first().map_or(0, |it| it.bytes);
+            cluster = carry_out(&cluster, &outcome);
+            outcome.moves.is_empty()
+        });
+        assert!(has_ended, "seed {seed}");
+    }
+    assert!(moved_bytes * 5 <= previewed_bytes * 6, "{moved_bytes} bytes instead of {previewed_bytes}");
 }
 
 #[test]

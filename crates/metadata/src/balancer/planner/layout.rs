@@ -41,7 +41,8 @@ pub(super) struct Layout<'a> {
     mobilities: Vec<Mobility>,
     /// The partitions that were changed, each with its first reason.
     changed: Vec<(usize, Reason)>,
-    is_changed: Vec<bool>,
+    /// By partition.
+    first_reasons: Vec<Option<Reason>>,
     work: Cell<u64>,
     /// Zero in the first attempt, which makes no random choice.
     seed: u64,
@@ -89,7 +90,7 @@ impl<'a> Layout<'a> {
             topic_counts: vec![0; topics * brokers.len()],
             mobilities: partitions.iter().map(|partition| partition.mobility).collect(),
             changed: vec![],
-            is_changed: vec![false; partitions.len()],
+            first_reasons: vec![None; partitions.len()],
             work: Cell::new(0),
             seed,
             steps: 0,
@@ -163,7 +164,14 @@ impl<'a> Layout<'a> {
 
     /// The part of [`Layout::may_move`] that is the same for all brokers in the rack of `to`.
     pub(super) fn may_move_to_rack(&self, partition: usize, from: usize, to: usize) -> bool {
-        self.is_free(partition) && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
+        self.is_free(partition)
+            && !self.is_deferred(partition)
+            && self.rack_use(partition, to, from) <= self.rack_use(partition, from, from)
+    }
+
+    /// Whether a further step of this partition must wait for the next plan. See [`Goals::is_interruptible`].
+    pub(super) fn is_deferred(&self, partition: usize) -> bool {
+        self.goals.is_interruptible && self.first_reasons[partition] >= Some(Reason::Bytes)
     }
 
     /// The brokers in the rack of `broker`, with itself.
@@ -293,7 +301,8 @@ impl<'a> Layout<'a> {
 
     fn on_changed(&mut self, partition: usize, reason: Reason) {
         self.steps += 1;
-        if !std::mem::replace(&mut self.is_changed[partition], true) {
+        if self.first_reasons[partition].is_none() {
+            self.first_reasons[partition] = Some(reason);
             self.changed.push((partition, reason));
         }
     }
