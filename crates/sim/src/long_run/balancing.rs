@@ -9,6 +9,7 @@ use vltava_metadata::ClusterImage;
 use vltava_metadata::balancer::{OwnMove, Reason};
 use vltava_types::{BrokerId, TopicPartition};
 
+use super::LIVENESS_LIMIT;
 use super::history::History;
 use super::plan::{BalancerPlan, Plan};
 use crate::cluster::{Cluster, log_dir_disks};
@@ -109,6 +110,14 @@ impl BalancingChecker {
         let (balancer, busy_at) = (&self.image.balancer, self.busy_at);
         let is_idle = busy_at.max(stopped_at) + idle_time <= now;
         (!is_idle).then(|| format!("the balancer was last busy at {busy_at:?}: {balancer:?}"))
+    }
+
+    /// Whether the balancer is working off a backlog: it has started a move lately, and has not started more since the
+    /// producers stopped than there are replicas. With one move at a time, that can take minutes.
+    pub fn is_advancing(&self, stopped_at: Duration, now: Duration) -> bool {
+        let moves = Vec::from_iter(self.observed.moves.iter().filter(|started| started.at >= stopped_at));
+        let replicas: usize = self.image.partitions().map(|(_, partition)| partition.replicas.len()).sum();
+        moves.len() <= replicas && moves.last().is_some_and(|last| now < last.at + LIVENESS_LIMIT)
     }
 
     fn record_move(&mut self, id: TopicPartition, own: &OwnMove, history: &mut History, now: Duration) {

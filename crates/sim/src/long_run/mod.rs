@@ -57,6 +57,9 @@ const SETUP_LIMIT: Duration = Duration::from_secs(60);
 /// then get the same time to catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(60);
 
+/// The time for the balancer to move every replica of a run, one at a time.
+const BALANCING_LIMIT: Duration = Duration::from_secs(600);
+
 /// The time limit for the final read.
 const AUDIT_LIMIT: Duration = Duration::from_secs(300);
 
@@ -126,7 +129,7 @@ pub fn run(plan: &Plan) -> Report {
     options.tick = plan.tick;
     options.allows_broker_failures = true;
     options.data_disks = plan.data_disks;
-    options.duration = plan.duration + SETUP_LIMIT + LIVENESS_LIMIT * 2 + AUDIT_LIMIT * 2;
+    options.duration = plan.duration + SETUP_LIMIT + LIVENESS_LIMIT + BALANCING_LIMIT + AUDIT_LIMIT * 2;
     options.properties = plan.properties.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     let transactional = plan.transactions.iter().flat_map(TransactionPlan::broker_properties);
     options.properties.extend(transactional.map(|(name, value)| (name.to_owned(), value)));
@@ -315,8 +318,12 @@ impl Run {
                 if missing.is_empty() && activity.is_none() {
                     self.enter(Stage::Auditing, Phase::Auditing { since: now }, now);
                 } else if since + LIVENESS_LIMIT <= now {
-                    let (kind, detail) = activity.map_or(("lag-remains", missing.join("; ")), |it| ("moves-go-on", it));
-                    self.context.history().violate(now, kind, detail);
+                    let is_advancing = now < since + BALANCING_LIMIT && self.balancing.is_advancing(since, now);
+                    match activity {
+                        Some(_) if is_advancing => {}
+                        Some(activity) => self.context.history().violate(now, "moves-go-on", activity),
+                        None => self.context.history().violate(now, "lag-remains", missing.join("; ")),
+                    }
                 }
             }
             Phase::Auditing { since } => {
