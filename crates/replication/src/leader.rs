@@ -235,7 +235,7 @@ impl IsrRejection {
     }
 }
 
-/// The controller may have no successor with space. Other ISR changes and `acks=1` go on during this pause.
+/// The controller may have no successor with space. Other ISR changes go on during this pause.
 const CONFIRMATION_BACKOFF_MS: i64 = 5000;
 
 /// The leader's state of one partition, for one leader epoch. Owns no file, socket or clock.
@@ -871,9 +871,10 @@ impl LeaderState {
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         // A leader that only waits to be replaced confirms its ISR instead.
-        let confirms = self.assignment.departure == Departure::Due && self.next_confirmation_ms <= now_ms;
-        if joining.is_empty() && !confirms {
-            self.handover_offset = None;
+        let is_due = self.assignment.departure == Departure::Due;
+        if joining.is_empty() && (!is_due || now_ms < self.next_confirmation_ms) {
+            // A delayed duplicate of a rejected confirmation can still elect a successor.
+            self.handover_offset.take_if(|_| !is_due);
             return vec![];
         }
         let isr = self.isr.union(&joining).copied().collect();

@@ -960,7 +960,7 @@ fn a_reassigned_leader_confirms_its_isr_once_every_successor_has_its_records() {
 }
 
 #[test]
-fn a_rejected_confirmation_holds_up_no_other_isr_change() {
+fn a_rejected_confirmation_keeps_acks_waiting_and_holds_up_no_other_isr_change() {
     check(
         page_cache(10, &[1, 2]),
         &[
@@ -968,16 +968,18 @@ fn a_rejected_confirmation_holds_up_no_other_isr_change() {
             "departure due",
             "rejected OPERATION_NOT_ATTEMPTED",
             "append-to 20",
-            "wait 101",
+            "wait 10",
             "handing-over?",
+            "wait 91",
         ],
         expect![[r#"
             subscribe 2 10 5 -> nothing
             departure due -> propose [1@101 2@102] at partition epoch 2
             rejected OPERATION_NOT_ATTEMPTED -> nothing
             append-to 20 -> nothing
-            wait 101 -> propose [1@101] at partition epoch 2
-            handing-over? -> false
+            wait 10 -> nothing
+            handing-over? -> true
+            wait 91 -> propose [1@101] at partition epoch 2
         "#]],
     );
 }
