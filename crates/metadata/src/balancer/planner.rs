@@ -91,7 +91,7 @@ pub struct Goals {
     pub evens_leaders: bool,
     /// Whether to act on an imbalance above the tolerance. Otherwise it takes twice that, so that noise moves nothing.
     pub is_thorough: bool,
-    /// Whether the plan may be replaced after any of its moves. It then evens out with each partition at most once. Two
+    /// Whether the plan may be replaced after any of its moves. A partition that moves to even out then takes one step. Two
     /// steps would form one move, which would run before the steps between them, and plans could undo each other forever.
     pub is_interruptible: bool,
     pub max_disk_percent: u64,

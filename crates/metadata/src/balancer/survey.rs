@@ -64,6 +64,8 @@ pub struct Plan {
     /// The most important first.
     pub(crate) moves: VecDeque<PlannedMove>,
     pub(crate) obstacles: Vec<Obstacle>,
+    /// It has left out the partitions that were moving, so a later plan may find more to do.
+    pub(crate) is_provisional: bool,
     is_partial: bool,
 }
 
@@ -115,7 +117,9 @@ impl Survey {
             max_disk_percent: settings.max_disk_percent,
             min_imbalance_bytes: settings.min_imbalance_bytes,
         };
-        let outcome = planner::plan(&cluster, &goals);
+        let mut outcome = planner::plan(&cluster, &goals);
+        let is_provisional = !self.image.balancer.moves.is_empty();
+        outcome.uneven.take_if(|_| is_provisional);
         for &(index, reason, shortage) in &outcome.unplaced {
             let blocker = Blocker::Shortage(shortage, cluster.partitions[index].replicas.len());
             obstacles.add(partitions[index].0, reason, blocker);
@@ -137,7 +141,7 @@ impl Survey {
             }
         });
         let (moves, obstacles) = (moves.collect(), obstacles.finish(&outcome));
-        Plan { basis: self.basis.clone(), moves, obstacles, is_partial: outcome.is_partial }
+        Plan { basis: self.basis.clone(), moves, obstacles, is_provisional, is_partial: outcome.is_partial }
     }
 
     /// For an operator to read: the moves that [`Survey::plan`] may spread over several plans.

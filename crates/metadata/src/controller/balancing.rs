@@ -52,7 +52,7 @@ pub(super) struct Balancing {
     /// Plans wait for reports of an image at this offset, until this time.
     awaited_reports: (MetadataOffset, i64),
     plan: Option<Plan>,
-    /// Whether that plan had any move. Another follows it at once.
+    /// Whether that plan had any move, or was made beside running ones. Another follows it at once.
     has_more: bool,
     is_planning: bool,
     /// The plan that is being made is to be discarded.
@@ -114,9 +114,10 @@ impl Controller {
             return;
         }
         if plan.basis.purpose.evens_replicas && !plan.basis.purpose.is_advice {
-            balancing.is_settling = plan.moves.iter().any(|planned| planned.reason >= Reason::Bytes);
+            let evens_out = plan.moves.iter().any(|planned| planned.reason >= Reason::Bytes);
+            balancing.is_settling = evens_out || (balancing.is_settling && plan.is_provisional);
         }
-        balancing.has_more = !plan.moves.is_empty();
+        balancing.has_more = !plan.moves.is_empty() || plan.is_provisional;
         balancing.plan = Some(plan);
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::balancer::{
-    BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LoadReport, Mode, Reason, ReplicaLoad,
-    Status,
+    BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LoadReport, Mode, Reason, Rebalance,
+    ReplicaLoad, Status,
 };
 use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::{BALANCER_VERSION, FeatureUpdate, SupportedFeatures, UpdateFeatures};
@@ -146,6 +146,20 @@ fn a_new_broker_is_filled_but_not_with_an_operators_assignment() {
     world.run("down 2");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     assert_eq!(manual(&world), vec![vec![BrokerId(1), BrokerId(3)]; 3]);
+}
+
+#[test]
+fn a_rebalance_goes_on_with_the_partitions_that_were_moving_during_its_last_plan() {
+    for moving_seconds in 4..8 {
+        let mut world = world("config brokers vltava.balancer.mode=off; up 1 2 3; create t 2x3; up 4 5 6");
+        let rebalance = Rebalance { excluded: vec![], bytes_per_second: 1 << 20, max_moves: 4 };
+        ask(&mut world, BalancerRequest::SetRebalance(Some(rebalance)));
+        wait(&mut world, moving_seconds);
+        let Status { running, obstacles, .. } = status(&mut world);
+        assert_eq!((running.len(), obstacles), (2, vec![]));
+        replicate(&mut world, 30);
+        assert_eq!((counts(&world), &world.image.balancer.rebalance), (vec![1; 6], &None), "{moving_seconds}");
+    }
 }
 
 #[test]
