@@ -1,5 +1,6 @@
 //! Sends requests to the balancer, through any broker.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -9,6 +10,7 @@ use vltava_client::Admin;
 use super::messages::{BALANCER, Broker, Preview, Rebalance, Request, Status};
 use super::status::MAINTENANCE;
 use crate::failures::Failures;
+use crate::moves::names;
 use crate::rpc::{Channel, Failure};
 
 /// Twice the default of `replica.lag.time.max.ms`, for which a stalled follower can delay a handover.
@@ -51,7 +53,7 @@ impl Client {
         Ok(brokers.into_iter().filter(|broker| ids.contains(&broker.id)).collect())
     }
 
-    /// Waits until those of `ids` that are in maintenance lead only where no other replica can.
+    /// Waits until those of `ids` that are in maintenance lead only where no other broker's replica is in sync.
     pub async fn await_handovers(&mut self, ids: &[i32]) -> anyhow::Result<()> {
         let deadline = Instant::now() + HANDOVER_TIMEOUT;
         loop {
@@ -59,15 +61,21 @@ impl Client {
             brokers.retain(|broker| broker.condition == MAINTENANCE);
             let is_in_maintenance = |id: &i32| brokers.iter().any(|broker| broker.id == *id);
             let topics = self.admin().topics(None).await?;
-            let led = topics.iter().flat_map(|topic| &topic.partitions).filter(|it| ids.contains(&it.leader_id));
-            let left = led.filter(|it| is_in_maintenance(&it.leader_id) && !it.isr_nodes.iter().all(is_in_maintenance));
-            let left = left.count();
-            if left == 0 {
+            let mut left = BTreeSet::new();
+            for topic in &topics {
+                let led = topic.partitions.iter().filter(|it| ids.contains(&it.leader_id));
+                let led =
+                    led.filter(|it| is_in_maintenance(&it.leader_id) && !it.isr_nodes.iter().all(is_in_maintenance));
+                left.extend(led.map(|it| (topic.name.as_deref().unwrap_or_default().to_owned(), it.partition_index)));
+            }
+            if left.is_empty() {
                 return Ok(());
             }
             anyhow::ensure!(
                 Instant::now() < deadline,
-                "the maintenance has begun, but {left} leaderships have not moved yet; see `vltava doctor`"
+                "the maintenance has begun, but the leadership of {} has not moved: the other replicas are slow or have \
+                 no space; see `vltava doctor`",
+                names(&left)
             );
             sleep(HANDOVER_POLL_INTERVAL).await;
         }
