@@ -200,6 +200,8 @@ enum Phase {
     /// Producers have stopped, consumers catch up, and the balancer ends its moves.
     Draining {
         since: Duration,
+        /// The consumers get no more time while the balancer is busy.
+        has_caught_up: bool,
     },
     Auditing {
         since: Duration,
@@ -301,7 +303,7 @@ impl Run {
                 let missing = self.missing_after_healing();
                 if missing.is_empty() {
                     self.recovery = Some(now - since);
-                    self.enter(Stage::Draining, Phase::Draining { since: now }, now);
+                    self.enter(Stage::Draining, Phase::Draining { since: now, has_caught_up: false }, now);
                 } else if since + LIVENESS_LIMIT <= now {
                     self.context.history().violate(now, "not-live", missing.join("; "));
                 } else if requested_at + liveness::RETRY_INTERVAL <= now {
@@ -310,16 +312,18 @@ impl Run {
                     self.phase = Phase::Recovering { since, requested_at: now };
                 }
             }
-            Phase::Draining { since } => {
+            Phase::Draining { since, has_caught_up } => {
                 let history = self.context.history();
                 let missing = liveness::remaining_lag(&self.cluster, &self.invariants, &self.context.plan, &history);
                 drop(history);
                 let activity = self.balancing.remaining_activity(&self.context.plan, since, now);
                 if missing.is_empty() && activity.is_none() {
                     self.enter(Stage::Auditing, Phase::Auditing { since: now }, now);
+                } else if missing.is_empty() && !has_caught_up {
+                    self.phase = Phase::Draining { since, has_caught_up: true };
                 } else if since + LIVENESS_LIMIT <= now {
                     let is_advancing = now < since + BALANCING_LIMIT && self.balancing.is_advancing(since, now);
-                    match activity {
+                    match activity.filter(|_| has_caught_up) {
                         Some(_) if is_advancing => {}
                         Some(activity) => self.context.history().violate(now, "moves-go-on", activity),
                         None => self.context.history().violate(now, "lag-remains", missing.join("; ")),
