@@ -44,6 +44,7 @@ def test_another_service_is_refused_with_advice(check, variables, service, advic
 
 @pytest.mark.parametrize(("variables", "arguments"), [
     (WORKER | {"KAFKA_NODE_ID": "1"}, []),
+    (WORKER | {"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181"}, []),
     (WORKER | {"KAFKA_CFG_NUM_PARTITIONS": "3"}, []),
     (WORKER | {"VLTAVA_DEFAULT_SETTINGS": None}, []),
     (WORKER, ["--override", "node.id=1"]),

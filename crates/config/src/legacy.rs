@@ -22,7 +22,9 @@ const REMOVED: [&str; 14] = [
     "reserved.broker.max.id",
 ];
 
-pub(super) fn is_removed(name: &str) -> bool {
+/// Whether an older Kafka had this setting.
+#[must_use]
+pub fn is_removed(name: &str) -> bool {
     name.starts_with("zookeeper.") || REMOVED.contains(&name)
 }
 

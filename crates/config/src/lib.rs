@@ -28,6 +28,7 @@ pub use vltava_types::Durability;
 
 pub use replica_selector::ReplicaSelector;
 
+pub use legacy::is_removed as is_removed_setting;
 pub use listeners::{HostPort, Listener, SecurityProtocol};
 use reader::Reader;
 pub use schema_registry::SchemaRegistryListener;

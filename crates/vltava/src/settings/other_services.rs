@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_broker::config::is_removed_setting;
 use vltava_metadata::configs::broker_config;
 
 const REGISTRY: &str = "Every broker has a registry. Remove this container, set \
@@ -27,7 +28,7 @@ const SERVICES: [(&str, &str, &str); 8] = [
 
 /// Names the other service that the variables configure, unless `properties` sets something for a broker.
 pub fn mismatch(variables: &BTreeMap<String, String>, properties: &BTreeMap<String, String>) -> Option<String> {
-    if properties.keys().any(|name| broker_config(name).is_some()) {
+    if properties.keys().any(|name| broker_config(name).is_some() || is_removed_setting(name)) {
         return None;
     }
     let is_set = |name: &str| variables.get(name).is_some_and(|value| !value.trim().is_empty());
