@@ -126,9 +126,11 @@ def test_sessions(scope):
         assert acquired(worker.send("ShareFetch", worker.fetch((0, 3, ACCEPT)), MaxWaitMs=WAIT_MS)) == {4: 1, 5: 1}
     with scope.case("woken by a record"):
         worker = scope.worker(filled(scope)).positioned()
-        waiting = scope.pair.begin("ShareFetch", **worker.fetch() | {"MaxWaitMs": WAIT_MS})
+        request = worker.fetch() | {"MaxWaitMs": WAIT_MS}
+        waiting = scope.pair.vltava.begin("ShareFetch", 2, scope.pair.ids.translate(request))
         scope.pair.require("Produce", **worker.topic.produce(batch()))
-        assert acquired(waiting()) == {0: 1, 1: 1}
+        # Kafka is asked afterwards, because it may answer with nothing if a record arrives as the fetch begins.
+        assert acquired(waiting()) == acquired(scope.pair.kafka.call("ShareFetch", 2, **request)) == {0: 1, 1: 1}
     with scope.case("topic deleted"):
         worker = Worker(scope.pair, scope.name(), filled(scope, 2)).positioned().holding()
         scope.pair.require("DeleteTopics", **worker.topic.deletion())
