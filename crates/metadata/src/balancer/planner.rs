@@ -176,6 +176,16 @@ fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
     (unplaced(true), unplaced(false), overflow, unevenness, layout.copied_bytes())
 }
 
+impl Cluster {
+    /// Why a replica must move to another broker, if it must.
+    pub(super) fn why_leaving(&self, replica: &Replica) -> Option<Reason> {
+        match self.brokers[replica.broker].role {
+            Role::Leaving(reason) => Some(reason),
+            Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
+        }
+    }
+}
+
 impl Disk {
     /// With this much available, a disk takes small urgent copies however full it is.
     pub const AMPLE_BYTES: u64 = 10 << 30;

@@ -197,10 +197,7 @@ impl Survey {
                     let disk = &mut cluster.brokers[copy.broker].disks[copy.disk.expect("it was reported on a disk")];
                     disk.freeing_bytes = disk.freeing_bytes.saturating_add(*bytes);
                 }
-                let why_leaving = |replica: &Replica| match cluster.brokers[replica.broker].role {
-                    Role::Leaving(reason) => Some(reason),
-                    Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
-                };
+                let why_leaving = |replica: &Replica| cluster.why_leaving(replica);
                 let need = replicas.iter().filter_map(why_leaving).min();
                 let (leaving, staying) = replicas.iter().partition::<Vec<&Replica>, _>(|it| why_leaving(it).is_some());
                 let [leaving, staying] = [leaving, staying].map(|all| all.into_iter().map(|it| ids[it.broker]));

@@ -3,16 +3,13 @@
 use std::cmp::Reverse;
 
 use super::layout::{CEILING_PERCENT, Choice, Layout};
-use super::{Mobility, Replica, Role, Shortage};
+use super::{Mobility, Replica, Shortage};
 use crate::balancer::Reason;
 
 /// Moves the lost replicas, and those of leaving brokers.
 pub(super) fn replace_leaving(layout: &mut Layout<'_>) {
     let cluster = layout.cluster;
-    let why_leaving = |replica: &Replica| match cluster.brokers[replica.broker].role {
-        Role::Leaving(reason) => Some(reason),
-        Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
-    };
+    let why_leaving = |replica: &Replica| cluster.why_leaving(replica);
     let mut affected = vec![];
     for (index, partition) in cluster.partitions.iter().enumerate() {
         let leaving =
