@@ -84,6 +84,8 @@ fn request(header: &Header, body: Bytes) {
         DescribeDelegationToken => DescribeDelegationTokenRequest,
         ShareGroupHeartbeat => ShareGroupHeartbeatRequest,
         ShareGroupDescribe => ShareGroupDescribeRequest,
+        StreamsGroupHeartbeat => StreamsGroupHeartbeatRequest,
+        StreamsGroupDescribe => StreamsGroupDescribeRequest,
         ShareFetch => ShareFetchRequest,
         ShareAcknowledge => ShareAcknowledgeRequest,
         DescribeShareGroupOffsets => DescribeShareGroupOffsetsRequest,

@@ -64,10 +64,9 @@ KAFKA_TOOLS = {
     "kafka-producer-perf-test": "--topic t --num-records 1 --record-size 1 --throughput -1",
     "kafka-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
     "kafka-share-groups": "--list", "kafka-console-share-consumer": "--topic t --timeout-ms 2000",
-    "kafka-share-consumer-perf-test": "--topic t --num-records 1 --timeout 2000",
+    "kafka-share-consumer-perf-test": "--topic t --num-records 1 --timeout 2000", "kafka-streams-groups": "--list",
 }
-OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens",
-                     "kafka-streams-groups"}
+OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens"}
 
 
 def command_lines(path: tuple[str, ...] = ()) -> list[str]:

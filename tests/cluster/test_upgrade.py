@@ -8,8 +8,11 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from harness.history import read_all
 from harness.processes import wait_for
 from harness.startup import command, formation_id
+from performance.growth.requests import Refused, retried, streams_heartbeat
 from upgrade import archives, fixture
 from upgrade.levels import finalize_and_restart, finalized
+
+UNSUPPORTED_VERSION = 35
 
 
 @pytest.fixture
@@ -80,7 +83,7 @@ def test_data_of_the_second_release_is_whole_and_gains_a_formation_id(upgraded):
     (broker,) = upgraded.brokers
     assert_whole(upgraded)
     pending = ("balancer.version, controller.version, mirror.version, remote.storage.version, schema.version, "
-               "share.state.version, share.version")
+               "share.state.version, share.version, streams.version")
     assert f"the upgrade is not finalized ({pending})" in broker.log_text()
     assert formation_id(broker) is None
     command(broker, "features", "upgrade")
@@ -160,3 +163,20 @@ def test_share_groups_wait_for_their_feature_level(upgraded):
     altered.result(30)
     assert first_value() == b"event 0"
     assert "cannot be d" in command(broker, "features", "downgrade", "share.version=0", code=1)
+
+
+@pytest.mark.parametrize("release", ["b2f62a8"])
+@pytest.mark.parametrize("upgraded", ["stopped"], indirect=True)
+def test_streams_groups_wait_for_their_feature_level(upgraded):
+    def join():
+        with broker.connect() as connection:
+            retried(lambda: streams_heartbeat(connection, "new", "member", 0, subtopologies=1))
+
+    (broker,) = upgraded.brokers
+    with pytest.raises(Refused) as refusal:
+        join()
+    assert refusal.value.code == UNSUPPORTED_VERSION
+    assert "new" not in {row["group"] for row in json.loads(command(broker, "groups", "list", "-o", "json"))}
+    command(broker, "features", "upgrade")
+    join()
+    assert "cannot be d" in command(broker, "features", "downgrade", "streams.version=0", code=1)

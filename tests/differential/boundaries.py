@@ -74,7 +74,7 @@ def boundaries(api: str, version: int) -> Iterator[Boundary]:
 
     for member in request.body.children:
         yield from walk((member,), request.flexible)
-    if api in ("ApiVersions", "JoinGroup", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat"):
+    if api in ("ApiVersions", "JoinGroup", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat", "StreamsGroupHeartbeat"):
         yield from walk((CLIENT_ID,), False)
 
 

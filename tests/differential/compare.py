@@ -17,7 +17,7 @@ ERROR_SOURCE = Path(__file__).resolve().parents[2] / "crates/types/src/error_cod
 ERROR_NAMES = {int(code): name for code, name in re.findall(r'= (-?\d+), "(\w+)";', ERROR_SOURCE.read_text())}
 
 #: Text for people.
-PROSE = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "Documentation"}
+PROSE = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "Documentation", "StatusDetail"}
 
 #: Values that depend on the machine or on the metadata log. Only their sign is compared.
 MEASURED = re.compile(
@@ -35,7 +35,7 @@ GENERATED = {
 ELEMENT_KEYS = (
     "Name", "Topic", "TopicName", "ResourceName", "GroupId", "TransactionalId", "Key", "ApiKey", "Feature", "MemberId",
     "PartitionIndex", "Partition", "PartitionId", "Index", "BaseOffset", "FirstOffset", "ProducerId", "TopicId",
-    "NodeId", "BrokerId", "ReplicaId", "User", "Mechanism", "EntityType",
+    "NodeId", "BrokerId", "ReplicaId", "User", "Mechanism", "EntityType", "SubtopologyId", "StatusCode",
 )
 
 #: Arrays of primitives that are sets.

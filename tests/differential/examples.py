@@ -210,6 +210,10 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "DescribeShareGroupOffsets": lambda s: s.worker().positioned(1).describe_offsets(),
     "AlterShareGroupOffsets": lambda s: s.worker().alter_offsets(1, partitions=1),
     "DeleteShareGroupOffsets": lambda s: s.worker().positioned().delete_offsets(),
+    # Streams groups.
+    "StreamsGroupHeartbeat": lambda s: s.stream_thread().heartbeat(),
+    "StreamsGroupHeartbeat/again": lambda s: s.stream_thread().joined().heartbeat(),
+    "StreamsGroupDescribe": lambda s: {"GroupIds": [s.stream_thread("instance").joined().group]},
     # Transactions.
     "InitProducerId": lambda s: s.producer(transactional=False).init(),
     "InitProducerId/again": lambda s: s.producer().initialized().init(),

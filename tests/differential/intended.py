@@ -86,7 +86,7 @@ REQUESTS: list[Intended] = [
     # What Vltava does not have, or has in addition.
     Intended(
         subject="ApiVersions", vltava="absent",
-        path=r"ApiKeys\[(88|89|93)\]", reason="Streams groups are not implemented.",
+        path=r"ApiKeys\[93\]", reason="Kafka stores descriptions of topologies only with a plugin, which is Java.",
     ),
     Intended(
         subject="ApiVersions", path=r"ApiKeys\[8[3-7]\]", vltava="absent",
@@ -105,8 +105,8 @@ REQUESTS: list[Intended] = [
         reason="The level is fixed at 4.3-IV0. It only tells tools which APIs are served.",
     ),
     Intended(
-        subject="ApiVersions", path=r"\w+Features\[(kraft|streams)\.version\]", vltava="absent",
-        reason="These features version Kafka's own metadata log, or group types that are not implemented.",
+        subject="ApiVersions", path=r"\w+Features\[kraft\.version\]", vltava="absent",
+        reason="This feature versions Kafka's own metadata log.",
     ),
     Intended(
         subject="ApiVersions", path=r"\w+Features\[mirror\.version\]", kafka="absent",

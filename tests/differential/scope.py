@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pair import Pair
 from resources import Member, Producer, Topic
 from shares import Worker
+from stream_threads import StreamThread, subtopology
 
 
 class Scope:
@@ -66,6 +67,13 @@ class Scope:
         worker = Worker(self.pair, self.name(), topic or self.topic())
         self.checks.append(worker.compare)
         return worker
+
+    def stream_thread(self, instance: str | None = None) -> StreamThread:
+        """A client of a streams group that does not exist yet. Its topology reads the shared topic."""
+        topic = self.topic()
+        thread = StreamThread(self.pair, self.name(), topic, [subtopology("0", topic.name)], instance=instance)
+        self.checks.append(thread.compare)
+        return thread
 
     def producer(self, transactional: bool = True) -> Producer:
         """A producer that has no producer id yet."""

@@ -71,6 +71,9 @@ NEEDS = {
     "DescribeShareGroupOffsets": "Describe.Group Describe.Topic",
     "AlterShareGroupOffsets": "Read.Group Read.Topic",
     "DeleteShareGroupOffsets": "Delete.Group Read.Topic",
+    "StreamsGroupHeartbeat": "Read.Group Describe.Topic",
+    "StreamsGroupHeartbeat/again": "Read.Group",
+    "StreamsGroupDescribe": "Describe.Group Describe.Topic",
     "InitProducerId": "Write.Topic | IdempotentWrite.Cluster",
     "InitProducerId/again": "Write.TransactionalId",
     "AddPartitionsToTxn": "Write.TransactionalId Write.Topic",
@@ -204,6 +207,26 @@ def test_denied_and_allowed(scope, users, choose_versions, example):
                 with scope.case(f"{example} valid"):
                     assert not is_denied(api, users[user].call(api, version, **EXAMPLES[example](scope))), user
     assert_all_intended(pair.mismatches)
+
+
+def test_internal_topics_are_created_with_the_permissions_of_a_member(scope, users):
+    with scope.case("internal topic"):
+        thread, changelog = scope.stream_thread(), scope.new_topic()
+        thread.pair = users[GUEST]
+        thread.subtopologies[0]["StateChangelogTopics"] = changelog.entry()
+        grant(scope, ("Read.Group", thread.group), ("Describe.Topic", thread.topic.name))
+        assert errors(thread.beat()) == {"TOPIC_AUTHORIZATION_FAILED"}
+        grant(scope, ("Describe.Topic", changelog.name))
+        thread.beat()
+        (status,) = thread.pair.vltava.call("StreamsGroupHeartbeat", 1, **thread.heartbeat())["Status"]
+        assert f"Unauthorized to CREATE on topics {changelog.name}" in status["StatusDetail"]
+        changelog.compare_metadata()
+        grant(scope, ("Create.Topic", changelog.name))
+        thread.beat()
+        scope.pair.poll(lambda response: not errors(response), "Metadata", Topics=changelog.entry(),
+                        AllowAutoTopicCreation=False)
+        scope.pair.kafka.await_metadata()
+    assert_all_intended(scope.pair.mismatches)
 
 
 def test_a_delegation_token_for_another_owner_needs_a_permission(scope, users):

@@ -162,6 +162,12 @@ def large_share_group(scope):
     return {"GroupIds": [worker.group]}
 
 
+def large_streams_group(scope):
+    thread = scope.stream_thread()
+    thread.subtopologies[0]["SourceTopics"] = [f"{index:0200}" for index in range(1000)]
+    return {"GroupIds": [thread.joined().group]}
+
+
 def all_share_offsets(scope):
     worker = scope.worker(scope.new_topic().create(50)).positioned(partitions=50)
     return {"Groups": [{"GroupId": worker.group, "Topics": None}]}
@@ -192,6 +198,7 @@ CASES = EXAMPLES | {
     "DescribeGroups/large": large_classic_group,
     "ConsumerGroupDescribe/large": large_consumer_group,
     "ShareGroupDescribe/large": large_share_group,
+    "StreamsGroupDescribe/large": large_streams_group,
     "DescribeShareGroupOffsets/all": all_share_offsets,
     "ShareFetch/open": lambda scope: scope.worker().positioned().fetch(),
     "DescribeProducers/many": many_producers,

@@ -92,6 +92,8 @@ def test_coordinator_requests(scope):
         "DescribeShareGroupOffsets": {"Groups": [{"GroupId": worker.group, "Topics": None}]},
         "AlterShareGroupOffsets": worker.alter_offsets(),
         "DeleteShareGroupOffsets": worker.delete_offsets(),
+        "StreamsGroupHeartbeat": member.identity(),
+        "StreamsGroupDescribe": {"GroupIds": [member.group]},
         "InitProducerId": producer.init(),
         "AddPartitionsToTxn": producer.add_partition(),
         "AddOffsetsToTxn": producer.identity() | member.identity(),

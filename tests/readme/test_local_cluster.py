@@ -57,7 +57,7 @@ def test_the_advice_for_a_stopped_cluster_starts_it_again(machine):
 def test_help_lists_kafkas_tools(machine):
     machine.install_built_binary()
     tools = set(re.findall(r"kafka-[a-z-]+", machine.run("vltava --help")))
-    assert {"kafka-topics", "kafka-console-consumer"} <= tools and "kafka-streams-groups" not in tools
+    assert {"kafka-topics", "kafka-console-consumer"} <= tools and "kafka-delegation-tokens" not in tools
     assert machine.run("vltava help kafka-topics", code=None) == machine.run("vltava kafka-topics --help", code=None)
     machine.run("vltava completions bash | grep -c kafka-topics")
 

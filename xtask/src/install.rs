@@ -108,6 +108,11 @@ pub fn kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/differential/pom.xml", "kafka-broker")
 }
 
+/// Kafka Streams and the tools of the release whose streams groups are served; returns a file with their class path.
+pub fn kafka_streams() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/streams_groups/pom.xml", "kafka-streams")
+}
+
 /// Apache Kafka with a plugin for tiered storage; returns a file with its class path.
 pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/tiered/pom.xml", "kafka-tiered")

@@ -45,6 +45,10 @@ pub enum Suite {
     Mirror,
     /// Share groups: timers, dead letters, failovers, and Kafka's Java tools.
     Queues,
+    /// Streams groups: a Kafka Streams application with `group.protocol=streams`, and the tools.
+    StreamsGroups,
+    /// That application while instances and brokers are killed.
+    LongStreamsGroups,
     /// Tiered storage and restores, with SeaweedFS and with a directory.
     Tiered,
     /// The Kubernetes manifests and the monitoring of the compose file.
@@ -117,6 +121,7 @@ impl Suite {
         Self::Tiered,
         Self::Readme,
         Self::Queues,
+        Self::StreamsGroups,
         Self::Java,
         Self::FranzGo,
         Self::Deploy,
@@ -139,6 +144,7 @@ impl Suite {
         Self::LongSim,
         Self::LongChaos,
         Self::LongStreams,
+        Self::LongStreamsGroups,
         Self::LongPatterns,
         Self::LongFiles,
         Self::LongConnect,
@@ -195,6 +201,8 @@ impl Suite {
             Self::Connect => "Connect and MirrorMaker 2",
             Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
             Self::Queues => "Queues: share groups and dead letters",
+            Self::StreamsGroups => "Streams groups with Kafka Streams 4.4.0",
+            Self::LongStreamsGroups => "Streams groups under faults, and beside Kafka's tool",
             Self::LongMirror => "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook",
             Self::Tiered => "Tiered storage and restores",
             Self::LongTiered => "Tiered storage, larger and beside Apache Kafka 4.4.0",
@@ -226,6 +234,11 @@ impl Suite {
                 })
                 .and_then(|()| {
                     run(sim_cargo("test", "sim").args(["--test", "share_groups"]).env("VLTAVA_SHARE_SEEDS", "0..100"))
+                })
+                .and_then(|()| {
+                    run(sim_cargo("test", "sim")
+                        .args(["--test", "streams_groups"])
+                        .env("VLTAVA_STREAMS_SEEDS", "0..100"))
                 })
                 .and_then(|()| {
                     run(sim_cargo("test", "sim").args(["--test", "tiering"]).env("VLTAVA_TIERING_SEEDS", "0..40"))
@@ -282,6 +295,12 @@ impl Suite {
             Self::LongConnect => run(process_tests("connect")?.arg("--long")),
             Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
             Self::Queues => run(&mut process_tests("queues")?),
+            Self::StreamsGroups => {
+                run(process_tests("streams_groups")?.env("TOOLS_CLASS_PATH", install::kafka_streams()?))
+            }
+            Self::LongStreamsGroups => {
+                run(process_tests("streams_groups")?.arg("--long").env("TOOLS_CLASS_PATH", install::kafka_streams()?))
+            }
             Self::LongMirror => {
                 install::kafka_broker()?;
                 install::old_kafka_brokers()?;

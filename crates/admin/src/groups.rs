@@ -1,6 +1,7 @@
 //! One description for groups of every kind.
 
 mod offsets;
+pub mod streams;
 
 use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_client::{Admin, AdminError, ApiError};
@@ -39,6 +40,8 @@ pub enum Kind {
     Consumer,
     /// A queue (KIP-932).
     Share,
+    /// A Kafka Streams application with `group.protocol=streams` (KIP-1071).
+    Streams,
     /// A classic group whose members are not consumers, with its protocol type, such as `connect`.
     Other(String),
 }
@@ -62,12 +65,15 @@ impl Group {
     pub async fn describe(admin: &mut Admin, name: &str) -> Result<Self, AdminError> {
         let described = Self::describe_unless_queue(admin, name).await;
         if has_code(&described, ErrorCode::GroupIdNotFound) {
-            return Self::describe_queue(admin, name).await?.map_or(described, Ok);
+            if let Some(queue) = Self::describe_queue(admin, name).await? {
+                return Ok(queue);
+            }
+            return Self::describe_streams(admin, name).await?.map_or(described, Ok);
         }
         described
     }
 
-    /// A share group is GROUP_ID_NOT_FOUND.
+    /// A share group or a streams group is GROUP_ID_NOT_FOUND, as for Kafka's consumer group tools.
     pub async fn describe_unless_queue(admin: &mut Admin, name: &str) -> Result<Self, AdminError> {
         let classic = admin.describe_group(name).await;
         if has_code(&classic, ErrorCode::GroupIdNotFound)
@@ -161,6 +167,7 @@ impl Kind {
         match group.group_type.as_str() {
             "consumer" => Self::Consumer,
             "share" => Self::Share,
+            "streams" => Self::Streams,
             _ => Self::of_classic_group(&group.protocol_type),
         }
     }
@@ -170,6 +177,7 @@ impl Kind {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
             Self::Other(protocol_type) => protocol_type,
         }
     }

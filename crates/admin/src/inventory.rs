@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use vltava_coordinator::records::GroupRecord;
 use vltava_coordinator::records::consumer_group::ConsumerGroupRecord;
 use vltava_coordinator::records::share_group::ShareGroupRecord;
+use vltava_coordinator::records::streams_group::StreamsGroupRecord;
 use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use vltava_metadata::{ClusterImage, ConfigResource, MetadataRecord};
 use vltava_protocol::batch::BatchBuilder;
@@ -186,6 +187,19 @@ impl Kind {
             | ConsumerGroupRecord::MemberTarget(..)
             | ConsumerGroupRecord::CurrentAssignment(..)
             | ConsumerGroupRecord::Pattern(..) => Self::Members,
+        }
+    }
+
+    /// The first member that joins brings the topology again.
+    #[must_use]
+    pub const fn of_streams_group(record: &StreamsGroupRecord) -> Self {
+        match record {
+            StreamsGroupRecord::GroupMetadata(_)
+            | StreamsGroupRecord::Topology(_)
+            | StreamsGroupRecord::MemberMetadata(..)
+            | StreamsGroupRecord::TargetMetadata(_)
+            | StreamsGroupRecord::MemberTarget(..)
+            | StreamsGroupRecord::CurrentAssignment(..) => Self::Members,
         }
     }
 

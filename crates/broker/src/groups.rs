@@ -6,6 +6,7 @@
 pub mod lag;
 pub(crate) mod settings;
 mod shares;
+mod streams;
 
 use std::sync::{Arc, Weak};
 

@@ -1,5 +1,7 @@
 //! Creates topics automatically: those that a Metadata request names, and internal topics on first use.
 
+pub(crate) mod streams;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
@@ -40,6 +42,7 @@ pub fn is_valid_name(name: &str) -> bool {
 #[derive(Default)]
 pub struct TopicCreation {
     in_flight: Mutex<BTreeSet<String>>,
+    streams: streams::Attempts,
 }
 
 /// Releases the claimed names when dropped, even if the request fails or is cancelled.

@@ -760,7 +760,8 @@ async fn api_versions_in_every_version() {
         UnregisterBroker 0-0, DescribeTransactions 0-0, ListTransactions 0-2, ConsumerGroupHeartbeat 0-1
         ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, ShareGroupHeartbeat 1-1
         ShareGroupDescribe 1-1, ShareFetch 1-2, ShareAcknowledge 1-2, AddRaftVoter 0-1
-        RemoveRaftVoter 0-0, DescribeShareGroupOffsets 0-1, AlterShareGroupOffsets 0-0, DeleteShareGroupOffsets 0-0
+        RemoveRaftVoter 0-0, StreamsGroupHeartbeat 0-1, StreamsGroupDescribe 0-1, DescribeShareGroupOffsets 0-1
+        AlterShareGroupOffsets 0-0, DeleteShareGroupOffsets 0-0
     "#]]
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
@@ -769,7 +770,7 @@ async fn api_versions_in_every_version() {
          eligible.leader.replicas.version is 1\ngroup.version is 1\n\
          mirror.version is 2\nremote.storage.version is 2\nschema.version is 2\nsecurity.version is 1\n\
          share.state.version is 1\nshare.version is 2\n\
-         storage.version is 1\ntransaction.version is 2\nmetadata.version is 30";
+         storage.version is 1\nstreams.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
 

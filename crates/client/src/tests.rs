@@ -45,12 +45,12 @@ impl Broker {
         header
     }
 
-    async fn answer(&mut self, header: &Header, response: &impl KafkaResponse) {
+    async fn answer(&mut self, header: &Header, response: &(impl KafkaResponse + 'static)) {
         let frame = frame::encode_response(header.api, header.version, header.correlation_id, response).unwrap();
         self.0.write_all(&frame).await.unwrap();
     }
 
-    async fn serve(&mut self, api: &str, response: &impl KafkaResponse) {
+    async fn serve(&mut self, api: &str, response: &(impl KafkaResponse + 'static)) {
         let header = self.expect(api).await;
         self.answer(&header, response).await;
     }

@@ -27,10 +27,11 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 const HEARTBEATS_PER_SESSION: i64 = 4;
 
 /// The settings that earlier releases start with, whatever their values are.
-const LENIENT_PREFIXES: [&str; 8] = [
+const LENIENT_PREFIXES: [&str; 9] = [
     "errors.deadletterqueue.",
     "follower.fetch.last.",
     "group.share.",
+    "group.streams.",
     "log.local.",
     "log.remote.",
     "max.connection.creation.",

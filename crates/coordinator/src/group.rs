@@ -10,18 +10,23 @@
 //!
 //! `rebalance` handles JoinGroup, SyncGroup, Heartbeat, LeaveGroup and their timers. `offsets` commits and fetches
 //! offsets, and `offset_expiry` expires them. `admin` describes, lists and deletes groups. `consumer` implements the
-//! groups of KIP-848, and `share` those of KIP-932.
+//! groups of KIP-848, `share` those of KIP-932, and `streams` those of KIP-1071. Consumer groups and streams groups share
+//! `reconcile`, `instances` and `epoch_group`.
 
 mod admin;
 mod classic;
 mod consumer;
+mod epoch_group;
+mod instances;
 mod offset_expiry;
 mod offset_index;
 mod offsets;
 mod pending_offsets;
 mod rebalance;
+mod reconcile;
 mod service;
 mod share;
+mod streams;
 mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +48,7 @@ use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerId, TimestampMs, T
 use crate::core::{Coordinator, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::consumer_group::ConsumerGroupRecord;
 use crate::records::share_group::ShareGroupRecord;
+use crate::records::streams_group::StreamsGroupRecord;
 use crate::records::{GroupMetadataValue, GroupRecord, OffsetCommitValue, RecordError};
 use classic::ClassicGroup;
 pub use classic::GroupState;
@@ -59,6 +65,8 @@ pub use rebalance::{Completion as RebalanceCompletion, StaticMemberReplaced};
 pub use service::{GroupService, ServiceCompletion, ServiceEvent, ServiceResponse};
 use share::ShareGroups;
 pub use share::{ShareEvent, ShareOffset, ShareResponse};
+use streams::StreamsGroups;
+pub use streams::{MISSING_INTERNAL_TOPICS, StreamsConfig, StreamsHeartbeat};
 use timers::{Timer, Timers};
 
 /// The broker settings for classic groups and their offsets.
@@ -237,6 +245,7 @@ pub struct GroupCoordinator {
     live: BTreeMap<String, ClassicGroup>,
     consumers: ConsumerGroups,
     shares: ShareGroups,
+    streams: StreamsGroups,
     /// Groups whose offsets were deleted. As in Kafka, they exist at least until the next retention check.
     emptied: BTreeSet<String>,
     timers: Timers,
@@ -255,6 +264,7 @@ impl GroupCoordinator {
             emptied: BTreeSet::new(),
             consumers: ConsumerGroups::default(),
             shares: ShareGroups::default(),
+            streams: StreamsGroups::default(),
             timers: Timers::default(),
         }
     }
@@ -273,6 +283,7 @@ impl GroupCoordinator {
             || self.pending_offsets.has_group(group_id)
             || self.consumers.contains(group_id)
             || self.shares.contains(group_id)
+            || self.streams.contains(group_id)
             || self.emptied.contains(group_id)
     }
 
@@ -324,6 +335,8 @@ impl Coordinator for GroupCoordinator {
                     self.consumers.replay(group_id, record);
                 } else if let Some((group_id, record)) = ShareGroupRecord::decode(record)? {
                     self.shares.replay(group_id, record);
+                } else if let Some((group_id, record)) = StreamsGroupRecord::decode(record)? {
+                    self.streams.replay(group_id, record);
                 }
             }
         }
@@ -357,6 +370,7 @@ impl Coordinator for GroupCoordinator {
         self.schedule_retention(now);
         self.restart_consumer_sessions(now);
         self.restart_share_sessions(now);
+        self.restart_streams_sessions(now);
         self.restart_sessions(now)
     }
 
@@ -432,6 +446,13 @@ impl Coordinator for GroupCoordinator {
             Timer::Sync { group_id } => self.expire_sync(&group_id, now),
             Timer::ShareSession { group_id, member_id } => self.expire_share_member(group_id, &member_id, now),
             Timer::DeletedShareTopics { group_id } => self.delete_orphaned_share_partitions(group_id, now),
+            Timer::StreamsSession { group_id, member_id } => {
+                self.expire_streams_member(Timer::streams_session(&group_id, &member_id), &group_id, &member_id, now)
+            }
+            Timer::StreamsRevocation { group_id, member_id } => {
+                self.expire_streams_revocation(&group_id, &member_id, now)
+            }
+            Timer::StreamsInitialDelay { .. } => Decision::nothing(),
             Timer::Retention => self.expire_offsets(now),
             Timer::DeletedTopics => self.delete_orphaned_offsets(now),
         })

@@ -11,6 +11,8 @@ pub mod consumer_group;
 mod flexible;
 #[doc(hidden)]
 pub mod share_group;
+#[doc(hidden)]
+pub mod streams_group;
 
 use bytes::{BufMut, Bytes};
 use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, Uuid};

@@ -17,6 +17,7 @@ pub(crate) mod operation;
 mod resolve;
 mod share_group;
 mod source;
+mod streams_group;
 mod tiering;
 mod topic;
 mod topic_config;

@@ -60,6 +60,9 @@ pub const SHARE_VERSION: Feature = Feature { name: "share.version", min_level: 0
 /// Level 1 enables the journal in each log directory.
 pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_level: 0, max_level: 1 };
 
+/// Level 1 enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: Feature = Feature { name: "streams.version", min_level: 0, max_level: 1 };
+
 /// Level 1 enables transactions; unlike in Kafka, level 0 has none. Level 2 adds the protocol of KIP-890.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
@@ -80,6 +83,7 @@ pub const ALL: &[Feature] = &[
     SHARE_STATE_VERSION,
     SHARE_VERSION,
     STORAGE_VERSION,
+    STREAMS_VERSION,
     TRANSACTION_VERSION,
 ];
 

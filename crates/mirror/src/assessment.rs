@@ -7,6 +7,7 @@ use vltava_admin::mirrors::messages::{Assessment, Finding};
 use vltava_admin::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, broker_config};
+use vltava_metadata::features::STREAMS_VERSION;
 use vltava_protocol::make;
 use vltava_protocol::messages::{DescribeDelegationTokenRequest, DescribeLogDirsRequest};
 use vltava_protocol::versions::ApiKey;
@@ -109,7 +110,12 @@ impl Assessor<'_> {
                     "share" => {
                         self.add(true, "share group", name, "its start offsets and configs, but no delivery counts")
                     }
-                    "streams" => self.add(false, "API", name, "set group.protocol=classic; its offsets are copied"),
+                    "streams" if STREAMS_VERSION.level(&self.node.image()) < 1 => self.add(
+                        false,
+                        "API",
+                        name,
+                        "run `vltava features upgrade` for streams groups; its offsets are copied",
+                    ),
                     _ => consumers.push(name.to_owned()),
                 }
             }

@@ -5,11 +5,14 @@ mod footprint;
 mod layout;
 mod lossy;
 
+use std::any::Any;
+
 use bytes::{Bytes, BytesMut};
 use kafka_wire_core::{ApiVersion, DecodeError, DecodeLimits, Decoder, EncodeError, Encoder, KafkaEncode};
 
 use crate::messages::{KafkaRequest, KafkaResponse, ResponseHeader, StrBytes};
 use crate::refusal::refuse;
+use crate::streams::WithAssignorNames;
 use crate::versions::ApiKey;
 pub use footprint::Footprint;
 
@@ -152,13 +155,25 @@ impl MeasuredBody {
 }
 
 /// Encodes a whole response frame: length, header, body.
-pub fn encode_response<R: KafkaResponse>(
+pub fn encode_response<R: KafkaResponse + Any>(
     api: ApiKey,
     version: i16,
     correlation_id: i32,
     response: &R,
 ) -> Result<Bytes, EncodeError> {
     assert_eq!(R::API_KEY.value(), api.code(), "a response answers the request of the same key");
+    match (response as &dyn Any).downcast_ref() {
+        Some(described) if version >= 1 => encode_frame(api, version, correlation_id, &WithAssignorNames(described)),
+        _ => encode_frame(api, version, correlation_id, response),
+    }
+}
+
+fn encode_frame(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    response: &impl KafkaEncode,
+) -> Result<Bytes, EncodeError> {
     let mut header = ResponseHeader::default();
     header.correlation_id = correlation_id;
     let header_version = ApiVersion::new(api.response_header_version(version));

@@ -13,4 +13,5 @@ pub mod messages;
 mod refusal;
 pub mod set_aside;
 pub mod share;
+pub mod streams;
 pub mod versions;

@@ -31,7 +31,6 @@ macro_rules! refusals {
 refusals! {
     71 GetTelemetrySubscriptionsResponse UnsupportedVersion;
     72 PushTelemetryResponse UnsupportedVersion;
-    88 StreamsGroupHeartbeatResponse UnsupportedVersion;
 }
 
 fn encode<R: KafkaResponse>(version: ApiVersion, correlation_id: i32, response: &R) -> Result<Bytes, EncodeError> {
@@ -63,12 +62,12 @@ mod tests {
                 refused += usize::from(frame.is_some());
             }
         }
-        assert_eq!(refused, 4, "every listed version has an encodable response");
+        assert_eq!(refused, 2, "every listed version has an encodable response");
     }
 
     #[test]
-    fn streams_group_heartbeat_gets_unsupported_version() {
-        let frame = refuse(88, 0, 5).expect("an answer");
+    fn push_telemetry_gets_unsupported_version() {
+        let frame = refuse(72, 0, 5).expect("an answer");
         // Length, correlation id, tagged fields, throttle time, error code.
         assert_eq!(frame[4..15], [0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 35]);
     }

@@ -123,6 +123,8 @@ apis! {
     ShareAcknowledge = 79, 1..=2, flexible from 0;
     AddRaftVoter = 80, 0..=1, flexible from 0;
     RemoveRaftVoter = 81, 0..=0, flexible from 0;
+    StreamsGroupHeartbeat = 88, 0..=1, flexible from 0;
+    StreamsGroupDescribe = 89, 0..=1, flexible from 0;
     DescribeShareGroupOffsets = 90, 0..=1, flexible from 0;
     AlterShareGroupOffsets = 91, 0..=0, flexible from 0;
     DeleteShareGroupOffsets = 92, 0..=0, flexible from 0;

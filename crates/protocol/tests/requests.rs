@@ -34,6 +34,7 @@ macro_rules! with_request_type {
             ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest, ConsumerGroupDescribe ConsumerGroupDescribeRequest,
             ShareGroupHeartbeat ShareGroupHeartbeatRequest,
             ShareGroupDescribe ShareGroupDescribeRequest,
+            StreamsGroupHeartbeat StreamsGroupHeartbeatRequest, StreamsGroupDescribe StreamsGroupDescribeRequest,
             ShareFetch ShareFetchRequest,
             ShareAcknowledge ShareAcknowledgeRequest,
             DescribeShareGroupOffsets DescribeShareGroupOffsetsRequest,
@@ -174,6 +175,8 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         79 ShareAcknowledge 1-2
         80 AddRaftVoter 0-1
         81 RemoveRaftVoter 0-0
+        88 StreamsGroupHeartbeat 0-1
+        89 StreamsGroupDescribe 0-1
         90 DescribeShareGroupOffsets 0-1
         91 AlterShareGroupOffsets 0-0
         92 DeleteShareGroupOffsets 0-0

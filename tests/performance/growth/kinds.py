@@ -4,6 +4,7 @@ A workload is a generator. It prepares, yields, creates its objects one request 
 exist, and then may remove them. The measurement starts at the first yield, and memory is read at the second.
 """
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ TOPIC = "orders"
 #: What each member of a large group subscribes to.
 SUBSCRIPTION = [f"orders-{index}" for index in range(100)]
 TIMEOUT = requests.TIMEOUT_MS / 1000
+STANDBYS = {"group.streams.num.standby.replicas": "1", "group.streams.initial.rebalance.delay.ms": "1000"}
 
 Workload = Callable[[Broker, Connection, int], Iterator[None]]
 
@@ -101,6 +103,26 @@ def consumer_members(_broker: Broker, connection: Connection, count: int) -> Ite
     for member in members:
         requests.consumer_heartbeat(connection, "group", member, -1, [])
     assert requests.consumer_group_state(connection, "group") == "Empty"
+
+
+def streams_group(connection: Connection, member_count: int, subtopologies: int) -> Iterator[None]:
+    """Each subtopology has 100 stateful tasks."""
+    prepare_topics(connection, [TOPIC], 100)
+    prepare_groups(connection)
+    yield
+    members = [f"member-{index}" for index in range(member_count)]
+    epochs = [0] * member_count
+    state = partial(requests.consumer_group_state, connection, "group", requests.STREAMS_GROUP_DESCRIBE)
+    for _ in range(4):
+        epochs = [requests.streams_heartbeat(connection, "group", member, epoch, subtopologies)
+                  for member, epoch in zip(members, epochs, strict=True)]
+        # Until the next assignment is allowed.
+        time.sleep(1.1)
+    assert state() == "Stable"
+    yield
+    for member in members:
+        requests.streams_heartbeat(connection, "group", member, -1, subtopologies)
+    assert state() == "Empty"
 
 
 def groups(_broker: Broker, connection: Connection, count: int) -> Iterator[None]:
@@ -254,4 +276,6 @@ KINDS = {
     "share-members": Kind(100, share_members, {"group.share.max.size": "1000"}),
     "share-groups": Kind(200, share_groups, {"group.share.max.share.sessions": "1000000"}),
     "share-partitions": Kind(500, share_partitions),
+    "streams-members": Kind(200, lambda _, connection, count: streams_group(connection, count, 2), STANDBYS),
+    "streams-tasks": Kind(2000, lambda _, connection, count: streams_group(connection, 10, -(-count // 100)), STANDBYS),
 }

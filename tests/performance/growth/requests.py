@@ -12,7 +12,7 @@ FETCH, OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP, CREATE_TOPICS, D
 INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN, CREATE_ACLS, DELETE_ACLS, CREATE_PARTITIONS = 22, 24, 26, 30, 31, 37
 INCREMENTAL_ALTER_CONFIGS, ALTER_CLIENT_QUOTAS, ALTER_USER_SCRAM_CREDENTIALS = 44, 49, 51
 CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE, SHARE_GROUP_HEARTBEAT, SHARE_FETCH = 68, 69, 76, 78
-ALTER_SHARE_GROUP_OFFSETS = 91
+STREAMS_GROUP_HEARTBEAT, STREAMS_GROUP_DESCRIBE, ALTER_SHARE_GROUP_OFFSETS = 88, 89, 91
 
 TOPIC_RESOURCE, GROUP_RESOURCE, LITERAL, READ, ALLOW = 2, 32, 3, 3, 3
 MEMBER_ID_REQUIRED = 79
@@ -167,12 +167,30 @@ def consumer_heartbeat(connection: Connection, group: str, member: str, epoch: i
     return int(reader.int32())
 
 
-def consumer_group_state(connection: Connection, group: str) -> str:
-    reader = connection.call(CONSUMER_GROUP_DESCRIBE, 0, compact_array([compact_string(group)]) + b"\0\0", True)
+def consumer_group_state(connection: Connection, group: str, api: int = CONSUMER_GROUP_DESCRIBE) -> str:
+    """The response of StreamsGroupDescribe begins alike."""
+    reader = connection.call(api, 0, compact_array([compact_string(group)]) + b"\0\0", True)
     reader.int32(), reader.uvarint()
     check(reader.int16())
     reader.compact_string(), reader.compact_string()
     return str(reader.compact_string())
+
+
+def streams_heartbeat(connection: Connection, group: str, member: str, epoch: int, subtopologies: int) -> int:
+    """Each subtopology reads `orders`, which is also its changelog. The member is a process that owns no task."""
+    empty, orders = compact_array([]), compact_string("orders")
+    changelogs = compact_array([orders + bytes(6) + empty + b"\0"])
+    rest = compact_array([orders]) + empty + changelogs + 3 * empty + b"\0"
+    topology = b"\xff"
+    if epoch == 0:
+        topology = b"\1" + int32(0) + compact_array(compact_string(str(n)) + rest for n in range(subtopologies)) + b"\0"
+    body = compact_string(group) + compact_string(member) + int32(epoch) + int32(0) + b"\0\0" + int32(SESSION_TIMEOUT_MS)
+    body += topology + 3 * empty + compact_string(member) + b"\xff" + bytes(5)
+    reader = connection.call(STREAMS_GROUP_HEARTBEAT, 1, body, flexible=True)
+    reader.int32()
+    check(reader.int16())
+    reader.compact_string(), reader.compact_string()
+    return int(reader.int32())
 
 
 def send_join(connection: Connection, group: str, member: str, topics: list[str]) -> None:

@@ -1,7 +1,7 @@
 //! Asks a cluster for the facts, within one time limit. Brokers are asked in parallel, so that one that hangs hides no other.
 
 mod broker;
-mod queues;
+mod groups;
 mod reports;
 mod transactions;
 

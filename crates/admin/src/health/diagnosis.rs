@@ -38,6 +38,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         schemas::topic,
         partitions::transactions,
         queues,
+        streams_groups,
         partitions::reassignments,
         balancer::findings,
         partitions::mirrors,
@@ -77,6 +78,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         | Check::Transactions
         | Check::TieredStorage
         | Check::Queues
+        | Check::Streams
         | Check::Mirrors
         | Check::Reassignments
         | Check::Balancer
@@ -89,6 +91,15 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
 fn connection(facts: &Facts) -> Vec<Finding> {
     let fix = "Correct --bootstrap-server and --command-config, or start the cluster's brokers on their own data.";
     facts.connection_failure.iter().map(|failure| Finding::critical(Check::Connection, failure, fix)).collect()
+}
+
+fn streams_groups(facts: &Facts) -> Vec<Finding> {
+    let fix = "Its log names the topics. Create missing source topics, give joined topics equal partition counts, and \
+               allow it to create its internal topics. This is normal for a few seconds after its first start.";
+    let groups = facts.brokers.values().flat_map(|broker| &broker.unready_streams_groups);
+    let problem =
+        |group| format!("streams application {group} has no tasks: its topics are missing or wrongly partitioned");
+    groups.map(|group| Finding::warning(Check::Streams, problem(group), fix)).collect()
 }
 
 fn queues(facts: &Facts) -> Vec<Finding> {

@@ -67,6 +67,7 @@ pub enum Check {
     Partitions,
     Transactions,
     Queues,
+    Streams,
     Mirrors,
     Certificates,
     Reassignments,
@@ -131,6 +132,8 @@ pub struct Broker {
     pub features: Option<BTreeMap<String, FeatureLevels>>,
     /// The share groups that it coordinates.
     pub queues: BTreeMap<String, ShareOffsets>,
+    /// The streams groups that it coordinates and whose members have no tasks because of their topics.
+    pub unready_streams_groups: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -190,7 +193,7 @@ impl Facts {
 
 impl Check {
     /// The checks that need a connection.
-    pub const OF_CLUSTER: [Self; 15] = [
+    pub const OF_CLUSTER: [Self; 16] = [
         Self::Quorum,
         Self::Brokers,
         Self::Addresses,
@@ -200,6 +203,7 @@ impl Check {
         Self::Partitions,
         Self::Transactions,
         Self::Queues,
+        Self::Streams,
         Self::Mirrors,
         Self::Certificates,
         Self::Reassignments,
@@ -220,6 +224,7 @@ impl Check {
             Self::Partitions => "partitions",
             Self::Transactions => "transactions",
             Self::Queues => "queues",
+            Self::Streams => "streams",
             Self::Mirrors => "mirrors",
             Self::Certificates => "certificates",
             Self::Reassignments => "reassignments",

@@ -33,8 +33,7 @@ impl Reset {
         to: Place,
         notices: &mut dyn Notices,
     ) -> anyhow::Result<Self> {
-        let group =
-            if_found(Group::describe_unless_queue(admin, id).await).map_err(cannot(format!("describe {id}")))?;
+        let group = if_found(Group::describe(admin, id).await).map_err(cannot(format!("describe {id}")))?;
         let members = group.map_or(0, |group| group.members.len());
         anyhow::ensure!(
             members == 0,

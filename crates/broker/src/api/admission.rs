@@ -172,6 +172,7 @@ pub(super) const fn is_repeatable(api: ApiKey) -> bool {
             | Metadata
             | OffsetFetch
             | ShareGroupDescribe
+            | StreamsGroupDescribe
     )
 }
 
@@ -210,6 +211,8 @@ impl Cause {
                 | OffsetFetch
                 | ShareGroupDescribe
                 | ShareGroupHeartbeat
+                | StreamsGroupDescribe
+                | StreamsGroupHeartbeat
                 | TxnOffsetCommit,
             ) => ErrorCode::CoordinatorLoadInProgress,
             (Self::Busy, _) => ErrorCode::RequestTimedOut,

@@ -64,6 +64,6 @@ pub enum Refusal {
     Unanswerable(String),
 }
 
-pub(super) fn respond<R: KafkaResponse>(header: &Header, response: &R) -> Result<Answer, Refusal> {
+pub(super) fn respond<R: KafkaResponse + 'static>(header: &Header, response: &R) -> Result<Answer, Refusal> {
     Ok(Answer::Frame(frame::encode_response(header.api, header.version, header.correlation_id, response)?))
 }

@@ -90,6 +90,8 @@ mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_requests;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod throttle_time;
 mod tiered_storage;
@@ -219,6 +221,8 @@ handlers! {
     ShareFetchRequest => share_fetch,
     ShareGroupDescribeRequest => share_group_describe,
     ShareGroupHeartbeatRequest => share_group_heartbeat,
+    StreamsGroupDescribeRequest => streams_group_describe,
+    StreamsGroupHeartbeatRequest => streams_group_heartbeat,
     SyncGroupRequest => sync_group,
     TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,
@@ -282,7 +286,11 @@ pub fn is_served(api: ApiKey) -> bool {
 
 /// Encodes a response. For a repeatable request it first charges the frame to the budget; if that fails, admission
 /// discards the result.
-fn respond_within<R: KafkaResponse>(budget: &Budget<'_>, header: &Header, response: &R) -> Result<Answer, Refusal> {
+fn respond_within<R: KafkaResponse + 'static>(
+    budget: &Budget<'_>,
+    header: &Header,
+    response: &R,
+) -> Result<Answer, Refusal> {
     if admission::is_repeatable(header.api)
         && !budget.charge_frame(response.encoded_len(ApiVersion::new(header.version))?)
     {

@@ -50,6 +50,7 @@ with_throttle_time! {
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse AddRaftVoterResponse RemoveRaftVoterResponse
     ProduceResponse CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse
     DescribeDelegationTokenResponse ShareGroupHeartbeatResponse ShareGroupDescribeResponse ShareFetchResponse
+    StreamsGroupDescribeResponse StreamsGroupHeartbeatResponse
     ShareAcknowledgeResponse DescribeShareGroupOffsetsResponse AlterShareGroupOffsetsResponse
     DeleteShareGroupOffsetsResponse
 }

@@ -27,6 +27,7 @@ const MAX_OFFSETS: usize = 5_000;
 #[derive(Debug, Default)]
 pub struct GroupLags {
     latest: Mutex<Arc<Lags>>,
+    streams_groups: Mutex<BTreeMap<&'static str, usize>>,
 }
 
 /// The lag of the groups whose coordinator is here.
@@ -68,6 +69,12 @@ impl GroupLags {
     pub fn latest(&self) -> Arc<Lags> {
         Arc::clone(&self.latest.lock())
     }
+
+    /// The number of streams groups in each state whose coordinator is here.
+    #[must_use]
+    pub fn streams_groups(&self) -> Vec<(&'static str, usize)> {
+        self.streams_groups.lock().clone().into_iter().collect()
+    }
 }
 
 /// Refreshes the lags periodically until the broker is dropped.
@@ -75,6 +82,8 @@ pub(crate) async fn refresh_periodically(broker: Weak<Broker>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(broker) = broker.upgrade() else { return };
+        let streams_groups = broker.groups.count_streams_groups().await;
+        *broker.group_lags.streams_groups.lock() = streams_groups;
         let lags = poll(&broker).await;
         *broker.group_lags.latest.lock() = Arc::new(lags);
     }

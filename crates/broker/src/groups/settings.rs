@@ -6,10 +6,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_coordinator::group::{
     Assignor, ClusterSnapshot, ClusterSource, ConsumerGroupConfig, GroupConfig, GroupTimings, MigrationPolicy,
+    StreamsConfig,
 };
 use vltava_coordinator::share::ShareConfig;
 use vltava_metadata::configs::{Configs, Values};
-use vltava_metadata::features::{GROUP_VERSION, SHARE_STATE_VERSION};
+use vltava_metadata::features::{GROUP_VERSION, SHARE_STATE_VERSION, STREAMS_VERSION};
 use vltava_metadata::{ClusterImage, ConfigImage, ConfigResource};
 
 use crate::authorizer::configured_authorizer;
@@ -17,14 +18,28 @@ use crate::config::{BrokerConfig, GroupSettings};
 
 /// Fails with a message for the client unless the consumer protocol (KIP-848) may be used.
 pub(crate) fn check_consumer_protocol(config: &BrokerConfig, image: &ClusterImage) -> Result<(), &'static str> {
-    let protocols = config.values().list("group.coordinator.rebalance.protocols");
-    if !protocols.iter().any(|protocol| protocol == "consumer") {
+    if !is_enabled(config, "consumer") {
         return Err("The consumer group protocol is disabled by group.coordinator.rebalance.protocols.");
     }
     if GROUP_VERSION.level(image) < 1 {
         return Err("The consumer group protocol needs group.version 1. Run `vltava features upgrade`.");
     }
     Ok(())
+}
+
+/// Fails with a message for the client unless streams groups (KIP-1071) may be used.
+pub(crate) fn check_streams_protocol(config: &BrokerConfig, image: &ClusterImage) -> Result<(), &'static str> {
+    if !is_enabled(config, "streams") {
+        return Err("The streams group protocol is disabled by group.coordinator.rebalance.protocols.");
+    }
+    if STREAMS_VERSION.level(image) < 1 {
+        return Err("The streams group protocol needs streams.version 1. Run `vltava features upgrade`.");
+    }
+    Ok(())
+}
+
+fn is_enabled(config: &BrokerConfig, protocol: &str) -> bool {
+    config.values().list("group.coordinator.rebalance.protocols").iter().any(|enabled| enabled == protocol)
 }
 
 pub(super) fn group_config(settings: &GroupSettings) -> GroupConfig {
@@ -110,6 +125,7 @@ fn update_topics(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, image:
 fn update_group_configs(snapshot: &mut ClusterSnapshot, previous: &ClusterImage, configs: &Configs<'_>) {
     snapshot.default_timings = timings(configs, &ConfigImage::new());
     snapshot.default_share_config = share_config(configs, &ConfigImage::new());
+    snapshot.default_streams_config = streams_config(configs, &ConfigImage::new());
     let mut groups = Vec::new();
     if SHARE_STATE_VERSION.level(previous) != SHARE_STATE_VERSION.level(configs.image) {
         groups.extend(snapshot.share_configs.keys().cloned());
@@ -128,10 +144,12 @@ fn update_group_configs(snapshot: &mut ClusterSnapshot, previous: &ClusterImage,
         match configs.image.configs.get(&ConfigResource::Group(group_id.clone())) {
             Some(overrides) => {
                 snapshot.share_configs.insert(group_id.clone(), share_config(configs, overrides));
+                snapshot.streams_configs.insert(group_id.clone(), streams_config(configs, overrides));
                 snapshot.group_timings.insert(group_id, timings(configs, overrides));
             }
             None => {
                 snapshot.share_configs.remove(&group_id);
+                snapshot.streams_configs.remove(&group_id);
                 snapshot.group_timings.remove(&group_id);
             }
         }
@@ -157,6 +175,24 @@ fn share_config(configs: &Configs<'_>, overrides: &ConfigImage) -> Arc<ShareConf
     config.dead_letter_topic = (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.to_owned());
     config.copies_dead_letters = text("errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
     config.stores_changes = SHARE_STATE_VERSION.level(configs.image) >= 1;
+    Arc::new(config)
+}
+
+fn streams_config(configs: &Configs<'_>, overrides: &ConfigImage) -> Arc<StreamsConfig> {
+    let number = |name| configs.streams_group_number(overrides, name);
+    let millis = |name| i32::try_from(number(name)).unwrap_or(i32::MAX);
+    let mut config = StreamsConfig::default();
+    config.timings = GroupTimings {
+        session_timeout_ms: millis("streams.session.timeout.ms"),
+        heartbeat_interval_ms: millis("streams.heartbeat.interval.ms"),
+        assignment_interval_ms: millis("streams.assignment.interval.ms"),
+    };
+    config.max_size = Values::new(configs.properties).size("group.streams.max.size");
+    config.initial_rebalance_delay_ms = millis("streams.initial.rebalance.delay.ms");
+    config.standby_replicas = number("streams.num.standby.replicas").try_into().unwrap_or(0);
+    config.rack_tags = configs.streams_group_rack_tags(overrides);
+    config.task_offset_interval_ms = millis("streams.task.offset.interval.ms");
+    config.acceptable_recovery_lag = number("streams.acceptable.recovery.lag");
     Arc::new(config)
 }
 

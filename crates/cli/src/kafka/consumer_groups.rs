@@ -3,7 +3,7 @@
 //! As in Kafka, an error of a group is printed on standard output and the exit code is still 0. Only an invalid command
 //! line gives exit code 1.
 
-mod offsets;
+pub(super) mod offsets;
 pub(super) mod reset;
 mod text;
 
@@ -62,7 +62,7 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 const ACTIONS: &[&str] = &["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
-const SCENARIOS: &[&str] =
+pub(super) const SCENARIOS: &[&str] =
     &["to-offset", "shift-by", "to-datetime", "by-duration", "to-earliest", "to-latest", "to-current", "from-file"];
 const STATES: &[&str] =
     &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
@@ -118,6 +118,16 @@ pub(super) async fn run_action(
     console: &mut Console<'_>,
     act: impl AsyncFnOnce(&Options, &Target, &mut Console<'_>) -> Result<(), GroupError>,
 ) -> Result<u8, Failure> {
+    try_action(kind, options, console, act).await.map(|_| 0)
+}
+
+/// As [`run_action`], and returns whether `act` succeeded.
+pub(super) async fn try_action(
+    kind: &str,
+    options: &Options,
+    console: &mut Console<'_>,
+    act: impl AsyncFnOnce(&Options, &Target, &mut Console<'_>) -> Result<(), GroupError>,
+) -> Result<bool, Failure> {
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
     let mut connection = Target::new(bootstrap, options.value("command-config")?)?;
     let timeout = options.number("timeout")?.unwrap_or(30_000);
@@ -129,10 +139,10 @@ pub(super) async fn run_action(
         Err(failure) => Err(GroupError::Failed(failure.to_string())),
     };
     match outcome {
-        Ok(()) => Ok(0),
+        Ok(()) => Ok(true),
         Err(GroupError::Failed(message)) => {
             error(&format!("Executing {kind} group command failed due to {message}"), console)?;
-            Ok(0)
+            Ok(false)
         }
         Err(GroupError::Other(failure)) => Err(failure),
     }
@@ -155,7 +165,7 @@ async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) 
         delete(&groups, &mut admin, console).await
     } else if options.has("delete-offsets") {
         let group = options.value("group")?.unwrap_or_default();
-        offsets::delete(group, options, &mut admin, console).await
+        offsets::delete_of(group, options, "topic", vec![], &mut admin, console).await
     } else {
         let planned = reset::run(options, &groups, &mut admin, console).await?;
         let is_single = options.values("group").count() == 1;

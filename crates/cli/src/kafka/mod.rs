@@ -35,6 +35,7 @@ mod share_consumer_perf_test;
 mod share_groups;
 mod storage;
 mod streams_application_reset;
+mod streams_groups;
 mod subcommands;
 mod topics;
 pub(crate) mod transactions;
@@ -115,7 +116,7 @@ impl Tool {
     /// Whether the tool does more than say that its feature is missing.
     #[must_use]
     pub const fn is_implemented(self) -> bool {
-        !matches!(self, Self::DelegationTokens | Self::StreamsGroups)
+        !matches!(self, Self::DelegationTokens)
     }
 
     /// The tool that the program name or the first argument names, and the remaining arguments.
@@ -160,7 +161,7 @@ pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) ->
         Tool::ShareGroups => share_groups::run(arguments, console).await,
         Tool::ConsoleShareConsumer => console_share_consumer::run(arguments, console).await,
         Tool::ShareConsumerPerfTest => share_consumer_perf_test::run(arguments, console).await,
-        Tool::StreamsGroups => Err(not_built(tool, "streams groups")),
+        Tool::StreamsGroups => streams_groups::run(arguments, console).await,
     };
     match outcome {
         Ok(code) => code,

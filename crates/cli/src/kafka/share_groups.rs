@@ -3,7 +3,7 @@
 //! As in Kafka, most errors are printed on standard output and the exit code is still 0.
 
 mod arguments;
-mod text;
+pub(super) mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,7 +11,7 @@ use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::{
     ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
     ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, RequestResponsePair,
-    consumer_group_describe_response,
+    StreamsGroupDescribeRequest, consumer_group_describe_response, streams_group_describe_response,
 };
 use vltava_types::ErrorCode;
 
@@ -24,6 +24,8 @@ const LIST_GROUPS_VERSION: i16 = 5;
 /// The first version that distinguishes a missing group from an empty one.
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
+/// The generated decoder cannot read version 1.
+const STREAMS_GROUP_DESCRIBE_VERSION: i16 = 0;
 const OFFSET_FETCH_VERSION: i16 = 8;
 const OFFSET_COMMIT_VERSION: i16 = 9;
 const OFFSET_DELETE_VERSION: i16 = 0;
@@ -127,6 +129,21 @@ impl Admin {
         let request = make!(ConsumerGroupDescribeRequest { group_ids: vec![group.into()] });
         let (coordinator, response) = self
             .call_coordinator(group, CONSUMER_GROUP_DESCRIBE_VERSION, &request, |response| {
+                let mut groups = response.groups.iter();
+                groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
+            })
+            .await?;
+        Ok((coordinator, response.groups.into_iter().next().ok_or(ClientError::Incomplete)?))
+    }
+
+    /// A streams group (KIP-1071), its topology, its members and its coordinator. Any other group is GROUP_ID_NOT_FOUND.
+    pub async fn describe_streams_group(
+        &mut self,
+        group: &str,
+    ) -> Result<(BrokerAddress, streams_group_describe_response::DescribedGroup), AdminError> {
+        let request = make!(StreamsGroupDescribeRequest { group_ids: vec![group.into()] });
+        let (coordinator, response) = self
+            .call_coordinator(group, STREAMS_GROUP_DESCRIBE_VERSION, &request, |response| {
                 let mut groups = response.groups.iter();
                 groups.try_for_each(|group| ApiError::check(group.error_code, group.error_message.as_ref()))
             })

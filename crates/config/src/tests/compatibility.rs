@@ -26,6 +26,7 @@ fn unusable_settings_of_share_groups_and_tiered_storage_only_warn() {
     for (name, value, warning) in [
         ("group.share.max.size", "5000", "using the default"),
         ("group.share.session.timeout.ms", "100", "must be less than group.share.session.timeout.ms"),
+        ("group.streams.session.timeout.ms", "100", "must be less than group.streams.session.timeout.ms"),
         ("remote.fetch.max.wait.ms", "0", "using the default"),
         ("remote.log.storage.system.enable", "true", "tiered storage stays off"),
     ] {

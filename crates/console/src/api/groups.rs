@@ -8,8 +8,10 @@ use axum::extract::Query;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use vltava_admin::groups::streams::input_topics;
 use vltava_admin::groups::{Group, Kind, Member};
 use vltava_admin::lag::{FETCH_VERSION, Lag, Lags};
+use vltava_admin::lookup::partitions_of;
 use vltava_admin::progress::Progress;
 use vltava_client::ClientError;
 use vltava_client::admin::{BrokerAddress, Committed, LATEST, ShareOffsets};
@@ -20,7 +22,7 @@ use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use vltava_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use vltava_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest,
-    ShareGroupDescribeRequest,
+    ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 use vltava_types::ErrorCode;
 
@@ -34,6 +36,7 @@ const FIND_COORDINATOR_VERSION: i16 = 3;
 const OFFSET_FETCH_VERSION: i16 = 8;
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
+const STREAMS_GROUP_DESCRIBE_VERSION: i16 = 0;
 /// Of ShareGroupDescribe and DescribeShareGroupOffsets.
 const SHARE_VERSION: i16 = 1;
 
@@ -284,8 +287,16 @@ async fn group(cluster: &Cluster, name: &str) -> Result<Group, Error> {
     }
     let request = make!(ShareGroupDescribeRequest { group_ids: vec![name.into()] });
     let group = cluster.call(&address, SHARE_VERSION, &request).await?.groups.pop();
+    if let Some(group) = group.filter(|group| is_found(group.error_code)) {
+        return Error::check(group.error_code).map(|()| Group::of_share_group((broker, group)));
+    }
+    let request = make!(StreamsGroupDescribeRequest { group_ids: vec![name.into()] });
+    let group = cluster.call(&address, STREAMS_GROUP_DESCRIBE_VERSION, &request).await?.groups.pop();
     let group = group.filter(|group| is_found(group.error_code)).ok_or(ErrorCode::GroupIdNotFound)?;
-    Error::check(group.error_code).map(|()| Group::of_share_group((broker, group)))
+    Error::check(group.error_code)?;
+    let layout = cluster.layout(Some(Vec::from_iter(input_topics(&group)))).await?;
+    let existing = partitions_of(&Vec::from_iter(layout.topics.into_values()));
+    Ok(Group::of_streams_group(broker, &group, |partition| existing.contains_key(partition)))
 }
 
 /// A broker answers UNSUPPORTED_VERSION for a type of group that is turned off.

@@ -8,7 +8,7 @@ use vltava_protocol::messages::describe_groups_response::{DescribedGroup, Descri
 use vltava_protocol::messages::list_groups_response::ListedGroup;
 use vltava_types::ErrorCode;
 
-use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState};
+use super::classic::{ClassicGroup, GroupState};
 use super::rebalance::answer;
 use super::{Decision, GroupCompletion, GroupCoordinator, GroupResponse};
 use crate::core::Token;
@@ -17,9 +17,8 @@ use crate::records::GroupRecord;
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
 
-/// The types of groups.
+/// A group type.
 const CLASSIC: &str = "classic";
-const CONSUMER: &str = "consumer";
 
 impl GroupCoordinator {
     pub(super) fn describe_groups(&self, token: Token, version: i16, group_ids: &[String]) -> Decision {
@@ -28,7 +27,7 @@ impl GroupCoordinator {
     }
 
     fn describe_group(&self, version: i16, group_id: &str) -> DescribedGroup {
-        let has_other_type = self.is_consumer_group(group_id) || self.shares.contains(group_id);
+        let has_other_type = self.epoch_group(group_id).is_some() || self.shares.contains(group_id);
         let reason = if has_other_type { "is not a classic group" } else { "not found" };
         match self.live.get(group_id) {
             Some(group) => describe_live(group),
@@ -50,7 +49,8 @@ impl GroupCoordinator {
         let states: BTreeSet<String> = states_filter.iter().map(|state| state.trim().to_lowercase()).collect();
         let known = self.live.keys().chain(self.replicated.groups.keys()).chain(self.replicated.offsets.keys());
         let known = known.chain(self.pending_offsets.iter().map(|((group_id, ..), _)| group_id));
-        let known: BTreeSet<&String> = known.chain(self.consumers.ids()).chain(&self.emptied).collect();
+        let known: BTreeSet<&String> =
+            known.chain(self.consumers.ids()).chain(self.streams.ids()).chain(&self.emptied).collect();
         let groups =
             known.into_iter().map(|group_id| self.listed_group(group_id)).chain(self.shares.listed()).filter(|group| {
                 (states.is_empty() || states.contains(&group.group_state.to_lowercase()))
@@ -61,9 +61,9 @@ impl GroupCoordinator {
     }
 
     fn listed_group(&self, group_id: &str) -> ListedGroup {
-        let (group_type, state, protocol_type) = match (self.live.get(group_id), self.consumer_group(group_id)) {
+        let (group_type, state, protocol_type) = match (self.live.get(group_id), self.epoch_group(group_id)) {
             (Some(group), _) => (CLASSIC, group.state.name(), group.protocol_type.as_deref().unwrap_or_default()),
-            (None, Some(group)) => (CONSUMER, group.state_name(), CONSUMER_PROTOCOL_TYPE),
+            (None, Some(group)) => (group.type_name(), group.state_name(), group.type_name()),
             (None, None) => (CLASSIC, GroupState::Empty.name(), ""),
         };
         make!(ListedGroup {
@@ -81,12 +81,13 @@ impl GroupCoordinator {
         for group_id in group_ids.into_iter().collect::<BTreeSet<_>>() {
             let error = match self.live.get(&group_id) {
                 Some(group) if group.state != GroupState::Empty => ErrorCode::NonEmptyGroup,
-                _ if self.consumer_group(&group_id).is_some_and(|group| !group.is_empty()) => ErrorCode::NonEmptyGroup,
+                _ if self.epoch_group(&group_id).is_some_and(|group| !group.is_empty()) => ErrorCode::NonEmptyGroup,
                 _ if !self.exists(&group_id) => ErrorCode::GroupIdNotFound,
                 _ if self.shares.contains(&group_id) => self.shares.delete(&group_id, &mut records),
                 _ => {
                     records.extend(self.all_offset_tombstones(&group_id));
                     records.extend(self.consumers.tombstones(&group_id));
+                    records.extend(self.streams.tombstones(&group_id));
                     records.push(GroupRecord::GroupMetadata { group_id: group_id.clone(), value: None }.encode());
                     ErrorCode::None
                 }

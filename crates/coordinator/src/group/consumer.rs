@@ -10,7 +10,6 @@
 
 pub(super) mod assignors;
 mod classic_members;
-mod commits;
 mod config;
 mod describe;
 mod draft;
@@ -24,7 +23,7 @@ mod reconcile;
 mod state;
 mod storage;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -106,7 +106,7 @@ impl GroupCoordinator {
         let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let classic = self.replicated.groups.range::<str, _>(rest).next().map(|(group_id, _)| group_id);
         let committed = self.replicated.offsets.range::<str, _>(rest).next().map(|(group_id, _)| group_id);
-        [classic, committed, self.consumers.first_id(rest)].into_iter().flatten().min()
+        [classic, committed, self.consumers.first_id(rest), self.streams.first_id(rest)].into_iter().flatten().min()
     }
 
     pub(super) fn schedule_retention(&mut self, now: Now) {
@@ -130,10 +130,11 @@ impl GroupCoordinator {
             }
         }
         let is_empty = group.is_none_or(|group| group.state == GroupState::Empty && group.pending_join.is_empty());
-        if keeps_offsets || !is_empty || self.consumer_group(group_id).is_some_and(|group| !group.is_empty()) {
+        if keeps_offsets || !is_empty || self.epoch_group(group_id).is_some_and(|group| !group.is_empty()) {
             return;
         }
         records.extend(self.consumers.tombstones(group_id));
+        records.extend(self.streams.tombstones(group_id));
         if self.replicated.groups.contains_key(group_id) {
             records.push(GroupRecord::GroupMetadata { group_id: group_id.to_owned(), value: None }.encode());
         }
@@ -147,7 +148,7 @@ impl GroupCoordinator {
     /// Unlike in Kafka, it never starts before the commit: an administrator may have set the offset of a long-empty
     /// group.
     fn is_expired(&self, group_id: &str, topic: &str, value: &OffsetCommitValue, now: TimestampMs) -> bool {
-        let base = match (self.live.get(group_id), self.consumer_group(group_id)) {
+        let base = match (self.live.get(group_id), self.epoch_group(group_id)) {
             (_, Some(group)) => match group.retention_start(topic, value.commit_timestamp) {
                 Some(start) => start,
                 None => return false,

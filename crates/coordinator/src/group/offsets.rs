@@ -93,7 +93,7 @@ impl GroupCoordinator {
         if self.shares.contains(group_id) {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        if let Some(group) = self.consumer_group(group_id) {
+        if let Some(group) = self.epoch_group(group_id) {
             return group.validate_commit(kind, request);
         }
         let Some(group) = self.live.get(group_id) else {
@@ -130,7 +130,7 @@ impl GroupCoordinator {
         request: OffsetFetchRequestGroup,
         pending: PendingPolicy,
     ) -> Decision {
-        if let Some(Err(error)) = self.consumer_group(&request.group_id).map(|group| group.validate_fetch(&request)) {
+        if let Some(Err(error)) = self.epoch_group(&request.group_id).map(|group| group.validate_fetch(&request)) {
             let response = make!(OffsetFetchResponseGroup { group_id: request.group_id, error_code: error.code() });
             return answer(token, GroupResponse::OffsetFetch(response));
         }
@@ -171,7 +171,7 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         let topics = request.topics.iter().map(|topic| {
             let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || self.consumer_group(group_id).is_some_and(|group| group.is_subscribed_to(&topic.name));
+                || self.epoch_group(group_id).is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             let committed = offsets.and_then(|offsets| offsets.get(topic.name.as_str()));
             let partitions = topic.partitions.iter().map(|partition| {

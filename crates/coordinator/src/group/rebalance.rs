@@ -16,6 +16,7 @@ use vltava_protocol::messages::{
 use vltava_types::{ErrorCode, Uuid};
 
 use super::classic::{ClassicGroup, GroupState, Member, owned_protocols};
+use super::epoch_group::EpochGroup as _;
 use super::timers::{Timer, Timers};
 use super::{Caller, Decision, GroupCompletion, GroupConfig, GroupCoordinator, GroupResponse};
 use crate::core::{Now, Reply, Token, client_error_of_failed_append};
@@ -65,7 +66,8 @@ impl GroupCoordinator {
         if let Err(error) = self.validate_join(request) {
             return answer(token, join_error(member_id, error));
         }
-        if self.shares.contains(&request.group_id) {
+        let has_streams_members = self.streams_group(&request.group_id).is_some_and(|group| !group.is_empty());
+        if has_streams_members || self.shares.contains(&request.group_id) {
             return answer(token, join_error("", ErrorCode::InconsistentGroupProtocol));
         }
         if self.consumer_group(&request.group_id).is_some_and(|group| !group.is_empty()) {
@@ -92,8 +94,9 @@ impl GroupCoordinator {
             }
         });
         if self.live.contains_key(request.group_id.as_str()) {
-            // The classic group replaces an empty consumer group.
+            // The classic group replaces an empty consumer group or streams group.
             decision.records.extend(self.consumers.tombstones(&request.group_id));
+            decision.records.extend(self.streams.tombstones(&request.group_id));
         }
         decision
     }

@@ -1,18 +1,23 @@
 //! The group coordinator as a broker runs it.
 //!
 //! [`GroupEvent`] and [`GroupResponse`] are closed enums that cover the classic APIs. [`GroupService`] drives the same
-//! state with open enums, which add the APIs of transactions, consumer groups and share groups.
+//! state with open enums, which add the APIs of transactions and of the other types of groups.
+
+use std::collections::BTreeMap;
 
 use vltava_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use vltava_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use vltava_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest};
+use vltava_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitRequest, StreamsGroupHeartbeatRequest,
+    streams_group_describe_response,
+};
 use vltava_types::{ErrorCode, ProducerId, TimestampMs, Uuid};
 
 use super::consumer::ConsumerGroups;
 use super::offsets::{CommitKind, PendingPolicy};
 use super::{
     Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
-    GroupResponse, ShareEvent, ShareResponse, TopicFilter,
+    GroupResponse, ShareEvent, ShareResponse, StreamsHeartbeat, TopicFilter,
 };
 use crate::core::{Coordinator, Decision, LogRecord, Now, Reply, Token, client_error_of_failed_append};
 use crate::records::RecordError;
@@ -66,6 +71,19 @@ pub enum ServiceEvent {
         /// Limits the topics that the group's patterns match.
         describable: TopicFilter,
     },
+    /// The topology's topics have valid names.
+    StreamsGroupHeartbeat {
+        token: Token,
+        caller: Caller,
+        request: Box<StreamsGroupHeartbeatRequest>,
+    },
+    StreamsGroupDescribe {
+        token: Token,
+        group_ids: Vec<String>,
+    },
+    CountStreamsGroups {
+        token: Token,
+    },
 }
 
 /// The response to a [`ServiceEvent`].
@@ -76,6 +94,10 @@ pub enum ServiceResponse {
     Share(ShareResponse),
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     ConsumerGroupDescribe(Vec<DescribedGroup>),
+    StreamsGroupHeartbeat(Box<StreamsHeartbeat>),
+    StreamsGroupDescribe(Vec<streams_group_describe_response::DescribedGroup>),
+    /// By state.
+    CountStreamsGroups(BTreeMap<&'static str, usize>),
 }
 
 /// The action to take once a decision's records are durable.
@@ -132,8 +154,20 @@ impl Coordinator for GroupService {
             }
             ServiceEvent::ConsumerGroupDescribe { token, group_ids } => {
                 let groups = group_ids.iter().map(|group_id| self.0.describe_consumer_group(group_id));
-                let outcome = Ok(ServiceResponse::ConsumerGroupDescribe(groups.collect()));
-                Decision { replies: vec![Reply { token, outcome }], ..Decision::nothing() }
+                reply(token, ServiceResponse::ConsumerGroupDescribe(groups.collect()))
+            }
+            ServiceEvent::StreamsGroupHeartbeat { token, caller, request } => {
+                let (decision, result) = self.0.streams_group_heartbeat(&caller, &request, now);
+                let completion =
+                    ServiceCompletion::Answer(token, ServiceResponse::StreamsGroupHeartbeat(Box::new(result)));
+                Decision { completion: Some(completion), ..widen(decision) }
+            }
+            ServiceEvent::StreamsGroupDescribe { token, group_ids } => {
+                let groups = group_ids.iter().map(|group_id| self.0.describe_streams_group(group_id));
+                reply(token, ServiceResponse::StreamsGroupDescribe(groups.collect()))
+            }
+            ServiceEvent::CountStreamsGroups { token } => {
+                reply(token, ServiceResponse::CountStreamsGroups(self.0.count_streams_groups()))
             }
         }
     }
@@ -163,6 +197,10 @@ impl Coordinator for GroupService {
     fn unload(&mut self) -> Vec<Reply<ServiceResponse>> {
         widen_replies(self.0.unload())
     }
+}
+
+fn reply(token: Token, response: ServiceResponse) -> Decision<GroupService> {
+    Decision { replies: vec![Reply { token, outcome: Ok(response) }], ..Decision::nothing() }
 }
 
 fn answer_heartbeat(

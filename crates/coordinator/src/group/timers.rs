@@ -20,11 +20,25 @@ pub(super) enum Timer {
     ShareSession { group_id: String, member_id: String },
     /// The next round of removing the share partitions of deleted topics, from this group on.
     DeletedShareTopics { group_id: String },
+    /// The session of a streams group's member.
+    StreamsSession { group_id: String, member_id: String },
+    /// The deadline for a member of a streams group to revoke its tasks.
+    StreamsRevocation { group_id: String, member_id: String },
+    /// While this is scheduled, a streams group waits for more members. The next heartbeat then assigns the tasks.
+    StreamsInitialDelay { group_id: String },
 }
 
 impl Timer {
     pub fn session(group_id: &str, member_id: &str) -> Self {
         Self::Session { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
+    }
+
+    pub fn streams_session(group_id: &str, member_id: &str) -> Self {
+        Self::StreamsSession { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
+    }
+
+    pub fn streams_revocation(group_id: &str, member_id: &str) -> Self {
+        Self::StreamsRevocation { group_id: group_id.to_owned(), member_id: member_id.to_owned() }
     }
 
     pub fn rebalance(group_id: &str, member_id: &str) -> Self {

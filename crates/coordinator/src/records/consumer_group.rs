@@ -78,14 +78,27 @@ pub struct ClassicMetadata {
     pub protocols: Vec<(String, Bytes)>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CurrentAssignment {
+/// What a member holds: partitions, or in a streams group tasks. Each has the member epoch at which it was assigned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CurrentAssignment<U = TopicPartition> {
     pub epoch: i32,
     pub previous_epoch: i32,
     pub state: MemberState,
-    pub assigned: AssignedPartitions,
-    /// Partitions that the member must revoke and has not yet confirmed as revoked.
-    pub revoking: AssignedPartitions,
+    pub assigned: BTreeMap<U, i32>,
+    /// What the member must revoke and has not yet confirmed as revoked.
+    pub revoking: BTreeMap<U, i32>,
+}
+
+impl<U> Default for CurrentAssignment<U> {
+    fn default() -> Self {
+        Self {
+            epoch: 0,
+            previous_epoch: 0,
+            state: MemberState::Stable,
+            assigned: BTreeMap::new(),
+            revoking: BTreeMap::new(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

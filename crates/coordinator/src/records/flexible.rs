@@ -62,10 +62,17 @@ pub fn put_no_tags(bytes: &mut Vec<u8>) {
 pub fn put_tag_zero(bytes: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) {
     let mut field = Vec::new();
     put(&mut field);
-    put_varint(bytes, 1);
-    put_varint(bytes, 0);
-    put_varint(bytes, field.len() as u64);
-    bytes.put_slice(&field);
+    put_tags(bytes, &[&field]);
+}
+
+/// Ends a struct with tagged fields, of tags 0 and up.
+pub fn put_tags(bytes: &mut Vec<u8>, fields: &[&[u8]]) {
+    put_varint(bytes, fields.len() as u64);
+    for (tag, field) in fields.iter().enumerate() {
+        put_varint(bytes, tag as u64);
+        put_varint(bytes, field.len() as u64);
+        bytes.put_slice(field);
+    }
 }
 
 /// As [`put_tag_zero`], but the default value 0 is left out.

@@ -9,6 +9,7 @@ mod consumer_groups;
 mod remote_storage;
 mod security;
 mod share_groups;
+mod streams_groups;
 mod transactions;
 
 use std::sync::LazyLock;
@@ -28,6 +29,7 @@ pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
         remote_storage::TABLE,
         security::TABLE,
         share_groups::TABLE,
+        streams_groups::TABLE,
         transactions::TABLE,
     ]
     .concat();
@@ -154,28 +156,6 @@ const GENERAL: &[ConfigDef] = &[
     int("group.max.session.timeout.ms", "1800000", Medium).honoured().doc("The longest session a member may ask for."),
     int("group.max.size", "2147483647", Medium).at_least(1).honoured().doc("The maximum number of members of a group."),
     int("group.min.session.timeout.ms", "6000", Medium).honoured().doc("The shortest session a member may ask for."),
-    long("group.streams.acceptable.recovery.lag", "10000", Medium).internal(),
-    int("group.streams.assignment.interval.ms", "1000", Medium).cluster_wide(),
-    boolean("group.streams.assignor.offload.enable", "true", Medium).cluster_wide().internal(),
-    list("group.streams.assignors", "sticky", Medium),
-    int("group.streams.heartbeat.interval.ms", "5000", Medium),
-    int("group.streams.initial.rebalance.delay.ms", "3000", Medium),
-    int("group.streams.max.assignment.interval.ms", "15000", Medium),
-    int("group.streams.max.heartbeat.interval.ms", "15000", Medium),
-    int("group.streams.max.session.timeout.ms", "60000", Medium),
-    int("group.streams.max.size", "2147483647", Medium),
-    int("group.streams.max.standby.replicas", "2", Medium),
-    int("group.streams.max.warmup.replicas", "20", Medium).internal(),
-    int("group.streams.min.assignment.interval.ms", "0", Medium),
-    int("group.streams.min.heartbeat.interval.ms", "5000", Medium),
-    int("group.streams.min.session.timeout.ms", "45000", Medium),
-    int("group.streams.min.task.offset.interval.ms", "15000", Medium).internal(),
-    int("group.streams.num.standby.replicas", "0", Medium),
-    int("group.streams.num.warmup.replicas", "2", Medium).internal(),
-    list("group.streams.rack.aware.assignment.tags", "", Low),
-    int("group.streams.session.timeout.ms", "45000", Medium),
-    int("group.streams.task.offset.interval.ms", "60000", Medium).internal(),
-    unset_class("group.streams.topology.description.plugin.class", Medium),
     int("initial.broker.registration.timeout.ms", "60000", Medium),
     unset_string("inter.broker.listener.name", Medium)
         .honoured()

@@ -31,11 +31,14 @@ const ORDERED: &[[&str; 2]] = &[
     ["group.consumer.assignment.interval.ms", "group.consumer.max.assignment.interval.ms"],
     ["group.share.min.assignment.interval.ms", "group.share.assignment.interval.ms"],
     ["group.share.assignment.interval.ms", "group.share.max.assignment.interval.ms"],
+    ["group.streams.min.assignment.interval.ms", "group.streams.assignment.interval.ms"],
+    ["group.streams.assignment.interval.ms", "group.streams.max.assignment.interval.ms"],
 ];
 
 const HEARTBEAT_AND_SESSION: &[[&str; 2]] = &[
     ["group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"],
     ["group.share.heartbeat.interval.ms", "group.share.session.timeout.ms"],
+    ["group.streams.heartbeat.interval.ms", "group.streams.session.timeout.ms"],
 ];
 
 const ASSIGNORS: &str = "group.consumer.assignors";

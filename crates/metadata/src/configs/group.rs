@@ -1,4 +1,4 @@
-//! The configs of a group. Those of streams groups are stored and have no effect.
+//! The configs of a group.
 
 use super::Configs;
 use super::define::Importance::{Low, Medium};
@@ -62,13 +62,32 @@ pub(super) const TABLE: &[ConfigDef] = &[
     boolean("errors.deadletterqueue.copy.record.enable", "false", Medium)
         .honoured()
         .doc("Whether a dead letter has the record's key, value and headers besides its position."),
-    int("streams.session.timeout.ms", "45000", Medium).at_least(1),
-    int("streams.heartbeat.interval.ms", "5000", Medium).at_least(1),
-    int("streams.num.standby.replicas", "0", Medium).at_least(0),
-    int("streams.initial.rebalance.delay.ms", "3000", Medium).at_least(0),
-    int("streams.assignment.interval.ms", "1000", Medium).at_least(1),
-    unset_string("streams.assignor.name", Medium),
-    list("streams.rack.aware.assignment.tags", "", Low),
+    int("streams.session.timeout.ms", "45000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How long a member of a streams group may go without a heartbeat."),
+    int("streams.heartbeat.interval.ms", "5000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("How often members of a streams group send heartbeats."),
+    int("streams.num.standby.replicas", "0", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("The number of standby tasks for each stateful task of a streams group."),
+    int("streams.initial.rebalance.delay.ms", "3000", Medium)
+        .at_least(0)
+        .honoured()
+        .doc("How long an empty streams group waits for more members before it assigns tasks."),
+    int("streams.assignment.interval.ms", "1000", Medium)
+        .at_least(1)
+        .honoured()
+        .doc("The least time between two target assignments of a streams group."),
+    unset_string("streams.assignor.name", Medium)
+        .honoured()
+        .doc("The task assignor of a streams group, which must be sticky."),
+    list("streams.rack.aware.assignment.tags", "", Low)
+        .honoured()
+        .doc("The client tags in which the instances with copies of a task should differ."),
     boolean("streams.assignor.offload.enable", "true", Medium).internal(),
     long("streams.acceptable.recovery.lag", "10000", Medium).at_least(0).internal(),
     int("streams.num.warmup.replicas", "2", Medium).at_least(0).internal(),
@@ -129,6 +148,7 @@ impl Configs<'_> {
         if self.consumer_group_timing(&after, session) <= self.consumer_group_timing(&after, heartbeat) {
             return Err(format!("consumer.{session} must be greater than consumer.{heartbeat}"));
         }
+        self.check_streams_group(&after, operations)?;
         self.check_share_group(&after, operations)
     }
 

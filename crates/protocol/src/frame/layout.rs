@@ -66,6 +66,15 @@ const TOPIC_INDEXES: Field = structs(&[STRING, INDEXES]);
 /// Topic ids, each with partitions and their acknowledgement batches. An array of 8-bit types is measured as a string.
 const ACKNOWLEDGEMENTS: Field = structs(&[UUID, structs(&[fixed(4), structs(&[fixed(16), STRING])])]);
 
+const PAIRS: Field = structs(&[STRING, STRING]);
+/// Subtopology ids, each with partitions.
+const TASKS: Field = structs(&[STRING, INDEXES]);
+const TASK_OFFSETS: Field = structs(&[STRING, fixed(12)]);
+const INTERNAL_TOPICS: Field = structs(&[STRING, fixed(6), PAIRS]);
+const COPARTITION_GROUPS: Field = structs(&[numbers(2), numbers(2), numbers(2)]);
+const SUBTOPOLOGIES: Field =
+    structs(&[STRING, STRINGS, STRINGS, INTERNAL_TOPICS, STRINGS, INTERNAL_TOPICS, COPARTITION_GROUPS]);
+
 const ACL: &[Field] = &[fixed(1), STRING, fixed(1), STRING, STRING, fixed(2)];
 
 macro_rules! layouts {
@@ -210,6 +219,25 @@ layouts! {
     ShareAcknowledge: &[STRING, STRING, fixed(4), fixed(1).since(2), ACKNOWLEDGEMENTS];
     AddRaftVoter: &[STRING, fixed(8), UUID, structs(&[STRING, STRING, fixed(2)]), fixed(1).since(1)];
     RemoveRaftVoter: &[STRING, fixed(4), UUID];
+    StreamsGroupHeartbeat: &[
+        STRING,
+        STRING,
+        fixed(8),
+        STRING,
+        STRING,
+        fixed(4),
+        Field::new(Kind::NullableStruct(&[fixed(4), SUBTOPOLOGIES])),
+        TASKS,
+        TASKS,
+        TASKS,
+        STRING,
+        Field::new(Kind::NullableStruct(&[STRING, fixed(2)])),
+        PAIRS,
+        TASK_OFFSETS,
+        TASK_OFFSETS,
+        fixed(1),
+    ];
+    StreamsGroupDescribe: &[STRINGS, fixed(1), fixed(1).since(1)];
     DescribeShareGroupOffsets: &[structs(&[STRING, TOPIC_INDEXES])];
     AlterShareGroupOffsets: &[STRING, structs(&[STRING, structs(&[fixed(12)])])];
     DeleteShareGroupOffsets: &[STRING, structs(&[STRING])];

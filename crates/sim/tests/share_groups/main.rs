@@ -4,6 +4,8 @@
 mod faults;
 mod members;
 mod model;
+#[path = "../nemesis/mod.rs"]
+mod nemesis;
 mod scenarios;
 mod topics;
 
@@ -36,7 +38,7 @@ struct World {
     /// This broker stays without power.
     down: Cell<Option<i32>>,
     /// A fault for the next step, with its broker. It is not repaired.
-    next_fault: Cell<Option<(faults::Action, i32)>>,
+    next_fault: Cell<Option<(nemesis::Action, i32)>>,
     are_members_idle: Cell<bool>,
 }
 

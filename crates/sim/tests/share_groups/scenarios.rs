@@ -12,9 +12,10 @@ use vltava_host::random::Generator;
 use vltava_protocol::share::{ShareDetails, dead_letter};
 use vltava_types::{Offset, TopicPartition};
 
-use crate::faults::{Action, cut_from_controller};
+use crate::faults::cut_from_controller;
 use crate::members::{Session, use_client, use_sessions};
 use crate::model::{Delivery, History};
+use crate::nemesis::Action;
 use crate::topics::{REQUEST_TIMEOUT, Topics, admin, create, put, read, text, write};
 use crate::{BACKOFF, DELIVERY_LIMIT, GROUP, LOCK, SECOND, World, now, sleep_up_to};
 

@@ -96,6 +96,7 @@ impl Collector for Scrape {
             cleaner(out, broker)?;
             group_lags(out, broker)?;
             shares::encode(out, broker)?;
+            streams_groups(out, broker)?;
             transactions(out, broker)?;
             mirrors::encode(out, broker)?;
             remote::encode(out, broker, view.idle_meter.is_some())?;
@@ -283,6 +284,13 @@ fn partitions(out: &mut Out<'_, '_>, broker: &Broker, replicas: &ReplicaState) -
         })
         .collect();
     out.family("vltava_follower_lag_offsets", "Offsets that a follower has yet to store", &follower_lags, Clone::clone)
+}
+
+fn streams_groups(out: &mut Out<'_, '_>, broker: &Broker) -> fmt::Result {
+    let help = "Streams groups whose coordinator is this broker";
+    out.family("vltava_streams_groups", help, &broker.group_lags.streams_groups(), |(state, count)| {
+        ([("state", *state)], *count as i64)
+    })
 }
 
 /// The lag of the groups that this broker coordinates. Offsets are those of the last refresh; ages are computed now.

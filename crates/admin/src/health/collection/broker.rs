@@ -11,7 +11,7 @@ use vltava_protocol::set_aside::decode_last_copies;
 use vltava_types::ErrorCode;
 
 use super::{
-    DESCRIBE_CLUSTER, DESCRIBE_CLUSTER_CONFIGS, DYNAMIC_BROKER_CONFIG, broker_configs, cause, queues, throttle_rates,
+    DESCRIBE_CLUSTER, DESCRIBE_CLUSTER_CONFIGS, DYNAMIC_BROKER_CONFIG, broker_configs, cause, groups, throttle_rates,
     value,
 };
 use crate::health::Target;
@@ -19,7 +19,8 @@ use crate::health::facts::{Broker, Cause, Check, Directory, Gap};
 use crate::moves::name;
 
 /// The checks that need every live broker to answer.
-pub const CHECKS: [Check; 5] = [Check::Disks, Check::Queues, Check::Certificates, Check::Throttles, Check::Upgrade];
+pub const CHECKS: [Check; 6] =
+    [Check::Disks, Check::Queues, Check::Streams, Check::Certificates, Check::Throttles, Check::Upgrade];
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 1;
 
@@ -88,6 +89,7 @@ pub async fn visit(
     }
     visit.find_open_transactions(&mut admin, &led).await;
     visit.find_queues(&mut admin).await;
+    visit.find_unready_streams_groups(&mut admin).await;
     visit
 }
 
@@ -121,7 +123,7 @@ impl Visit {
     }
 
     async fn find_queues(&mut self, admin: &mut Admin) {
-        let found = timeout(admin.time_left() / 2, queues::of_broker(admin, self.id)).await;
+        let found = timeout(admin.time_left() / 2, groups::queues(admin, self.id)).await;
         let queues = match found.unwrap_or(Err(ClientError::TimedOut.into())) {
             Ok(queues) => queues,
             Err(error) => return self.add_gap(Check::Queues, cause(error, DESCRIBE_GROUPS)),
@@ -137,6 +139,14 @@ impl Visit {
                 }
                 Err(error) => add_gap(cause(error, DESCRIBE_GROUPS)),
             }
+        }
+    }
+
+    async fn find_unready_streams_groups(&mut self, admin: &mut Admin) {
+        let found = timeout(admin.time_left() / 2, groups::unready_streams_groups(admin, self.id)).await;
+        match found.unwrap_or(Err(ClientError::TimedOut.into())) {
+            Ok(groups) => self.broker.unready_streams_groups = groups,
+            Err(error) => self.add_gap(Check::Streams, cause(error, DESCRIBE_GROUPS)),
         }
     }
 

@@ -1,18 +1,22 @@
-//! The main fields of the records of consumer groups (KIP-848) and share groups (KIP-932).
+//! The main fields of the records of consumer groups (KIP-848), share groups (KIP-932) and streams groups (KIP-1071).
 
 use serde_json::{Value, json};
 use vltava_coordinator::LogRecord;
 use vltava_coordinator::records::RecordError;
 use vltava_coordinator::records::consumer_group::{ConsumerGroupRecord, by_topic};
 use vltava_coordinator::records::share_group::ShareGroupRecord;
+use vltava_coordinator::records::streams_group::{Role, StreamsGroupRecord, Task, by_subtopology};
 use vltava_types::TopicPartition;
 
 use super::Entry;
 
 pub fn decode(record: &LogRecord) -> Result<Option<Entry>, RecordError> {
-    let decoded = match ConsumerGroupRecord::decode(record)? {
-        Some((group, record)) => Some((group, of_consumer_group(record))),
-        None => ShareGroupRecord::decode(record)?.map(|(group, record)| (group, of_share_group(record))),
+    let decoded = if let Some((group, record)) = ConsumerGroupRecord::decode(record)? {
+        Some((group, of_consumer_group(record)))
+    } else if let Some((group, record)) = ShareGroupRecord::decode(record)? {
+        Some((group, of_share_group(record)))
+    } else {
+        StreamsGroupRecord::decode(record)?.map(|(group, record)| (group, of_streams_group(record)))
     };
     Ok(decoded.map(|(group, mut entry)| {
         entry.key.insert(0, ("group", json!(group)));
@@ -105,6 +109,61 @@ fn of_share_group(record: ShareGroupRecord) -> Entry {
             entry("SharePartitionPage", key, value, |page| json!({ "startOffset": page.start_offset().0 }))
         }
     }
+}
+
+fn of_streams_group(record: StreamsGroupRecord) -> Entry {
+    use StreamsGroupRecord as Record;
+    match record {
+        Record::GroupMetadata(value) => {
+            entry("StreamsGroupMetadata", vec![], value, |group| json!({ "epoch": group.epoch }))
+        }
+        Record::Topology(value) => entry("StreamsGroupTopology", vec![], value, |topology| {
+            let subtopologies = topology.subtopologies.iter();
+            let subtopologies =
+                subtopologies.map(|(id, it)| json!({ "subtopologyId": **id, "sourceTopics": it.source_topics }));
+            json!({ "epoch": topology.epoch, "subtopologies": subtopologies.collect::<Value>() })
+        }),
+        Record::MemberMetadata(id, value) => entry("StreamsGroupMemberMetadata", member(id), value, |member| {
+            json!({
+                "instanceId": member.instance_id,
+                "clientId": member.client_id,
+                "clientHost": member.client_host,
+                "processId": *member.process_id,
+                "userEndpoint": member.endpoint.map(|(host, port)| json!({ "host": host, "port": port })),
+            })
+        }),
+        Record::TargetMetadata(value) => entry(
+            "StreamsGroupTargetAssignmentMetadata",
+            vec![],
+            value,
+            |target| json!({ "assignmentEpoch": target.epoch }),
+        ),
+        Record::MemberTarget(id, value) => entry(
+            "StreamsGroupTargetAssignmentMember",
+            member(id),
+            value,
+            |target| json!({ "activeTasks": tasks(&target, Role::Active), "standbyTasks": tasks(&target, Role::Standby) }),
+        ),
+        Record::CurrentAssignment(id, value) => {
+            entry("StreamsGroupCurrentMemberAssignment", member(id), value, |current| {
+                json!({
+                    "memberEpoch": current.epoch,
+                    "previousMemberEpoch": current.previous_epoch,
+                    "activeTasks": tasks(current.assigned.keys(), Role::Active),
+                    "standbyTasks": tasks(current.assigned.keys(), Role::Standby),
+                    "activeTasksPendingRevocation": tasks(current.revoking.keys(), Role::Active),
+                    "standbyTasksPendingRevocation": tasks(current.revoking.keys(), Role::Standby),
+                })
+            })
+        }
+    }
+}
+
+fn tasks<'a>(all: impl IntoIterator<Item = &'a Task>, role: Role) -> Value {
+    by_subtopology(all, role)
+        .iter()
+        .map(|(id, indexes)| json!({ "subtopologyId": id, "partitions": indexes }))
+        .collect()
 }
 
 fn entry<T>(name: &'static str, key: Vec<(&'static str, Value)>, value: Option<T>, fields: fn(T) -> Value) -> Entry {

@@ -90,6 +90,7 @@ impl<'a> ErrorResponse<'a> {
             (ShareAcknowledge, _) => with_message!(ShareAcknowledgeResponse),
             (ShareFetch, _) => with_message!(ShareFetchResponse),
             (ShareGroupHeartbeat, _) => with_message!(ShareGroupHeartbeatResponse),
+            (StreamsGroupHeartbeat, _) => with_message!(StreamsGroupHeartbeatResponse),
             (SyncGroup, _) => with_code!(SyncGroupResponse),
             (UnregisterBroker, _) => with_message!(UnregisterBrokerResponse),
             (UpdateFeatures, _) => with_message!(UpdateFeaturesResponse),
@@ -136,6 +137,7 @@ impl<'a> ErrorResponse<'a> {
                 request => self.respond(self.produce(request)),
             },
             ShareGroupDescribe => self.respond(self.share_group_describe(body.decode()?)),
+            StreamsGroupDescribe => self.respond(self.streams_group_describe(body.decode()?)),
             TxnOffsetCommit => self.respond(txn_offset_commit::deny(&body.decode()?, error)),
             WriteTxnMarkers => self.respond(write_txn_markers::deny(version, body.decode()?, error)),
             _ => return Ok(None),
@@ -143,7 +145,7 @@ impl<'a> ErrorResponse<'a> {
         answer.map(Some)
     }
 
-    fn respond<R: KafkaResponse + ThrottleTime>(&self, mut response: R) -> Result<Answer, Refusal> {
+    fn respond<R: KafkaResponse + ThrottleTime + 'static>(&self, mut response: R) -> Result<Answer, Refusal> {
         response.set_throttle_time(self.throttle_time_ms);
         respond(self.header, &response)
     }
@@ -419,5 +421,13 @@ impl<'a> ErrorResponse<'a> {
             make!(DescribedGroup { group_id, error_code: self.code(), error_message: self.message() })
         });
         make!(ShareGroupDescribeResponse { groups })
+    }
+
+    fn streams_group_describe(&self, request: StreamsGroupDescribeRequest) -> StreamsGroupDescribeResponse {
+        use streams_group_describe_response::DescribedGroup;
+        let groups = each!(group_id in request.group_ids => {
+            make!(DescribedGroup { group_id, error_code: self.code(), error_message: self.message() })
+        });
+        make!(StreamsGroupDescribeResponse { groups })
     }
 }

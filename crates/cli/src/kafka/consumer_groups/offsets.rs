@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use vltava_admin::groups::Row;
+use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError, ApiError};
 use vltava_types::ErrorCode;
 
@@ -69,16 +70,17 @@ pub fn table(group: &str, rows: &[Row], is_verbose: bool) -> String {
     text
 }
 
-/// `--delete-offsets`.
-pub async fn delete(
+/// `--delete-offsets`, of `partitions` and of those that `topic_option` names.
+pub async fn delete_of(
     group: &str,
     options: &Options,
+    topic_option: &str,
+    mut partitions: Vec<Partition>,
     admin: &mut Admin,
     console: &mut Console<'_>,
 ) -> Result<(), GroupError> {
     let mut statuses: BTreeMap<(String, Option<i32>), Option<String>> = BTreeMap::new();
-    let mut partitions = vec![];
-    for argument in options.values("topic") {
+    for argument in options.values(topic_option) {
         if argument.contains(':') {
             partitions.extend(reset::partitions(argument).map_err(|message| options.usage(&message))?);
             continue;

@@ -75,6 +75,19 @@ pub async fn plan_group(
     console: &mut Console<'_>,
 ) -> Result<BTreeMap<Partition, i64>, GroupError> {
     let scope = scope(options, kind, group, admin).await?;
+    plan_scope(options, kind, group, scope, from_file, admin, console).await
+}
+
+/// As [`plan_group`], for given partitions.
+pub async fn plan_scope(
+    options: &Options,
+    kind: OffsetKind,
+    group: &str,
+    scope: BTreeSet<Partition>,
+    from_file: Option<&Plan>,
+    admin: &mut Admin,
+    console: &mut Console<'_>,
+) -> Result<BTreeMap<Partition, i64>, GroupError> {
     check_scope(&scope, admin).await?;
     let target = target(options, kind)?;
     let targets: BTreeMap<Partition, Target> = match (target, from_file.map(|plans| plans.get(group))) {
@@ -156,8 +169,21 @@ async fn scope(
     if options.has("all-topics") {
         return Ok(kind.read(admin, group).await?.offsets().into_keys().collect());
     }
+    if !options.has("topic") && !options.has("from-file") {
+        let message = "One of the reset scopes should be defined: --all-topics, --topic.";
+        return Err(options.usage(message).into());
+    }
+    named_partitions(options, "topic", admin).await
+}
+
+/// The partitions that an option names, as `topic` or as `topic:0,1,2`.
+pub async fn named_partitions(
+    options: &Options,
+    option: &str,
+    admin: &mut Admin,
+) -> Result<BTreeSet<Partition>, GroupError> {
     let mut scope = BTreeSet::new();
-    for argument in options.values("topic") {
+    for argument in options.values(option) {
         if argument.contains(':') {
             scope.extend(partitions(argument).map_err(|message| options.usage(&message))?);
             continue;
@@ -167,10 +193,6 @@ async fn scope(
             let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
             scope.extend(indexes.map(|index| (argument.to_owned(), index)));
         }
-    }
-    if !options.has("topic") && !options.has("from-file") {
-        let message = "One of the reset scopes should be defined: --all-topics, --topic.";
-        return Err(options.usage(message).into());
     }
     Ok(scope)
 }

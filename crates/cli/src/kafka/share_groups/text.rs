@@ -90,13 +90,22 @@ pub fn deleted_offsets(outcomes: &BTreeMap<String, Result<(), ApiError>>) -> Str
     table([("TOPIC", 15), ("STATUS", 0)], rows.collect(), false)
 }
 
-/// An empty line, the titles and the rows. A column has a title and a minimum width, and the last is not padded.
-fn table<const N: usize>(columns: [(&str, usize); N], mut rows: Vec<[String; N]>, is_verbose: bool) -> String {
+/// An empty line, and the table.
+fn table<const N: usize>(columns: [(&str, usize); N], rows: Vec<[String; N]>, is_verbose: bool) -> String {
+    "\n".to_owned() + &table_without(columns, rows, |title| !is_verbose && title.ends_with(VERBOSE_SUFFIX))
+}
+
+/// The titles and the rows. A column has a title and a minimum width, and the last is not padded.
+pub fn table_without<const N: usize>(
+    columns: [(&str, usize); N],
+    mut rows: Vec<[String; N]>,
+    is_hidden: impl Fn(&str) -> bool,
+) -> String {
     rows.insert(0, columns.map(|(title, _)| title.to_owned()));
     let width = |index: usize| rows.iter().map(|row| row[index].chars().count()).fold(columns[index].1, usize::max);
-    let padded = (0..N - 1).filter(|index| is_verbose || !columns[*index].0.ends_with(VERBOSE_SUFFIX));
+    let padded = (0..N - 1).filter(|index| !is_hidden(columns[*index].0));
     let padded: Vec<_> = padded.map(|index| (index, width(index))).collect();
-    let mut text = "\n".to_owned();
+    let mut text = String::new();
     for row in &rows {
         text.extend(padded.iter().map(|&(index, width)| format!("{:width$} ", row[index])));
         text.extend([&row[N - 1], "\n"]);

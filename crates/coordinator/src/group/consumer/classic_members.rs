@@ -179,7 +179,7 @@ impl Draft<'_> {
                 MemberState::Stable => false,
                 MemberState::UnrevokedPartitions => true,
                 MemberState::UnreleasedPartitions => {
-                    reconcile::held_by_others(&self.group, member_id, &member.target).is_empty()
+                    !member.target.iter().any(|partition| reconcile::is_unreleased(&self.group, member_id, partition))
                 }
             };
         if !must_rejoin {

@@ -8,6 +8,7 @@ use imbl::ordmap::DiffItem;
 use vltava_types::TopicId;
 
 use super::Assignor;
+use crate::group::StreamsConfig;
 use crate::share::ShareConfig;
 
 /// The static broker settings of consumer groups.
@@ -65,7 +66,7 @@ pub type TopicFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 /// Returns the newest snapshot.
 pub type ClusterSource = Arc<dyn Fn() -> Arc<ClusterSnapshot> + Send + Sync>;
 
-/// What consumer groups and share groups need of one metadata image.
+/// What consumer, share and streams groups need of one metadata image.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterSnapshot {
@@ -78,12 +79,19 @@ pub struct ClusterSnapshot {
     pub default_share_config: Arc<ShareConfig>,
     /// Of the groups that have configs.
     pub share_configs: BTreeMap<String, Arc<ShareConfig>>,
+    pub default_streams_config: Arc<StreamsConfig>,
+    /// Of the groups that have configs.
+    pub streams_configs: BTreeMap<String, Arc<StreamsConfig>>,
 }
 
 impl ClusterSnapshot {
     #[must_use]
     pub fn share_config(&self, group_id: &str) -> &Arc<ShareConfig> {
         self.share_configs.get(group_id).unwrap_or(&self.default_share_config)
+    }
+
+    pub(in crate::group) fn streams_config(&self, group_id: &str) -> &StreamsConfig {
+        self.streams_configs.get(group_id).unwrap_or(&self.default_streams_config)
     }
 
     pub(super) fn timings(&self, group_id: &str) -> GroupTimings {

@@ -10,6 +10,7 @@ use vltava_types::TopicPartition;
 use super::Topics;
 use super::member::Member;
 use crate::group::GroupCoordinator;
+use crate::group::epoch_group::EpochGroup as _;
 use crate::records::consumer_group::by_topic;
 
 const CLASSIC_MEMBER: i8 = 0;

@@ -9,10 +9,11 @@ use vltava_types::{ErrorCode, TimestampMs};
 use super::assignors::{Subscriber, hash_of};
 use super::member::Member;
 use super::members::Members;
-use super::state::{ConsumerGroup, INITIAL_EPOCH};
+use super::state::ConsumerGroup;
 use super::{ConsumerGroupConfig, GroupError, GroupTimings, TopicFilter, Topics, patterns, reconcile};
 use crate::core::Now;
 use crate::counts::Counts;
+use crate::group::reconcile::INITIAL_EPOCH;
 use crate::group::timers::{Timer, Timers};
 use crate::records::consumer_group::{GroupMetadata, MemberMetadata, Partitions, ResolvedPattern, TargetMetadata};
 

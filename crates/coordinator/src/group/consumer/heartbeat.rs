@@ -12,14 +12,10 @@ use vltava_types::{ErrorCode, TopicId, Uuid};
 use super::draft::Draft;
 use super::{ConsumerGroupConfig, GroupError, MAX_RECORD_BYTES, TopicFilter, patterns};
 use crate::core::Now;
+use crate::group::reconcile::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::{Caller, Decision, GroupCoordinator};
 use crate::records::MAX_STRING_LENGTH;
-use crate::records::consumer_group::{CurrentAssignment, MemberMetadata, Partitions, by_topic, of_topic};
-
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
-/// A static member leaves and keeps its partitions until its session expires.
-const STATIC_LEAVE_EPOCH: i32 = -2;
+use crate::records::consumer_group::{MemberMetadata, Partitions, by_topic, of_topic};
 
 /// Like a null field, this means "unchanged".
 const NO_TIMEOUT: i32 = -1;
@@ -57,7 +53,9 @@ impl GroupCoordinator {
         let group_id = request.group_id.as_str();
         let new_group = match (self.require_consumer_group(group_id), request.member_epoch) {
             (Ok(_), _) => None,
-            (Err(_), JOIN_EPOCH) if !self.shares.contains(group_id) => Some(self.create_or_upgrade(group_id)?),
+            (Err(_), JOIN_EPOCH) if !self.shares.contains(group_id) && self.streams_group(group_id).is_none() => {
+                Some(self.create_or_upgrade(group_id)?)
+            }
             (Err(error), 1..) if !self.exists(group_id) => {
                 return Err(GroupError::new(error.code, format!("Consumer group {group_id} not found.")));
             }
@@ -72,6 +70,8 @@ impl GroupCoordinator {
             }
         })?;
         let mut decision = Decision { records, ..Decision::nothing() };
+        // A classic group may hide the remains of a streams group.
+        decision.records.extend(self.streams.tombstones(group_id));
         self.retire_classic_group(group_id, now, &mut decision);
         Ok((decision, response))
     }
@@ -92,7 +92,7 @@ impl Draft<'_> {
             self.admit(member_id, instance_id)?;
         } else {
             let member = self.group.member(self.group_id, member_id, instance_id)?;
-            check_epoch(&member.current, request.member_epoch, owned.as_ref())?;
+            member.current.check_epoch("consumer", request.member_epoch, owned.as_ref())?;
         }
         let before = Arc::clone(self.member(member_id));
         let metadata = updated_metadata(&before.metadata, caller, request);
@@ -125,50 +125,23 @@ impl Draft<'_> {
 
     /// A classic static member never announces that it leaves, so its instance id counts as released.
     fn check_instance_is_released(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), GroupError> {
-        let Some((holder_id, instance_id)) = self.group.static_member(instance_id).zip(instance_id) else {
-            return Ok(());
-        };
-        let holder = self.member(holder_id);
-        if holder_id == member_id || holder.is_classic() || holder.current.epoch == STATIC_LEAVE_EPOCH {
-            return Ok(());
-        }
-        let message = format!(
-            "Static member {member_id} with instance id {instance_id} cannot join the group because the instance id \
-             is owned by {holder_id} member."
-        );
-        Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message))
+        self.group.members.instances.check_released(member_id, instance_id, |holder_id| {
+            let holder = self.member(holder_id);
+            holder.is_classic() || holder.current.epoch == STATIC_LEAVE_EPOCH
+        })
     }
 
     fn leave(&mut self, request: &Request) -> Result<Response, GroupError> {
         let member_id = request.member_id.as_str();
         self.group.member(self.group_id, member_id, request.instance_id.as_deref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            let mut current = self.member(member_id).current.clone();
-            current.epoch = STATIC_LEAVE_EPOCH;
-            current.revoking.clear();
-            current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
+            let current = self.member(member_id).current.while_away();
             self.members_mut().set_current(member_id, current);
         } else {
             self.remove_members([member_id]);
         }
         Ok(make!(Response { member_id: Some(member_id.into()), member_epoch: request.member_epoch }))
     }
-}
-
-/// The previous epoch means a lost response. It is accepted if the member claims only partitions assigned to it.
-fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Partitions>) -> Result<(), GroupError> {
-    let is_assigned = |owned: &Partitions| owned.iter().all(|partition| current.assigned.contains_key(partition));
-    let is_previous = epoch == current.previous_epoch && epoch < current.epoch;
-    if epoch == current.epoch || (is_previous && owned.is_some_and(is_assigned)) {
-        return Ok(());
-    }
-    let relation = if epoch < current.epoch { "smaller" } else { "greater" };
-    let message = format!(
-        "The consumer group member has a {relation} member epoch ({epoch}) than the one known by the group \
-         coordinator ({}). The member must abandon all its partitions and rejoin.",
-        current.epoch
-    );
-    Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
 fn updated_metadata(old: &MemberMetadata, caller: &Caller, request: &Request) -> MemberMetadata {

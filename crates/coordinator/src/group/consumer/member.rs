@@ -24,7 +24,7 @@ impl Member {
 
     /// The partitions that the member may be consuming.
     pub fn held(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.current.assigned.keys().chain(self.current.revoking.keys())
+        self.current.held()
     }
 
     /// A classic member chooses its own session timeout.

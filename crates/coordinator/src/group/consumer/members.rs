@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
 
+use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use imbl::{OrdMap, OrdSet};
 use vltava_types::TopicPartition;
 
 use super::member::Member;
 use crate::counts::Counts;
 use crate::group::classic::count_protocols;
+use crate::group::instances::Instances;
 use crate::records::consumer_group::{CurrentAssignment, MemberMetadata, Partitions};
 
 /// Dereferences to the members by id. Cloning takes constant time, and a change copies only what it touches.
@@ -25,8 +26,7 @@ pub(super) struct Members {
     named_topics: Counts<String>,
     patterns: Counts<String>,
     assignors: Counts<String>,
-    /// Pairs of instance id and member id. While a log loads, an instance id may have several members.
-    instances: OrdSet<(String, String)>,
+    pub instances: Instances,
     /// The partitions that members are assigned or are revoking.
     held: Counts<TopicPartition>,
     classic_count: usize,
@@ -54,11 +54,6 @@ impl Members {
     /// How many members ask for this server-side assignor.
     pub fn votes(&self, assignor: &str) -> usize {
         self.assignors.count(assignor)
-    }
-
-    pub fn static_member(&self, instance_id: &str) -> Option<&String> {
-        let first = self.instances.get_next(&(instance_id.to_owned(), String::new()));
-        first.filter(|(instance, _)| instance == instance_id).map(|(_, member_id)| member_id)
     }
 
     pub fn is_held_by_another(&self, member_id: &str, partition: &TopicPartition) -> bool {
@@ -154,17 +149,13 @@ impl Members {
     fn index(&mut self, member_id: &str, metadata: &MemberMetadata) {
         self.count_names(metadata, Counts::add);
         self.classic_count += usize::from(metadata.classic.is_some());
-        if let Some(instance_id) = &metadata.instance_id {
-            self.instances.insert((instance_id.clone(), member_id.to_owned()));
-        }
+        self.instances.insert(metadata.instance_id.as_ref(), member_id);
     }
 
     fn unindex(&mut self, member_id: &str, metadata: &MemberMetadata) {
         self.count_names(metadata, Counts::remove);
         self.classic_count -= usize::from(metadata.classic.is_some());
-        if let Some(instance_id) = &metadata.instance_id {
-            self.instances.remove(&(instance_id.clone(), member_id.to_owned()));
-        }
+        self.instances.remove(metadata.instance_id.as_ref(), member_id);
     }
 
     fn count_names(&mut self, metadata: &MemberMetadata, count: fn(&mut Counts<String>, &String) -> bool) {

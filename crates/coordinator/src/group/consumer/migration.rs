@@ -8,11 +8,12 @@ use std::sync::Arc;
 use vltava_types::ErrorCode;
 
 use super::member::Member;
-use super::state::{ConsumerGroup, INITIAL_EPOCH};
+use super::state::ConsumerGroup;
 use super::{GroupError, MAX_RECORD_BYTES, Topics, embedded};
 use crate::core::{LogRecord, Now, Reply};
 use crate::group::classic::{self, CONSUMER_PROTOCOL_TYPE, ClassicGroup};
 use crate::group::rebalance::{join_error, sync_error};
+use crate::group::reconcile::INITIAL_EPOCH;
 use crate::group::timers::Timer;
 use crate::group::{Decision, GroupCoordinator};
 use crate::records::consumer_group::{ClassicMetadata, CurrentAssignment, MemberMetadata, MemberState, Partitions};
@@ -52,7 +53,7 @@ impl GroupCoordinator {
 
     /// Completes the decision of an upgrade, if a classic group exists. Its pending requests fail, so that those
     /// members rejoin.
-    pub(super) fn retire_classic_group(&mut self, group_id: &str, now: Now, decision: &mut Decision) {
+    pub(in crate::group) fn retire_classic_group(&mut self, group_id: &str, now: Now, decision: &mut Decision) {
         let Some(classic) = self.live.get_mut(group_id) else { return };
         decision.records.push(GroupRecord::GroupMetadata { group_id: group_id.to_owned(), value: None }.encode());
         for (member_id, member) in &mut classic.members {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_types::{ErrorCode, TimestampMs};
+use vltava_protocol::messages::WireId as _;
+use vltava_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use vltava_types::{TimestampMs, TopicId};
 
 use super::member::Member;
 use super::members::Members;
 use super::{Assignor, ConsumerGroupConfig, GroupError};
-use crate::records::consumer_group::{GroupMetadata, MemberState, ResolvedPattern, TargetMetadata};
-
-/// Member epoch 0 means "joining", so a group begins above it.
-pub(super) const INITIAL_EPOCH: i32 = 1;
+use crate::group::epoch_group::{Committer, EpochGroup};
+use crate::records::consumer_group::{GroupMetadata, ResolvedPattern, TargetMetadata, of_topic};
 
 /// Members and patterns are shared, so that a draft copies only those that it changes.
 ///
@@ -38,30 +38,12 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    /// As Kafka's tools print it.
-    pub fn state_name(&self) -> &'static str {
-        if self.is_empty() {
-            "Empty"
-        } else if self.is_target_stale() {
-            "Assigning"
-        } else if self.members.values().all(|member| self.is_reconciled(member)) {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
-    }
-
     pub(super) fn is_target_stale(&self) -> bool {
         self.target.epoch != self.metadata.epoch
     }
 
     pub(super) fn is_reconciled(&self, member: &Member) -> bool {
-        member.current.state == MemberState::Stable && member.current.epoch == self.target.epoch
-    }
-
-    pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members.named_topics().contains(topic)
-            || self.members.patterns().filter_map(|used| self.patterns.get(used)).any(|it| it.topics.contains(topic))
+        member.current.is_reconciled(self.target.epoch)
     }
 
     pub(super) fn subscribes(&self, member: &Member, topic: &str) -> bool {
@@ -83,7 +65,7 @@ impl ConsumerGroup {
 
     /// The id of the member that holds an instance id.
     pub(super) fn static_member(&self, instance_id: Option<&str>) -> Option<&String> {
-        self.members.static_member(instance_id?)
+        self.members.instances.holder(instance_id)
     }
 
     /// Finds the sender of a request, and fences it if its instance id has passed to another member.
@@ -93,21 +75,44 @@ impl ConsumerGroup {
         member_id: &str,
         instance_id: Option<&str>,
     ) -> Result<&Arc<Member>, GroupError> {
-        let member = self.members.get(member_id);
-        let Some(instance) = instance_id else {
-            return member.ok_or_else(|| {
-                let message = format!("Member {member_id} is not a member of group {group_id}.");
-                GroupError::new(ErrorCode::UnknownMemberId, message)
-            });
-        };
-        member.filter(|member| member.metadata.instance_id.as_deref() == instance_id).ok_or_else(|| {
-            match self.static_member(instance_id) {
-                None => GroupError::new(ErrorCode::UnknownMemberId, format!("Instance id {instance} is unknown.")),
-                Some(holder) => GroupError::new(
-                    ErrorCode::FencedInstanceId,
-                    format!("Static member {member_id} with instance id {instance} was fenced by member {holder}."),
-                ),
-            }
-        })
+        self.members.instances.sender(group_id, member_id, instance_id, self.members.get(member_id))
+    }
+}
+
+impl EpochGroup for ConsumerGroup {
+    fn type_name(&self) -> &'static str {
+        "consumer"
+    }
+
+    fn state_name(&self) -> &'static str {
+        if self.is_empty() {
+            "Empty"
+        } else if self.is_target_stale() {
+            "Assigning"
+        } else if self.members.values().all(|member| self.is_reconciled(member)) {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    fn empty_since(&self) -> Option<TimestampMs> {
+        self.is_empty().then_some(self.target.timestamp)
+    }
+
+    fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.members.named_topics().contains(topic)
+            || self.members.patterns().filter_map(|used| self.patterns.get(used)).any(|it| it.topics.contains(topic))
+    }
+
+    fn committer(&self, member_id: &str) -> Option<Committer> {
+        self.members.get(member_id).map(|it| Committer { epoch: it.current.epoch, is_classic: it.is_classic() })
+    }
+
+    fn has_held(&self, member_id: &str, topic: &OffsetCommitRequestTopic, epoch: i32) -> bool {
+        let current = &self.members[member_id].current;
+        let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+        of_topic(TopicId::from_wire(topic.topic_id), indexes)
+            .all(|partition| current.held_since(&partition).is_some_and(|since| since <= epoch))
     }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::ConsumerGroups;
 use super::members::Members;
-use super::state::{ConsumerGroup, INITIAL_EPOCH};
+use super::state::ConsumerGroup;
 use crate::core::LogRecord;
+use crate::group::reconcile::INITIAL_EPOCH;
 use crate::records::consumer_group::ConsumerGroupRecord as Record;
 
 impl ConsumerGroups {

@@ -1,4 +1,4 @@
-//! A coordinator on a log in memory, for the tests of consumer groups. Topic names are one letter, which is also the id.
+//! A coordinator on a log in memory, for the tests of consumer groups and streams groups. Topic names are one letter, which is also the id.
 
 mod authorization;
 mod growth;
@@ -23,23 +23,23 @@ use crate::group::{Caller, GroupConfig, GroupEvent, GroupService, ServiceEvent, 
 use crate::records::consumer_group::{Partitions, by_topic, of_topic};
 use crate::{Coordinator, Decision, LogRecord, Now, Outcome, Token};
 
-struct World {
-    service: GroupService,
-    cluster: Arc<Mutex<ClusterSnapshot>>,
+pub(in crate::group) struct World {
+    pub service: GroupService,
+    pub cluster: Arc<Mutex<ClusterSnapshot>>,
     /// Records outside transactions.
-    log: Vec<LogRecord>,
+    pub log: Vec<LogRecord>,
     /// While set, the log accepts only this many records of a decision and rejects the rest.
-    append_limit: Option<usize>,
+    pub append_limit: Option<usize>,
     /// While set, records are written in this producer's transaction.
-    producer: Option<ProducerId>,
-    replies: BTreeMap<Token, Outcome<ServiceResponse>>,
+    pub producer: Option<ProducerId>,
+    pub replies: BTreeMap<Token, Outcome<ServiceResponse>>,
     last_token: u64,
     now_ms: u64,
 }
 
 impl World {
     /// Has topic `t` with four partitions, and no assignment interval.
-    fn new(config: ConsumerGroupConfig) -> Self {
+    pub fn new(config: ConsumerGroupConfig) -> Self {
         let cluster = Arc::new(Mutex::new(ClusterSnapshot::default()));
         cluster.lock().unwrap().default_timings.assignment_interval_ms = 0;
         let source = Arc::clone(&cluster);
@@ -66,7 +66,7 @@ impl World {
     }
 
     /// A count of 0 deletes the topic.
-    fn set_topic(&mut self, name: &str, count: i32) {
+    pub fn set_topic(&mut self, name: &str, count: i32) {
         let mut cluster = self.cluster.lock().unwrap();
         let others = cluster.topics.names().filter(|other| *other != name);
         let topics = others
@@ -80,7 +80,7 @@ impl World {
         Now { monotonic_ms: self.now_ms, wall_clock: TimestampMs(1_700_000_000_000 + self.now_ms as i64) }
     }
 
-    fn send(&mut self, event: impl FnOnce(&Self, Token) -> ServiceEvent) -> Token {
+    pub fn send(&mut self, event: impl FnOnce(&Self, Token) -> ServiceEvent) -> Token {
         self.last_token += 1;
         let token = Token(self.last_token);
         let decision = self.service.handle(event(self, token), self.now());
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    fn advance(&mut self, ms: u64) {
+    pub fn advance(&mut self, ms: u64) {
         self.now_ms += ms;
         while let Some(decision) = self.service.expire(self.now()) {
             self.execute(decision);
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Checks that the log gives the live state, also after compaction, and loads it.
-    fn failover(&mut self) {
+    pub fn failover(&mut self) {
         self.replay_checked(&self.compacted_log());
         let replies = self.service.unload();
         self.service = self.replay_checked(&self.log);
@@ -130,6 +130,7 @@ impl World {
             GroupService::new(live.config.clone(), live.consumers.config.clone(), live.consumers.cluster.clone());
         log.iter().for_each(|record| new.replay(record).unwrap());
         assert_eq!(new.0.consumers.stored, live.consumers.stored);
+        assert_eq!(new.0.streams.stored, live.streams.stored);
         assert_eq!(new.0.replicated, live.replicated);
         new
     }
@@ -174,7 +175,7 @@ fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid([name.as_bytes()[0]; 16]))
 }
 
-fn caller(version: i16) -> Caller {
+pub(in crate::group) fn caller(version: i16) -> Caller {
     Caller { version, ..Caller::default() }
 }
 
@@ -182,7 +183,7 @@ fn new_member(token: Token) -> Uuid {
     Uuid(u128::from(token.0).to_be_bytes())
 }
 
-fn consumer_heartbeat(
+pub(in crate::group) fn consumer_heartbeat(
     token: Token,
     mut request: ConsumerGroupHeartbeatRequest,
     owned: Option<&Partitions>,
@@ -201,7 +202,13 @@ fn assigned(response: &ConsumerGroupHeartbeatResponse) -> Option<Partitions> {
 }
 
 /// Classic members subscribe to `t`.
-fn join(token: Token, version: i16, member_id: &str, instance_id: Option<&str>, owned: &Partitions) -> ServiceEvent {
+pub(in crate::group) fn join(
+    token: Token,
+    version: i16,
+    member_id: &str,
+    instance_id: Option<&str>,
+    owned: &Partitions,
+) -> ServiceEvent {
     let partitions = by_topic(owned).into_values().flatten().collect();
     let owned_partitions =
         vec![make!(consumer_protocol_subscription::TopicPartition { topic: "t".into(), partitions })];
@@ -230,7 +237,7 @@ fn classic_heartbeat(token: Token, member_id: &str, generation_id: i32) -> Servi
     ServiceEvent::Classic(GroupEvent::Heartbeat { token, request })
 }
 
-fn leave(token: Token, member_id: &str) -> ServiceEvent {
+pub(in crate::group) fn leave(token: Token, member_id: &str) -> ServiceEvent {
     let members = vec![make!(leave_group_request::MemberIdentity { member_id: member_id.into() })];
     let request = make!(LeaveGroupRequest { group_id: "g".into(), members });
     ServiceEvent::Classic(GroupEvent::LeaveGroup { token, request })

@@ -59,6 +59,6 @@ pub(super) const TABLE: &[ConfigDef] = &[
     list("group.coordinator.rebalance.protocols", "classic,consumer,streams", Medium)
         .list_of(&["consumer", "classic", "share", "streams"])
         .honoured()
-        .doc("Omit consumer to disable the consumer group protocol. Streams groups are not available."),
+        .doc("Omit consumer or streams to disable that group protocol."),
     int("group.coordinator.threads", "4", High).at_least(1),
 ];

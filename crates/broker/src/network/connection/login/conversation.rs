@@ -274,7 +274,7 @@ impl From<FrameError> for Failure {
     }
 }
 
-fn encode<R: KafkaResponse>(header: &Header, response: &R) -> Bytes {
+fn encode<R: KafkaResponse + 'static>(header: &Header, response: &R) -> Bytes {
     frame::encode_response(header.api, header.version, header.correlation_id, response)
         .expect("the responses of a login fit every version")
 }

@@ -6,6 +6,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::group::consumer::assignors::Subscriber;
+use crate::group::epoch_group::EpochGroup as _;
 use crate::group::{Assignor, GroupResponse};
 
 const CLIENTS: usize = 4;

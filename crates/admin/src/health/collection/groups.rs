@@ -1,4 +1,4 @@
-//! The share groups that one broker coordinates.
+//! The share groups and streams groups that one broker coordinates.
 
 use vltava_client::admin::ShareOffsets;
 use vltava_client::{Admin, AdminError, ApiError};
@@ -9,11 +9,8 @@ const LIST_GROUPS_VERSION: i16 = 5;
 const DESCRIBE_OFFSETS_VERSION: i16 = 1;
 const GROUPS_PER_REQUEST: usize = 200;
 
-/// Each group's offsets, or why they are unknown.
-pub async fn of_broker(
-    admin: &mut Admin,
-    id: i32,
-) -> Result<Vec<(String, Result<ShareOffsets, ApiError>)>, AdminError> {
+/// Each share group's offsets, or why they are unknown.
+pub async fn queues(admin: &mut Admin, id: i32) -> Result<Vec<(String, Result<ShareOffsets, ApiError>)>, AdminError> {
     let request = make!(ListGroupsRequest { types_filter: vec!["share".into()] });
     let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &request).await?;
     ApiError::check(listed.error_code, None)?;
@@ -24,4 +21,12 @@ pub async fn of_broker(
         queues.extend(response.groups.iter().map(|it| (it.group_id.to_string(), ShareOffsets::from_response(it))));
     }
     Ok(queues)
+}
+
+pub async fn unready_streams_groups(admin: &mut Admin, id: i32) -> Result<Vec<String>, AdminError> {
+    let request =
+        make!(ListGroupsRequest { states_filter: vec!["NotReady".into()], types_filter: vec!["streams".into()] });
+    let listed = admin.client().call_broker(id, LIST_GROUPS_VERSION, &request).await?;
+    ApiError::check(listed.error_code, None)?;
+    Ok(listed.groups.iter().map(|group| group.group_id.to_string()).collect())
 }
