@@ -148,7 +148,7 @@ def _array_differences(
 def _normalize(path: str, name: str, value: Any) -> object:
     if name.endswith("ErrorCode"):
         return ERROR_NAMES[value]
-    if name in SETS and value:
+    if name in SETS and isinstance(value, list):
         return sorted(value)
     if name.endswith(("Timestamp", "TimeMs")) and STARTED_MS <= value <= time.time() * 1000 + 1:
         return "the broker's time"

@@ -321,6 +321,31 @@ REQUESTS: list[Intended] = [
         kafka="UNKNOWN_TOPIC_OR_PARTITION", vltava="NONE",
         reason="Vltava waits for a topic that it creates automatically, which saves the client a retry.",
     ),
+    # Streams groups.
+    Intended(
+        subject="StreamsGroupHeartbeat", path="EndpointInformationEpoch", vltava=r"[1-9]\d*",
+        reason="The epoch is a hash of the endpoints. Kafka's counter misses a leave, and restarts after a failover.",
+    ),
+    Intended(
+        subject="StreamsGroupHeartbeat", case=r".*/again ActiveTasks\S*", path=r"\w+Tasks", kafka="None",
+        reason="A member that reports other tasks than its own gets them again, because it may have missed a response.",
+    ),
+    Intended(
+        subject="StreamsGroupHeartbeat", case=r".* (ProcessId|UserEndpoint.Host|Topology\S*SubtopologyId)=longest",
+        kafka="NONE", vltava="INVALID_REQUEST|STREAMS_INVALID_TOPOLOGY", reason="These names have lower limits.",
+    ),
+    Intended(
+        subject="StreamsGroupHeartbeat", case=".* ClientTags=twice", kafka=SERVER_ERROR, vltava="NONE",
+        reason="Kafka throws on a repeated tag.",
+    ),
+    Intended(
+        subject="StreamsGroupDescribe", case=r".* Task(End)?Offsets\.\S+", path=r"Groups.Members.Task(End)?Offsets",
+        vltava="absent", reason="Offsets of subtopologies that the topology lacks are not kept.",
+    ),
+    Intended(
+        subject="StreamsGroupDescribe", path=r"Groups.Topology.Subtopologies.\w+Topics.Partitions", kafka="0",
+        reason="Kafka shows the derived partition counts only from a group's second heartbeat on.",
+    ),
     # Share groups.
     Intended(
         subject="DescribeShareGroupOffsets", case=r"(?!.*ShareGroup).*", path=r".*\.StartOffset",

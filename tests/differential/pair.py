@@ -134,6 +134,9 @@ class Pair:
                 for group in kafka.get("Groups", []) + vltava.get("Groups", []):
                     if group["GroupState"] == "Empty":
                         group["AssignmentEpochWhileEmpty"] = group.pop("AssignmentEpoch")
+            if api == "StreamsGroupHeartbeat":
+                for response in (kafka, vltava):
+                    (response.get("PartitionsByUserEndpoint") or []).sort(key=lambda each: each["UserEndpoint"]["Port"])
             LOG.debug("%s: %s v%d %.1500s\n  Kafka  %.1500s\n  Vltava %.1500s",
                       self.label, api, version, request, kafka, vltava)
             self._compare(api, version, kafka, vltava)

@@ -223,7 +223,7 @@ def test_internal_topics_are_created_with_the_permissions_of_a_member(scope, use
         changelog.compare_metadata()
         grant(scope, ("Create.Topic", changelog.name))
         thread.beat()
-        scope.pair.poll(lambda response: not errors(response), "Metadata", Topics=changelog.entry(),
+        scope.pair.poll(lambda response: not errors(response), "Metadata", Topics=[{"Name": changelog.name}],
                         AllowAutoTopicCreation=False)
         scope.pair.kafka.await_metadata()
     assert_all_intended(scope.pair.mismatches)

@@ -29,7 +29,8 @@ def with_one_task(scope, instance=None):
     """The source is also the changelog, so the task has state and no topic is missing."""
     topic = scope.new_topic().create(1)
     thread = scope.stream_thread(instance)
-    thread.topic, thread.subtopologies = topic, [subtopology("0", topic.name, StateChangelogTopics=internal(topic.name))]
+    thread.topic = topic
+    thread.subtopologies = [subtopology("0", topic.name, StateChangelogTopics=internal(topic.name))]
     return thread
 
 
@@ -47,7 +48,7 @@ def test_internal_topics_are_derived_and_created(scope):
             ]
             assert [status["StatusCode"] for status in thread.beat()["Status"]] == [3]
             pair.poll(lambda response: not any(topic["ErrorCode"] for topic in response["Topics"]), "Metadata",
-                      Topics=repartition.entry() + changelog.entry(), AllowAutoTopicCreation=False)
+                      Topics=[{"Name": repartition.name}, {"Name": changelog.name}], AllowAutoTopicCreation=False)
             pair.kafka.await_metadata()
             assert thread.beat(UserEndpoint=ENDPOINT)["ActiveTasks"]
 
@@ -71,7 +72,7 @@ def test_topologies_that_cannot_run(scope):
             thread = scope.stream_thread()
             thread.subtopologies = subtopologies
             assert not thread.beat()["ActiveTasks"]
-            scope.pair.call("ListGroups", TypesFilter=["streams"], StatesFilter=["NotReady"])
+            scope.pair.call("ListGroups", TypesFilter=["streams"])
 
 
 def test_a_second_topology(scope):

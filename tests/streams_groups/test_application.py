@@ -20,8 +20,8 @@ class Application:
     def __init__(self, cluster, directory):
         self.cluster, self.directory, self.instances = cluster, directory, {}
         source = Path(__file__).with_name("JoinedTotals.java")
-        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", class_path(), "-d", directory, source],
-                       check=True)
+        javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", class_path()]
+        subprocess.run([*javac, "-d", directory, source], check=True)
         create_topics(cluster, PARTITIONS, "payments", "accounts", "totals")
         vltava(cluster, "kafka-configs --alter --entity-type groups --entity-name totals "
                         "--add-config streams.num.standby.replicas=1,streams.session.timeout.ms=10000")
@@ -37,7 +37,8 @@ class Application:
             home.mkdir(exist_ok=True)
             # RocksDB unpacks its library into the temporary directory, and a killed JVM leaves it there.
             command = java_command("JoinedTotals", self.cluster.bootstrap, str(home), f"{name}:80",
-                                   jvm_options=[*JVM, f"-Djava.io.tmpdir={home}"], jars=f"{self.directory}:{class_path()}")
+                                   jvm_options=[*JVM, f"-Djava.io.tmpdir={home}"],
+                                   jars=f"{self.directory}:{class_path()}")
             with (home / "hosts").open("wb") as hosts, (home / "log").open("ab") as log:
                 self.instances[name] = subprocess.Popen(command, stdout=hosts, stderr=log)
 
@@ -65,7 +66,8 @@ class Application:
     def wait_for_endpoints(self):
         """Until all instances agree that each partition is active on one of them and has a standby on another."""
         def agree():
-            views = {((self.directory / name / "hosts").read_text().splitlines() or [""])[-1] for name in self.instances}
+            outputs = [(self.directory / name / "hosts").read_text() for name in self.instances]
+            views = {(output.splitlines() or [""])[-1] for output in outputs}
             copies = [copy.split() for copy in min(views).split(",") if copy]
             return (len(views) == 1 and {host for _, _, host in copies} <= set(self.instances)
                     and [role for _, role, _ in copies] == ["active", "standby"] * PARTITIONS
@@ -99,7 +101,8 @@ def test_two_instances_share_the_work_and_one_takes_over(make_application):
     application.wait_for_endpoints()
     application.wait_for_progress()
     assert "streams" in vltava(application.cluster, "groups list")
-    assert "cleanup.policy=compact" in vltava(application.cluster, "kafka-topics --describe --topic totals-sums-changelog")
+    changelog = vltava(application.cluster, "kafka-topics --describe --topic totals-sums-changelog")
+    assert "cleanup.policy=compact" in changelog
     leaving = application.instances.pop("a")
     leaving.terminate()
     leaving.wait(TIMEOUT_SECONDS)

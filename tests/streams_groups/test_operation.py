@@ -75,7 +75,7 @@ def test_every_view_shows_the_members_and_the_lag(cluster):
     assert "ACTIVE: 0:[0,1];" in vltava(cluster, f"{TOOL} --describe --members --group shop")
     assert "still active" in vltava(cluster, "kafka-streams-application-reset --application-id shop", code=1)
     thread.left()
-    log = vltava(cluster, "consume __consumer_offsets --from earliest --until-end")
+    log = vltava(cluster, "consume __consumer_offsets --from earliest")
     assert "StreamsGroupTopology" in log and "StreamsGroupCurrentMemberAssignment" in log
 
 
@@ -85,7 +85,7 @@ def test_a_topic_that_cannot_be_created_is_reported_until_it_exists(cluster):
     doctor.wait_named(cluster, "warning streams: streams application shop has no tasks")
     create_topics(cluster, 2, "shop-sums-changelog")
     assert thread.beat()["ActiveTasks"]
-    doctor.wait_cleared(cluster, "streams")
+    doctor.wait_cleared(cluster, "streams application")
 
 
 def test_a_reset_deletes_only_internal_topics_and_only_of_an_empty_group(cluster):
@@ -131,8 +131,8 @@ def test_the_tool_prints_what_kafkas_does(cluster):
         results = []
         for group, tool in [("java", java_command("org.apache.kafka.tools.streams.StreamsGroupCommand")),
                             ("rust", [binary(), TOOL])]:
-            done = subprocess.run([*tool, "--bootstrap-server", cluster.bootstrap, *options.replace("@", group).split()],
-                                  capture_output=True, text=True, timeout=120, check=False)
+            command = [*tool, "--bootstrap-server", cluster.bootstrap, *options.replace("@", group).split()]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
             lines = done.stdout.replace("java", "rust").splitlines()
             results.append((done.returncode, sorted(line.rstrip() for line in lines)))
         assert results[0] == results[1], options

@@ -183,8 +183,9 @@ def streams_heartbeat(connection: Connection, group: str, member: str, epoch: in
     rest = compact_array([orders]) + empty + changelogs + 3 * empty + b"\0"
     topology = b"\xff"
     if epoch == 0:
-        topology = b"\1" + int32(0) + compact_array(compact_string(str(n)) + rest for n in range(subtopologies)) + b"\0"
-    body = compact_string(group) + compact_string(member) + int32(epoch) + int32(0) + b"\0\0" + int32(SESSION_TIMEOUT_MS)
+        listed = compact_array(compact_string(str(index)) + rest for index in range(subtopologies))
+        topology = b"\1" + int32(0) + listed + b"\0"
+    body = compact_string(group) + compact_string(member) + int32(epoch) + bytes(6) + int32(SESSION_TIMEOUT_MS)
     body += topology + 3 * empty + compact_string(member) + b"\xff" + bytes(5)
     reader = connection.call(STREAMS_GROUP_HEARTBEAT, 1, body, flexible=True)
     reader.int32()

@@ -8,7 +8,7 @@ use vltava_types::ErrorCode;
 use crate::group::Topics;
 use crate::group::consumer::GroupError;
 use crate::group::consumer::assignors::hash_of;
-use crate::records::streams_group::{CopartitionGroup, InternalTopic, Subtopology, Task, Topology};
+use crate::records::streams_group::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 
 /// Of all source and repartition topics together. A topology has at most this many tasks.
 pub(super) const MAX_INPUT_PARTITIONS: usize = 40_000;
@@ -74,14 +74,12 @@ impl Partitioning {
     }
 
     /// Any task is accepted while the topology cannot run, because members may still hold earlier ones.
-    pub fn check_task(&self, Task { subtopology: id, partition, .. }: &Task) -> Result<(), GroupError> {
+    pub fn check_tasks(&self, id: &str, partitions: &[i32]) -> Result<(), GroupError> {
         let message = match self.subtopologies.get(id) {
             _ if self.obstacle.is_some() => return Ok(()),
-            Some(tasks) if (0..tasks.count).contains(partition) => return Ok(()),
-            Some(TaskRange { count, .. }) => {
-                format!(
-                    "Task {partition} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}"
-                )
+            Some(&TaskRange { count, .. }) => {
+                let Some(task) = partitions.iter().find(|task| !(0..count).contains(*task)) else { return Ok(()) };
+                format!("Task {task} for subtopology {id} is invalid. Number of tasks for this subtopology: {count}")
             }
             None => format!("Subtopology {id} does not exist in the topology."),
         };

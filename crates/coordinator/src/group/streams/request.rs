@@ -62,12 +62,11 @@ fn check_sizes(request: &Request) -> Result<(), String> {
     if tags.len() > MAX_CLIENT_TAGS || tag_bytes > MAX_STRING_LENGTH {
         return Err(format!("ClientTags can't have more than {MAX_CLIENT_TAGS} tags or {MAX_STRING_LENGTH} bytes."));
     }
-    if [&request.task_offsets, &request.task_end_offsets]
-        .into_iter()
-        .flatten()
-        .any(|it| it.len() > MAX_INPUT_PARTITIONS)
-    {
-        return Err(format!("TaskOffsets and TaskEndOffsets can't have more than {MAX_INPUT_PARTITIONS} tasks."));
+    for offsets in [&request.task_offsets, &request.task_end_offsets].into_iter().flatten() {
+        let tasks = BTreeSet::from_iter(offsets.iter().map(|it| (it.subtopology_id.as_str(), it.partition)));
+        if offsets.len() > tasks.len().min(MAX_INPUT_PARTITIONS) {
+            return Err(format!("TaskOffsets and TaskEndOffsets must have at most {MAX_INPUT_PARTITIONS} tasks, each once."));
+        }
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! One behaviour each. tests/differential compares the responses with Kafka's.
 
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use vltava_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Endpoint};
+use vltava_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Endpoint, TaskOffset};
 use vltava_protocol::messages::{OffsetCommitRequest, StrBytes};
 use vltava_types::ErrorCode;
 
@@ -93,6 +93,22 @@ fn an_invalid_or_oversized_topology_changes_nothing() {
         assert_eq!(response.error_code, ErrorCode::StreamsInvalidTopology.code(), "{expected}");
         assert!(response.error_message.as_ref().unwrap().contains(expected), "{response:?}");
         assert!(world.log.is_empty() && world.service.0.streams.volatile.is_empty());
+    }
+}
+
+#[test]
+fn unknown_tasks_and_repeated_offsets_are_refused() {
+    let (mut world, mut client) = (World::with_topics(2), Client::new("a", "a"));
+    client.beat(&mut world);
+    let edits: [fn(&mut Request); 3] = [
+        |request| request.standby_tasks = Some(vec![make!(TaskIds { subtopology_id: "2".into() })]),
+        |request| request.active_tasks = Some(vec![make!(TaskIds { subtopology_id: "0".into(), partitions: vec![2] })]),
+        |request| request.task_offsets = Some(vec![TaskOffset::default(); 2]),
+    ];
+    for edit in edits {
+        let mut request = client.request();
+        edit(&mut request);
+        assert_eq!(world.heartbeat(request).unwrap().response.error_code, ErrorCode::InvalidRequest.code());
     }
 }
 
