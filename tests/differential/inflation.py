@@ -80,14 +80,20 @@ class Inflated:
         def rebuild(struct: Field, value: Message, path: Path) -> Message:
             field, *rest = path
             long = {member.name: LONG_STRING for member in struct.children if long_strings and member.type == "string"}
-            inner = [rebuild(field.children[0], _first(field, value), tuple(rest))] if rest else array
+            inner: Any = array
+            if field.type == "struct":
+                inner = rebuild(field, _first(field, value), tuple(rest))
+            elif rest:
+                inner = [rebuild(field.children[0], _first(field, value), tuple(rest))]
             return value | long | {field.name: inner}
 
         return self.codec.encode(rebuild(self.codec.body, self.request, self.path))
 
 
 def _first(array: Field, parent: Message) -> Any:
-    """The first entry, or a default one if the request has none."""
+    """The first entry, or a default one if the request has none. A struct is its own entry."""
+    if array.type == "struct":
+        return parent.get(array.name) or {}
     return (parent.get(array.name) or [array.children[0].default])[0]
 
 

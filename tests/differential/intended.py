@@ -335,8 +335,17 @@ REQUESTS: list[Intended] = [
         kafka="NONE", vltava="INVALID_REQUEST|STREAMS_INVALID_TOPOLOGY", reason="These names have lower limits.",
     ),
     Intended(
-        subject="StreamsGroupHeartbeat", case=".* ClientTags=twice", kafka=SERVER_ERROR, vltava="NONE",
-        reason="Kafka throws on a repeated tag.",
+        subject="StreamsGroupHeartbeat", case=r".* (ClientTags=twice|Topology.Epoch=(min|-\d))", kafka=SERVER_ERROR,
+        vltava="NONE", reason="Kafka throws on a repeated tag and on a negative topology epoch.",
+    ),
+    Intended(
+        subject="StreamsGroupHeartbeat", case=r".* Topology.Subtopologies(=twice|.CopartitionGroups.*)",
+        kafka=SERVER_ERROR, vltava="STREAMS_INVALID_TOPOLOGY",
+        reason="Kafka throws on a repeated subtopology and on an index without a topic.",
+    ),
+    Intended(
+        subject="StreamsGroupDescribe", case=r".*\.SourceTopics=twice", path=r".*\.SourceTopics",
+        reason="Kafka lists a repeated source topic twice until the group's second heartbeat.",
     ),
     Intended(
         subject="StreamsGroupDescribe", case=r".* Task(End)?Offsets\.\S+", path=r"Groups.Members.Task(End)?Offsets",

@@ -26,6 +26,8 @@ public class JoinedTotals {
                 "default.value.serde", Serdes.StringSerde.class,
                 "statestore.cache.max.bytes", 0,
                 "commit.interval.ms", 300));
+        // The default of 10 s is too short for a busy test machine.
+        settings.put("transaction.timeout.ms", 30_000);
         var builder = new StreamsBuilder();
         builder.<String, String>stream("payments")
                 .selectKey((key, payment) -> payment.split(":")[0])

@@ -79,7 +79,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .honoured()
         .doc("How long an empty streams group waits for more members before it assigns tasks."),
     int("streams.assignment.interval.ms", "1000", Medium)
-        .at_least(1)
+        .at_least(0)
         .honoured()
         .doc("The least time between two target assignments of a streams group."),
     unset_string("streams.assignor.name", Medium)

@@ -67,7 +67,9 @@ impl GroupCoordinator {
         let is_new = identify(&mut group, request, owned.as_ref(), config)?;
         let topology = agree_on_topology(&mut group, sent_topology)?;
         let partitioning = self.streams.partitioning(group_id, &topology, &cluster)?;
-        for tasks in [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks].into_iter().flatten().flatten() {
+        for tasks in
+            [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks].into_iter().flatten().flatten()
+        {
             partitioning.check_tasks(&tasks.subtopology_id, &tasks.partitions)?;
         }
 

@@ -65,7 +65,9 @@ fn check_sizes(request: &Request) -> Result<(), String> {
     for offsets in [&request.task_offsets, &request.task_end_offsets].into_iter().flatten() {
         let tasks = BTreeSet::from_iter(offsets.iter().map(|it| (it.subtopology_id.as_str(), it.partition)));
         if offsets.len() > tasks.len().min(MAX_INPUT_PARTITIONS) {
-            return Err(format!("TaskOffsets and TaskEndOffsets must have at most {MAX_INPUT_PARTITIONS} tasks, each once."));
+            return Err(format!(
+                "TaskOffsets and TaskEndOffsets must have at most {MAX_INPUT_PARTITIONS} tasks, each once."
+            ));
         }
     }
     Ok(())

@@ -162,7 +162,10 @@ fn show(world: &World, response: ServiceResponse) -> Outcome<String> {
             )
         }
         ServiceResponse::Classic(response) => show_classic(world, response),
-        ServiceResponse::Share(_) => unreachable!("scripts send no share request"),
+        ServiceResponse::Share(_)
+        | ServiceResponse::StreamsGroupHeartbeat(_)
+        | ServiceResponse::StreamsGroupDescribe(_)
+        | ServiceResponse::CountStreamsGroups(_) => unreachable!("scripts send no share request"),
     };
     if code == 0 { Ok(text.trim().to_owned()) } else { Err(ErrorCode::from_code(code).unwrap()) }
 }
