@@ -124,6 +124,8 @@ def test_the_protocol_can_be_disabled(make_cluster):
 
 @pytest.mark.long
 def test_the_tool_prints_what_kafkas_does(cluster):
+    # Kafka's tool asks for the offsets of every task's partition in every input, whether it exists or not.
+    vltava(cluster, "kafka-topics --alter --topic narrow --partitions 2")
     threads = [running(cluster, group) for group in ("java", "rust")]
 
     def compare(options):
