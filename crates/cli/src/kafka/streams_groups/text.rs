@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vltava_admin::groups::Row;
 use vltava_client::admin::{BrokerAddress, Partition};
 use vltava_protocol::messages::streams_group_describe_response::{Assignment, DescribedGroup};
+use vltava_protocol::streams::ASSIGNOR;
 
 use crate::kafka::share_groups::text::table_without;
 
@@ -46,6 +47,7 @@ pub fn state(group: &DescribedGroup, coordinator: &BrokerAddress, is_verbose: bo
     let row = [
         group.group_id.to_string(),
         format!("{}:{} ({})", coordinator.host, coordinator.port, coordinator.id),
+        ASSIGNOR.to_owned(),
         group.group_state.to_string(),
         group.group_epoch.to_string(),
         group.assignment_epoch.to_string(),
@@ -54,6 +56,7 @@ pub fn state(group: &DescribedGroup, coordinator: &BrokerAddress, is_verbose: bo
     let columns = [
         ("GROUP", 15),
         ("COORDINATOR (ID)", 25),
+        ("ASSIGNOR", 15),
         ("STATE", 25),
         ("GROUP-EPOCH", 15),
         ("TARGET-ASSIGNMENT-EPOCH", 25),
