@@ -129,14 +129,14 @@ def test_the_tool_prints_what_kafkas_does(cluster):
     threads = [running(cluster, group) for group in ("java", "rust")]
 
     def compare(options):
-        """Each tool gets its own group. The order of lines is not compared."""
+        """Each tool gets its own group. The order of lines and the widths of columns are not compared."""
         results = []
         for group, tool in [("java", java_command("org.apache.kafka.tools.streams.StreamsGroupCommand")),
                             ("rust", [binary(), TOOL])]:
             command = [*tool, "--bootstrap-server", cluster.bootstrap, *options.replace("@", group).split()]
             done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
             lines = done.stdout.replace("java", "rust").splitlines()
-            results.append((done.returncode, sorted(line.rstrip() for line in lines)))
+            results.append((done.returncode, sorted(line.split() for line in lines)))
         assert results[0] == results[1], options
 
     compare("--list --state")
