@@ -57,6 +57,7 @@ pub fn check_produced(batch: &Bytes, rules: u8) {
         timestamp_after_max_ms: if rules & 4 == 0 { i64::MAX } else { 3_600_000 },
         is_compacted: rules & 8 != 0,
         max_message_bytes: 1 << 20,
+        max_decompressed_record_bytes: 1 << 20,
         compression: match Compression::from_id(i16::from(rules >> 4) % 8) {
             Some(codec) if decompresses_within_limit(batch) => CompressionPolicy::Codec { codec, level: None },
             _ => CompressionPolicy::Producer,

@@ -66,6 +66,7 @@ fn request(header: &Header, body: Bytes) {
         DescribeCluster => DescribeClusterRequest,
         DescribeProducers => DescribeProducersRequest,
         UnregisterBroker => UnregisterBrokerRequest,
+        UnregisterController => UnregisterControllerRequest,
         AddPartitionsToTxn => AddPartitionsToTxnRequest,
         AddOffsetsToTxn => AddOffsetsToTxnRequest,
         EndTxn => EndTxnRequest,

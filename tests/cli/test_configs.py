@@ -34,6 +34,13 @@ def test_configs_of_brokers(compare):
     compare("kafka-configs --describe --broker 9", code=0)
 
 
+def test_log_levels(compare):
+    compare("kafka-configs --alter --broker-logger 1 --add-config kafka.log.LogCleaner=DEBUG", code=0)
+    compare("kafka-configs --describe --entity-type broker-loggers --entity-name 1", code=0)
+    compare("kafka-configs --alter --broker-logger 1 --delete-config kafka.log.LogCleaner", code=0)
+    compare("kafka-configs --alter --broker-logger 1 --add-config no.such.Logger=DEBUG", code=1)
+
+
 def test_a_broker_that_is_not_there_is_not_waited_for(bootstrap):
     """Only the broker itself knows all its configs. Kafka's tool looks for it for a minute."""
     began = time.monotonic()

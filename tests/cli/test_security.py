@@ -135,7 +135,7 @@ def test_scram_credentials(both):
 
 def test_refused_quotas_and_credentials(both):
     for line in ("--user u --add-config frob=1", "--user u --add-config producer_byte_rate=soon",
-                 "--user u --add-config producer_byte_rate=0", "--user u --add-config controller_mutation_rate=1",
+                 "--user u --add-config producer_byte_rate=0", "--user u --add-config controller_mutation_rate=0",
                  "--user u --delete-config producer_byte_rate", "--ip 10.0.0.1 --add-config connection_creation_rate=0",
                  "--client c --add-config SCRAM-SHA-256=[password=p]", "--user u --add-config SCRAM-SHA-256=[p]",
                  "--user-defaults --add-config SCRAM-SHA-256=[password=p]",

@@ -42,14 +42,13 @@ def test_connection_limits_change_without_a_restart(make_cluster):
         wait_for(f"{expected} connections after {change}", lambda expected=expected: admitted(broker) == expected)
 
 
-def test_changes_that_would_not_apply_or_would_do_harm_are_refused(make_cluster):
+def test_changes_that_would_weaken_security_or_do_harm_are_refused(make_cluster):
     broker = make_cluster(1).broker(1)
     for setting, reason in [
         (f"listeners=PLAINTEXT://{broker.address}", "restart the broker"),
-        ("transaction.partition.verification.enable=false", "no effect"),
+        ("principal.builder.class=com.example.Builder", "does not enforce"),
+        ("ssl.trustmanager.algorithm=Custom", "does not enforce"),
         ("ssl.client.auth=required", "restart the broker"),
-        ("listener.name.plaintext.max.connections=5", "no effect"),
-        ("unclean.leader.election.enable=true", "not to one broker"),
         ("vltava.durabilty=flush", "not a Vltava setting"),
         ("log.retention.ms=0", "would delete every record"),
         ("max.connections=0", "no client could connect"),

@@ -101,8 +101,17 @@ def test_data_of_the_third_release_is_whole_and_keeps_its_formation_id(upgraded,
     assert finalized(broker)["controller.version"] == 2
     assert set(recorded(released)) <= set(recorded(broker)), "the release must still accept the directory"
     assert formation_id(broker) == formation_id(released) is not None
+    unknown_to_the_release = [
+        "quotas set --user carol controller_mutation_rate=5",
+        "configs set broker default max.decompressed.message.bytes=9000000",
+        "topics create limited --config max.decompressed.message.bytes=9000000",
+    ]
+    for line in unknown_to_the_release:
+        assert "needs controller.version 3" in command(broker, *line.split(), code=1)
 
     finalize_and_restart(upgraded)
+    for line in unknown_to_the_release:
+        command(broker, *line.split())
     assert_whole(upgraded)
     assert formation_id(broker) == formation_id(released)
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)

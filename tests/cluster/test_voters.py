@@ -107,6 +107,34 @@ def test_a_dead_voter_is_replaced_for_good(make_cluster, tool):
     create_topic(cluster, "afterwards", replicas=2)
 
 
+def test_a_controller_is_unregistered_once_it_neither_votes_nor_runs(cluster):
+    def unregister(node_id):
+        command = [binary(), "kafka-cluster", "unregister-controller", "-b", first.address, "-i", str(node_id)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+        return done.stdout + done.stderr
+
+    first = cluster.brokers[0]
+    fourth = start_learner(cluster, 4, is_broker=False)
+    wait_until_caught_up(first, 4)
+    assert add(ours, first, fourth).returncode == 0
+    assert "remove-controller first" in unregister(4)
+    assert "while it is active" in unregister(cluster.controller())
+    directory = quorum(first)[4]["directory"]
+    fourth.kill()
+    done = ours("--bootstrap-server", first.address, "remove-controller", "-i", "4", f"-d={directory}", "--unregister")
+    assert done.stdout.endswith("Unregistered KRaft controller 4\n"), done
+    assert set(quorum(first)) == {1, 2, 3}
+    assert "ControllerIdNotRegisteredException" in unregister(4)
+
+
+@pytest.mark.long
+def test_a_running_controller_is_not_unregistered(cluster):
+    start_learner(cluster, 4, is_broker=False)
+    command = [binary(), "kafka-cluster", "unregister-controller", "-b", cluster.bootstrap, "-i", "4"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+    assert done.returncode == 1 and "still running" in done.stderr, done
+
+
 def test_a_change_that_would_lose_the_majority_is_refused(cluster):
     first, _, third = cluster.brokers
     third.kill()

@@ -15,6 +15,7 @@ Difference = tuple[str, object, object]
 
 ERROR_SOURCE = Path(__file__).resolve().parents[2] / "crates/types/src/error_code.rs"
 ERROR_NAMES = {int(code): name for code, name in re.findall(r'= (-?\d+), "(\w+)";', ERROR_SOURCE.read_text())}
+ERROR_NAMES[136] = "CONTROLLER_ID_NOT_REGISTERED"
 
 #: Text for people.
 PROSE = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "Documentation"}

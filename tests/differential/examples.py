@@ -6,7 +6,7 @@ A key is the API's name, followed by a variant where one request cannot make eve
 from collections.abc import Callable
 
 from batches import RECORD_TIME_MS, batch
-from endpoint import BROKER, GROUP
+from endpoint import BROKER, BROKER_LOGGER, GROUP
 from resources import TIMEOUT_MS, TOPIC_CONFIGS, UNKNOWN_UUID
 from message_schemas import Message
 from scope import Scope
@@ -156,12 +156,20 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "IncrementalAlterConfigs/broker": lambda _: {"Resources": [
         {"ResourceType": BROKER, "ResourceName": "1", "Configs": [{"Name": "log.retention.ms", "ConfigOperation": 1}]}
     ], "ValidateOnly": True},
+    "IncrementalAlterConfigs/logger": lambda _: {"Resources": [
+        {"ResourceType": BROKER_LOGGER, "ResourceName": "1", "Configs": [{"Name": "root", "Value": "WARN"}]}
+    ], "ValidateOnly": True},
     "ListConfigResources": lambda s: {"ResourceTypes": [s.topic().resource()[0]["ResourceType"]]},
     # The cluster.
     "ApiVersions": lambda _: {"ClientSoftwareName": "differential", "ClientSoftwareVersion": "1.0"},
+    "ApiVersions/addressed": lambda s: {
+        "ClientSoftwareName": "differential", "ClientSoftwareVersion": "1.0",
+        "ClusterId": s.pair.require("DescribeCluster")["ClusterId"], "NodeId": 1,
+    },
     "DescribeCluster": lambda _: {},
     "DescribeQuorum": lambda _: {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{}]}]},
     "UnregisterBroker": lambda _: {"BrokerId": 7},
+    "UnregisterController": lambda _: {"ControllerId": 7},
     "AddRaftVoter": lambda _: {
         "ClusterId": None, "TimeoutMs": TIMEOUT_MS, "VoterId": 7, "VoterDirectoryId": UNKNOWN_UUID,
         "Listeners": [{"Name": "CONTROLLER", "Host": "127.0.0.1", "Port": 0}],
@@ -176,6 +184,7 @@ EXAMPLES: dict[str, Callable[[Scope], Message]] = {
     "DeleteAcls": lambda s: {"Filters": [created_acl(s)]},
     "AlterClientQuotas": alter_quotas,
     "AlterClientQuotas/percentage": lambda s: alter_quotas(s, "request_percentage"),
+    "AlterClientQuotas/mutations": lambda s: alter_quotas(s, "controller_mutation_rate"),
     "DescribeClientQuotas": describe_quotas,
     "AlterUserScramCredentials": lambda s: {"Upsertions": [credential(s)]},
     "AlterUserScramCredentials/delete": lambda s: {"Deletions": [stored_credential(s)]},

@@ -60,10 +60,6 @@ SETTINGS: list[Intended] = [
         subject="setting", path="creates topic", case=r"internal\.segment\.bytes=.*",
     ),
     Intended(
-        reason="This limit is not enforced, so a topic may not set it.",
-        subject="setting", path="creates topic", case=r"max\.decompressed\.message\.bytes=.*", vltava="INVALID_CONFIG",
-    ),
-    Intended(
         reason="NaN passes Kafka's range check only because every comparison with it is false.",
         subject="setting", case=r".*cleanable(\.dirty)?\.ratio=NaN",
     ),
@@ -93,16 +89,8 @@ REQUESTS: list[Intended] = [
         reason="Only Kafka's brokers send these, to the share coordinator. Vltava has none (ADR 17).",
     ),
     Intended(
-        subject="ApiVersions", path=r"ApiKeys\[94\]", vltava="absent",
-        reason="UnregisterController is new in Kafka 4.4. Vltava serves the APIs of 4.3.",
-    ),
-    Intended(
-        subject="ApiVersions", path=r"ApiKeys\[(18|28|42)\].MaxVersion",
-        reason="Kafka 4.4 adds a version to ApiVersions, TxnOffsetCommit and DeleteGroups. Vltava serves those of 4.3.",
-    ),
-    Intended(
         subject="ApiVersions", path=r"\w+Features\[metadata\.version\]\.M\w+", vltava="30",
-        reason="The level is fixed at 4.3-IV0. It only tells tools which APIs are served.",
+        reason="The level is fixed at 4.3-IV0. Tools before Kafka 4.4 know no later one.",
     ),
     Intended(
         subject="ApiVersions", path=r"\w+Features\[(kraft|streams)\.version\]", vltava="absent",
@@ -160,16 +148,6 @@ REQUESTS: list[Intended] = [
     Intended(
         subject="UpdateFeatures", case=r".*\.version=0 type [23]", vltava="INVALID_UPDATE_VERSION",
         reason="Level 0 would admit nodes that cannot read what the feature has stored.",
-    ),
-    Intended(
-        subject="IncrementalAlterConfigs", case=".*/broker Resources.ResourceType=8", vltava="INVALID_REQUEST",
-        reason="Vltava has no Log4j loggers; its log filter is set at start-up.",
-    ),
-    Intended(
-        subject="IncrementalAlterConfigs", kafka="NONE", vltava="INVALID_REQUEST",
-        case=r"v1 dynamic (max\.connection\.creation\.rate|max\.decompressed\.message\.bytes|metric\.reporters"
-             r"|transaction\.partition\.verification\.enable|follower\.fetch\.last\.tiered\.offset\.enable)",
-        reason="These are not implemented or need a restart, so a change is refused instead of ignored.",
     ),
     Intended(
         subject="IncrementalAlterConfigs", kafka="INVALID_REQUEST", vltava="NONE",

@@ -1,17 +1,23 @@
 """Administrative requests that one changed field does not reach."""
 
+import gzip
 import itertools
 
 from batches import batch
-from endpoint import BROKER, CLIENT_METRICS, GROUP
+from compare import outcome
+from endpoint import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP
 from intended import assert_all_intended
 from resources import TIMEOUT_MS, Producer, Topic
 
 CONFIG_CHANGES = {
     BROKER: [
         "log.retention.ms=5000", "log.retention.ms=soon", "log.segment.bytes=1", "log.cleanup.policy=compact",
-        "node.id=5", "custom.name=1", "min.insync.replicas=2",
+        "node.id=5", "custom.name=1", "min.insync.replicas=2", "num.io.threads=9",
+        "transaction.partition.verification.enable=false", "sasl.kerberos.min.time.before.relogin=50000",
+        "unclean.leader.election.enable=true", "listener.name.plaintext.max.connections=500",
+        "max.decompressed.message.bytes=1000", "max.decompressed.message.bytes=0",
     ],
+    BROKER_LOGGER: ["root=DEBUG", "root=FATAL", "root=debug", "root=OFF", "colour=INFO"],
     CLIENT_METRICS: [
         "interval.ms=99", "interval.ms=100", "interval.ms=3600001", "interval.ms=soon", "metrics=a,b",
         "match=client_id=a.*", "match=colour=red", "match=client_id", "colour=red",
@@ -32,6 +38,77 @@ def test_configs_of_other_resources_than_topics(scope):
                     configs = [{"Name": name, "Value": value}]
                     resource = {"ResourceType": kind, "ResourceName": resource_name, "Configs": configs}
                     scope.pair.call("IncrementalAlterConfigs", Resources=[resource], ValidateOnly=True)
+    assert_all_intended(scope.pair.mismatches)
+
+
+def test_log_levels(scope):
+    resource = {"ResourceType": BROKER_LOGGER, "ResourceName": "1", "ConfigurationKeys": ["root"]}
+
+    def alter(api, *configs):
+        scope.pair.call(api, Resources=[resource | {"Configs": list(configs)}])
+        return scope.pair.require("DescribeConfigs", Resources=[resource])["Results"][0]["Configs"][0]["Value"]
+
+    warn, info = ({"Name": "root", "Value": level} for level in ("WARN", "INFO"))
+    with scope.case("log levels"):
+        assert alter("IncrementalAlterConfigs", warn) == "WARN"
+        assert alter("IncrementalAlterConfigs", info, {"Name": "colour", "Value": "INFO"}) == "WARN"
+        assert alter("IncrementalAlterConfigs", info | {"ConfigOperation": 1}) == "WARN"
+        assert alter("AlterConfigs", info) == "WARN"
+        assert alter("IncrementalAlterConfigs", info) == "INFO"
+    assert_all_intended(scope.pair.mismatches)
+
+
+def test_the_limit_on_decompressed_records(scope):
+    plain = batch()
+    compressed = plain | {"Attributes": 1, "Payload": gzip.compress(plain["Payload"])}
+    outcomes = []
+    # Each record has 14 bytes.
+    for limit, codec in itertools.product(("13", "14"), ("producer", "uncompressed")):
+        with scope.case(f"{limit} bytes in a topic with the codec {codec}"):
+            topic = scope.new_topic()
+            configs = {"max.decompressed.message.bytes": limit, "compression.type": codec}
+            creation = topic.creation(Configs=[{"Name": name, "Value": value} for name, value in configs.items()])
+            scope.pair.require("CreateTopics", **creation)
+            outcomes += [outcome(scope.pair.call("Produce", 12, **topic.produce(each))) for each in (plain, compressed)]
+            topic.offset(-1)
+    assert_all_intended(scope.pair.mismatches)
+    assert outcomes == ["NONE", "INVALID_RECORD"] * 2 + ["NONE"] * 4
+
+
+def test_the_quota_on_partition_changes(scope):
+    """At this rate the first topic is admitted, and its client then stays over the quota for minutes."""
+    client, kept, doomed = scope.name(), scope.new_topic().create(1), scope.new_topic().create(1)
+    first, second, third, automatic = (scope.new_topic() for _ in range(4))
+    entry = {"Entity": [{"EntityType": "client-id", "EntityName": client}]}
+    rate = {"Key": "controller_mutation_rate", "Value": 0.01}
+    scope.pair.require("AlterClientQuotas", Entries=[entry | {"Ops": [rate]}])
+    throttled = "THROTTLING_QUOTA_EXCEEDED"
+    steps = [
+        ("CreateTopics", 7, first.creation(NumPartitions=3, ReplicationFactor=9), "INVALID_REPLICATION_FACTOR", False),
+        ("CreateTopics", 7, first.creation(NumPartitions=3), "NONE", False),
+        ("CreateTopics", 6, second.creation(), throttled, True),
+        ("CreateTopics", 7, second.creation() | {"ValidateOnly": True}, throttled, True),
+        ("CreateTopics", 7, first.creation(), "TOPIC_ALREADY_EXISTS", False),
+        ("CreatePartitions", 3, {"Topics": kept.entry(Count=2, Assignments=None)}, throttled, True),
+        ("CreatePartitions", 3, {"Topics": kept.entry(Count=1, Assignments=None)}, "INVALID_PARTITIONS", False),
+        ("DeleteTopics", 5, kept.deletion(), throttled, True),
+        ("DeleteTopics", 6, second.deletion(), "UNKNOWN_TOPIC_OR_PARTITION", False),
+        ("Metadata", 9, {"Topics": automatic.entry()}, "UNKNOWN_TOPIC_OR_PARTITION", False),
+        ("CreateTopics", 5, third.creation(), "NONE", True),
+        ("CreatePartitions", 2, {"Topics": kept.entry(Count=2, Assignments=None)}, "NONE", True),
+        ("DeleteTopics", 4, doomed.deletion(), "NONE", True),
+    ]
+    for side in scope.pair.sides:
+        for api, version, request, error, is_delayed in steps:
+            response = side.call(api, version, **request | {"ClientId": client, "TimeoutMs": TIMEOUT_MS})
+            # A throttled connection reads no further request.
+            side.disconnect()
+            assert (outcome(response), response["ThrottleTimeMs"] > 0) == (error, is_delayed), (side.cluster, request)
+        side.await_metadata()
+    scope.pair.require("AlterClientQuotas", Entries=[entry | {"Ops": [rate | {"Remove": True}]}])
+    with scope.case("after throttled changes"):
+        topics = (kept, doomed, first, second, third, automatic)
+        assert [topic.compare_metadata() for topic in topics] == [2, 0, 3, 0, 1, 0]
     assert_all_intended(scope.pair.mismatches)
 
 

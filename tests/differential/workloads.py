@@ -192,7 +192,7 @@ class Transactions(Workload):
                     producer.sequence += 2
             case "offsets":
                 request = sender.identity() | self.member.commit(random.randrange(99), random.randrange(2))
-                pair.call("TxnOffsetCommit", 5 if v2 else random.randint(0, 4), **request)
+                pair.call("TxnOffsetCommit", random.randint(5, 6) if v2 else random.randint(0, 4), **request)
             case "end":
                 request = sender.identity() | {"Committed": random.random() < 0.6}
                 producer.on_epoch(pair.call("EndTxn", 5 if v2 else random.randint(0, 4), **request))

@@ -232,7 +232,7 @@ def test_acls_are_deleted_exactly(broker):
     ("acls deny a read --topic t --host example.com", 2, "IP address"),
     (f"acls allow a read --group {'g' * 1025}", 1, "longer than 1024 bytes"),
     ("quotas set producer_byte_rate=1", 2, "--user"),
-    ("quotas set --user a controller_mutation_rate=1", 1, "not supported"),
+    ("quotas set --user a controller_mutation_rate=0", 1, "greater than 0"),
     ("quotas set --user a request_percentage=NaN", 1, "finite"),
     ("quotas set --user a consumer_byte_rate=1 producer_byte_rate=0.5", 1, "fractional"),
     ("quotas unset --user a", 1, "no quotas"),

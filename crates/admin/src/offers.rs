@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use vltava_acl::Operation;
 use vltava_metadata::ConfigResource;
+use vltava_metadata::configs::Ignored;
 use vltava_metadata::controller::is_broker_config_settable;
 use vltava_metadata::controller::mirrors::is_config_alterable;
 use vltava_metadata::features::{Feature, MIRROR_VERSION, SECURITY_VERSION, SHARE_VERSION};
@@ -46,7 +47,7 @@ pub struct Topic {
 #[must_use]
 pub fn can_set_broker_config(broker: Option<i32>, name: &str) -> bool {
     let resource = broker.map_or(ConfigResource::ClusterDefault, |id| ConfigResource::Broker(BrokerId(id)));
-    is_broker_config_settable(&resource, name)
+    is_broker_config_settable(&resource, name) && Ignored::of(&resource, name) != Some(Ignored::NotPerBroker)
 }
 
 /// Whether a mirror is paused, or has a partition that waits for a resumption. Nothing undoes a forced promotion.

@@ -28,6 +28,19 @@ pub struct Report {
     /// Why `/readyz` fails.
     pub unready: Option<String>,
     pub problems: Vec<Problem>,
+    /// Absent from the reports of older nodes.
+    #[serde(default)]
+    pub ignored_configs: Vec<IgnoredConfig>,
+}
+
+/// A dynamic broker config that is stored and has no effect.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct IgnoredConfig {
+    /// `None` if it is set for all brokers.
+    pub broker_id: Option<i32>,
+    pub name: String,
+    /// Completes "it has".
+    pub consequence: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

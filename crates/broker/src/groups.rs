@@ -177,10 +177,11 @@ impl GroupCoordinators {
     pub(crate) async fn txn_offset_commit(
         &self,
         transaction: Transaction,
+        version: i16,
         request: OffsetCommitRequest,
     ) -> Outcome<OffsetCommitResponse> {
         let shard = self.shards.shard_of(&request.group_id)?;
-        let event = move |token| ServiceEvent::TxnOffsetCommit { token, request };
+        let event = move |token| ServiceEvent::TxnOffsetCommit { token, version, request };
         expect_response!(shard.ask_in_transaction(transaction, event).await, OffsetCommit)
     }
 

@@ -11,6 +11,7 @@ mod compat;
 mod fetch;
 pub mod groups;
 pub mod lifecycle;
+pub mod loggers;
 pub mod metrics;
 mod mirror_services;
 mod network;

@@ -1,4 +1,4 @@
-//! Enforces client quotas (KIP-13, KIP-124, KIP-219).
+//! Enforces client quotas (KIP-13, KIP-124, KIP-219, KIP-599).
 //!
 //! Each request gets a [`Meter`], which its handler charges. The response carries the resulting delay and is sent at
 //! once; the connection then reads no request for that long. Quotas are stored in the metadata log, and each broker
@@ -19,6 +19,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::time::Instant;
 use vltava_metadata::quotas::{ClientQuotas, IpQuota, QuotaKey};
+use vltava_protocol::versions::ApiKey;
 use vltava_security::Principal;
 
 use crate::config::{BrokerConfig, Values};
@@ -33,6 +34,8 @@ pub struct Quotas {
     /// Buckets are identified by a keyed hash, so that their size does not depend on names that clients choose.
     hasher: RandomState,
     buckets: Mutex<Buckets>,
+    /// `controller_mutation_rate` has a burst of its own.
+    mutation_buckets: Mutex<Buckets>,
 }
 
 /// The quota type as a label.
@@ -47,6 +50,7 @@ pub(crate) struct Meter<'a> {
     produce: Option<Charged<'a>>,
     fetch: Option<Charged<'a>>,
     request: Option<Charged<'a>>,
+    mutation: Option<Charged<'a>>,
     delay_ms: AtomicU32,
 }
 
@@ -68,10 +72,22 @@ impl Quotas {
             drop(throttled.get_or_create(&QuotaLabel { quota }));
         }
         let buckets = Mutex::new(Buckets::new(burst, Instant::now()));
-        Self { throttled, window, burst, hasher: RandomState::new(), buckets }
+        let mutation_burst = Duration::from_secs(
+            values.unsigned("controller.quota.window.size.seconds") * values.unsigned("controller.quota.window.num"),
+        );
+        let mutation_buckets = Mutex::new(Buckets::new(mutation_burst, Instant::now()));
+        Self { throttled, window, burst, hasher: RandomState::new(), buckets, mutation_buckets }
     }
 
-    pub(crate) fn meter(&self, stored: &ClientQuotas, principal: &Principal, client_id: Option<&str>) -> Meter<'_> {
+    pub(crate) fn meter(
+        &self,
+        stored: &ClientQuotas,
+        principal: &Principal,
+        client_id: Option<&str>,
+        api: ApiKey,
+    ) -> Meter<'_> {
+        let may_mutate =
+            matches!(api, ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics | ApiKey::Metadata);
         let (user, client_id) = (principal.name(), client_id.unwrap_or_default());
         let charged = |key| {
             let quota = stored.resolve(key, user, client_id)?;
@@ -83,6 +99,7 @@ impl Quotas {
             produce: charged(QuotaKey::ProducerByteRate),
             fetch: charged(QuotaKey::ConsumerByteRate),
             request: charged(QuotaKey::RequestPercentage),
+            mutation: may_mutate.then(|| charged(QuotaKey::ControllerMutationRate)).flatten(),
             delay_ms: AtomicU32::new(0),
         }
     }
@@ -129,6 +146,33 @@ impl Meter<'_> {
         }
     }
 
+    pub(crate) const fn limits_mutations(&self) -> bool {
+        self.mutation.is_some()
+    }
+
+    /// Charges partitions that are created or deleted, and delays the client by its excess.
+    pub(crate) fn on_mutation(&self, partitions: usize) {
+        if let Some(mutation) = self.mutation {
+            self.throttle(mutation, mutation.charge(partitions as f64));
+        }
+    }
+
+    /// Charges partitions if the client is within its quota. Otherwise delays the client, and returns `false`.
+    pub(crate) fn admit_mutation(&self, partitions: usize) -> bool {
+        let Some(mutation) = self.mutation else { return true };
+        let Err(delay) = mutation.try_charge(partitions as f64) else { return true };
+        // The topics of one request share one delay.
+        if self.delay().as_millis() < delay.as_millis() {
+            self.throttle(mutation, delay);
+        }
+        false
+    }
+
+    /// As [`Self::admit_mutation`], but without a delay, which would hold up the records of the connection.
+    pub(crate) fn admit_automatic_creation(&self, partitions: usize) -> bool {
+        self.mutation.is_none_or(|mutation| mutation.try_charge(partitions as f64).is_ok())
+    }
+
     /// How long the connection must read no request.
     pub(crate) fn delay(&self) -> Duration {
         Duration::from_millis(self.delay_ms.load(Ordering::Relaxed).into())
@@ -149,8 +193,16 @@ impl Meter<'_> {
     }
 }
 
-impl Charged<'_> {
+impl<'a> Charged<'a> {
     fn charge(self, amount: f64) -> Duration {
-        self.quotas.buckets.lock().charge(self.account, amount, Instant::now())
+        self.buckets().lock().charge(self.account, amount, Instant::now())
+    }
+
+    fn try_charge(self, amount: f64) -> Result<(), Duration> {
+        self.buckets().lock().try_charge(self.account, amount, Instant::now())
+    }
+
+    fn buckets(self) -> &'a Mutex<Buckets> {
+        if self.key == QuotaKey::ControllerMutationRate { &self.quotas.mutation_buckets } else { &self.quotas.buckets }
     }
 }

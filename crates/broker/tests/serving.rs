@@ -727,7 +727,7 @@ async fn served_apis(broker: &TestBroker, version: i16) -> String {
     let mut story = String::new();
     for (i, api) in response.api_keys.iter().enumerate() {
         let name = ApiKey::from_code(api.api_key).map_or("?", ApiKey::name);
-        let end = if i % 4 == 3 { "\n" } else { ", " };
+        let end = if i % 4 == 3 || i + 1 == response.api_keys.len() { "\n" } else { ", " };
         write!(story, "{name} {}-{}{end}", api.min_version, api.max_version).expect("memory");
     }
     for feature in &response.finalized_features {
@@ -740,20 +740,20 @@ async fn served_apis(broker: &TestBroker, version: i16) -> String {
 async fn api_versions_in_every_version() {
     let broker = TestBroker::start(&[]).await;
     let mut stories: Vec<String> = Vec::new();
-    for version in 0..=4 {
+    for version in 0..=5 {
         stories.push(served_apis(&broker, version).await);
     }
     expect![[r#"
         Produce 0-13, Fetch 4-18, ListOffsets 1-11, Metadata 0-13
         OffsetCommit 2-10, OffsetFetch 1-10, FindCoordinator 0-6, JoinGroup 0-9
         Heartbeat 0-4, LeaveGroup 0-5, SyncGroup 0-5, DescribeGroups 0-6
-        ListGroups 0-5, SaslHandshake 0-1, ApiVersions 0-4, CreateTopics 2-7
+        ListGroups 0-5, SaslHandshake 0-1, ApiVersions 0-5, CreateTopics 2-7
         DeleteTopics 1-6, DeleteRecords 0-2, InitProducerId 0-5, OffsetForLeaderEpoch 2-4
         AddPartitionsToTxn 0-5, AddOffsetsToTxn 0-4, EndTxn 0-5, WriteTxnMarkers 1-2
-        TxnOffsetCommit 0-5, DescribeAcls 1-3, CreateAcls 1-3, DeleteAcls 1-3
+        TxnOffsetCommit 0-6, DescribeAcls 1-3, CreateAcls 1-3, DeleteAcls 1-3
         DescribeConfigs 1-4, AlterConfigs 0-2, AlterReplicaLogDirs 1-2, DescribeLogDirs 1-5
         SaslAuthenticate 0-2, CreatePartitions 0-3, CreateDelegationToken 1-3, RenewDelegationToken 1-2
-        ExpireDelegationToken 1-2, DescribeDelegationToken 1-3, DeleteGroups 0-2, ElectLeaders 0-2
+        ExpireDelegationToken 1-2, DescribeDelegationToken 1-3, DeleteGroups 0-3, ElectLeaders 0-2
         IncrementalAlterConfigs 0-1, AlterPartitionReassignments 0-1, ListPartitionReassignments 0-0, OffsetDelete 0-0
         DescribeClientQuotas 0-1, AlterClientQuotas 0-1, DescribeUserScramCredentials 0-0, AlterUserScramCredentials 0-0
         DescribeQuorum 0-2, UpdateFeatures 0-2, DescribeCluster 0-2, DescribeProducers 0-0
@@ -761,6 +761,7 @@ async fn api_versions_in_every_version() {
         ConsumerGroupDescribe 0-1, ListConfigResources 0-1, DescribeTopicPartitions 0-0, ShareGroupHeartbeat 1-1
         ShareGroupDescribe 1-1, ShareFetch 1-2, ShareAcknowledge 1-2, AddRaftVoter 0-1
         RemoveRaftVoter 0-0, DescribeShareGroupOffsets 0-1, AlterShareGroupOffsets 0-0, DeleteShareGroupOffsets 0-0
+        UnregisterController 0-0
     "#]]
     .assert_eq(&stories[0]);
     assert_eq!(stories[1], stories[0]);
@@ -772,12 +773,13 @@ async fn api_versions_in_every_version() {
          storage.version is 1\ntransaction.version is 2\nmetadata.version is 30";
     assert_eq!(stories[3], stories[0].clone() + features);
     assert_eq!(stories[4], stories[3]);
+    assert_eq!(stories[5], stories[3]);
 
     // Above the largest version: header and body of version 0, one key (KIP-511).
     let mut connection = broker.connect().await;
     connection.send_bytes(&[0, 0, 0, 12, 0, 18, 0x7f, 0xff, 0, 0, 0, 42, 0xff, 0xff, 9, 9]).await.expect("sent");
     let frame = connection.receive_frame().await.expect("an answer");
-    assert_eq!(frame[..], [0, 0, 0, 42, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+    assert_eq!(frame[..], [0, 0, 0, 42, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
     // A client with an invalid software name.
     let request = make!(ApiVersionsRequest { client_software_name: "-x-".into(), client_software_version: "1".into() });
     let response = connection.call(3, &request).await.expect("an answer");

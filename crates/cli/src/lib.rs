@@ -17,6 +17,7 @@ mod compat;
 pub mod console;
 mod error;
 pub mod formatted;
+mod ignored_configs;
 mod input;
 pub mod install_links;
 pub mod kafka;

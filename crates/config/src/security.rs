@@ -125,27 +125,6 @@ pub(super) fn check_setting(reader: &mut Reader, config: &ConfigDef, name: &str,
     }
 }
 
-/// Whether ignoring this value of a security setting that Vltava does not have would weaken security. The others tune
-/// the JVM, or configure ways to log in that do not exist here.
-pub(super) fn adds_protection(name: &str, value: &str) -> bool {
-    const HARMLESS: [&str; 7] = [
-        "delegation.token.",
-        "sasl.kerberos.",
-        "sasl.login.refresh.",
-        "sasl.oauthbearer.scope.claim.name",
-        "ssl.allow.",
-        "ssl.keymanager.algorithm",
-        "ssl.secure.random.implementation",
-    ];
-    let value = value.to_ascii_uppercase();
-    match name {
-        "ssl.trustmanager.algorithm" => !["PKIX", "SUNPKIX", "SUNX509", "X509", "X.509"].contains(&value.as_str()),
-        // A provider only offers algorithms. The settings that select them are checked on their own.
-        "security.providers" => value.contains("FIPS"),
-        _ => !HARMLESS.iter().any(|start| name.starts_with(start)),
-    }
-}
-
 /// Reports node listeners that cannot work, and those that leave a secured cluster open.
 pub(super) fn check_node_listeners(reader: &mut Reader, config: &BrokerConfig) {
     let listeners = config.node_listeners();

@@ -54,7 +54,7 @@ pub(super) fn check(reader: &mut Reader) {
 /// An empty or default value requests nothing that an unconfigured Kafka would enforce.
 fn requests_security(config: &ConfigDef, value: &str) -> bool {
     config.is_security_setting()
-        && security::adds_protection(config.name, value)
+        && config.adds_protection(value)
         && !value.is_empty()
         && config.default.is_none_or(|default| config.parse(default) != config.parse(value))
 }

@@ -13,6 +13,7 @@ mod connection_limits;
 mod define;
 mod describe;
 mod group;
+pub(crate) mod ignored;
 pub(crate) mod operation;
 mod resolve;
 mod share_group;
@@ -30,6 +31,7 @@ pub use conflicts::{Conflict, broker_conflicts};
 pub use connection_limits::{InvalidOverride, per_ip_overrides};
 pub use define::{BrokerSynonym, ConfigDef, ConfigType, DynamicScope, Importance, Valid};
 pub use describe::{ConfigEntry, ConfigSynonym};
+pub use ignored::Ignored;
 pub use resolve::{Configs, Resolved};
 pub use share_group::ShareOffsetReset;
 pub use source::ConfigSource;
@@ -70,14 +72,6 @@ pub fn broker_config(name: &str) -> Option<&'static ConfigDef> {
             exact(name)
         })
     })
-}
-
-/// The warning for a dynamic broker config that is stored although it has no effect.
-#[must_use]
-pub fn tuning_warning(name: &str) -> Option<String> {
-    let config = broker_config(name).filter(|config| config.is_ignored_tuning())?;
-    let advice = if config.is_honoured { "; set it in the properties file" } else { "" };
-    Some(format!("the dynamic config {} is stored, but has no effect in Vltava{advice}", config.name))
 }
 
 /// A topic config by name.

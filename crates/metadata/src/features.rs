@@ -27,7 +27,7 @@ pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_le
 
 /// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories. Level 2 gives
 /// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records
-/// each partition's [`crate::ElectionState`].
+/// each partition's [`crate::ElectionState`], and enables `controller_mutation_rate` and `max.decompressed.message.bytes`.
 pub const CONTROLLER_VERSION: Feature = Feature { name: "controller.version", min_level: 0, max_level: 3 };
 
 /// Eligible leader replicas (KIP-966). Every cluster has them.
@@ -63,7 +63,7 @@ pub const STORAGE_VERSION: Feature = Feature { name: "storage.version", min_leve
 /// Level 1 enables transactions; unlike in Kafka, level 0 has none. Level 2 adds the protocol of KIP-890.
 pub const TRANSACTION_VERSION: Feature = Feature { name: "transaction.version", min_level: 0, max_level: 2 };
 
-/// Kafka's 4.3-IV0, the release whose APIs are served. Tools read a cluster's version from it. Brokers only report it: it
+/// Kafka's 4.3-IV0, which tools older than Kafka 4.4 know too. Tools read a cluster's version from it. Brokers only report it: it
 /// is not in [`ALL`], is never stored and enables nothing.
 pub const METADATA_VERSION: Feature = Feature { name: "metadata.version", min_level: 30, max_level: 30 };
 

@@ -53,6 +53,8 @@ pub enum QuotaKey {
     ConsumerByteRate,
     /// Time spent on requests, in percent of one thread.
     RequestPercentage,
+    /// Partitions created or deleted per second (KIP-599).
+    ControllerMutationRate,
 }
 
 /// A limit. Stored limits are finite and positive. Compared bit by bit.
@@ -174,7 +176,8 @@ impl QuotaEntity {
 }
 
 impl QuotaKey {
-    pub const ALL: [Self; 3] = [Self::ProducerByteRate, Self::ConsumerByteRate, Self::RequestPercentage];
+    pub const ALL: [Self; 4] =
+        [Self::ProducerByteRate, Self::ConsumerByteRate, Self::RequestPercentage, Self::ControllerMutationRate];
 
     /// The key that Kafka calls `name`.
     #[must_use]
@@ -189,6 +192,7 @@ impl QuotaKey {
             Self::ProducerByteRate => "producer_byte_rate",
             Self::ConsumerByteRate => "consumer_byte_rate",
             Self::RequestPercentage => "request_percentage",
+            Self::ControllerMutationRate => "controller_mutation_rate",
         }
     }
 }

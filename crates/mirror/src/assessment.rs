@@ -145,7 +145,7 @@ impl Assessor<'_> {
 
     async fn quotas(&mut self) -> Result<(), Failure> {
         let mut warnings = vec![];
-        let quotas = self.source.quotas(&mut warnings).await?;
+        let quotas = self.source.quotas(&self.node.image(), &mut warnings).await?;
         self.optional("quotas", "--quotas", self.source.settings.copies_quotas, quotas.len(), warnings);
         Ok(())
     }

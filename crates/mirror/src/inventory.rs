@@ -113,7 +113,8 @@ impl Inventory<'_> {
     }
 
     async fn quotas(&mut self) -> Result<Vec<Omission>, Failure> {
-        let (quotas, image) = (self.source.quotas(&mut vec![]).await?, self.node.image());
+        let image = self.node.image();
+        let quotas = self.source.quotas(&image, &mut vec![]).await?;
         let different = quotas.iter().filter(|(entity, values)| image.client_quotas.get(entity) != Some(values));
         // A mirror that copies quotas warns of those that it does not replace.
         let is_own = |entity| self.source.settings.copies_quotas && image.client_quotas.get(entity).is_some();

@@ -49,7 +49,7 @@ pub async fn follow(link: &Link, source: &mut Source) -> Result<Vec<String>, Fai
         }
     }
     if settings.copies_quotas {
-        let quotas = source.quotas(&mut warnings).await?;
+        let quotas = source.quotas(&image, &mut warnings).await?;
         for quotas in quota_changes(&image, mirror, quotas, &mut warnings).chunks(CHANGES_PER_REQUEST) {
             link.node
                 .change(&link.name, MirrorChange::FollowSecurity { acls: vec![], quotas: quotas.to_vec() })

@@ -4,13 +4,29 @@
 //! non-default field that the response's version does not know (unless Kafka's schema calls the field ignorable), so a
 //! handler must leave such fields alone for older clients.
 
+mod unregister_controller;
+
 pub use kafka_wire::*;
 pub use kafka_wire_core::{
     ApiVersion, DecodeError, DecodeLimits, Decoder, EncodeError, KafkaDecode, KafkaEncode, StrBytes, TaggedField,
     TaggedFields, Uuid,
 };
+pub use unregister_controller::{UnregisterControllerRequest, UnregisterControllerResponse};
 
-use vltava_types::{DirectoryId, TopicId};
+use vltava_types::{DirectoryId, ErrorCode, TopicId};
+
+/// An error code of UnregisterController. [`ErrorCode`] cannot gain it, because the client's users may match on that
+/// type exhaustively.
+pub const CONTROLLER_ID_NOT_REGISTERED: i16 = 136;
+
+/// Kafka's name of an error code in one of this broker's responses.
+#[must_use]
+pub fn error_name(code: i16) -> &'static str {
+    match code {
+        CONTROLLER_ID_NOT_REGISTERED => "CONTROLLER_ID_NOT_REGISTERED",
+        code => ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name(),
+    }
+}
 
 /// Builds a generated message: the named fields set, all others at their protocol defaults.
 ///

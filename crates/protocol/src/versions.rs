@@ -1,4 +1,4 @@
-//! The APIs that this broker supports, with the version ranges of Kafka 4.3.
+//! The APIs that this broker supports, with the version ranges of Kafka 4.4.
 //!
 //! An API that is not listed is not advertised, and its requests are refused. Kafka 4 removed keys 4 to 7. Client
 //! telemetry (71, 72) is omitted so that clients send none.
@@ -71,18 +71,18 @@ apis! {
     DescribeGroups = 15, 0..=6, flexible from 5;
     ListGroups = 16, 0..=5, flexible from 3;
     SaslHandshake = 17, 0..=1, flexible from NEVER;
-    ApiVersions = 18, 0..=4, flexible from 3;
+    ApiVersions = 18, 0..=5, flexible from 3;
     CreateTopics = 19, 2..=7, flexible from 5;
     DeleteTopics = 20, 1..=6, flexible from 4;
     DeleteRecords = 21, 0..=2, flexible from 2;
-    // Version 6 (KIP-939) is unstable in 4.3 and hidden there too.
+    // Version 6 (KIP-939) is unstable in 4.4 and hidden there too.
     InitProducerId = 22, 0..=5, flexible from 2;
     OffsetForLeaderEpoch = 23, 2..=4, flexible from 4;
     AddPartitionsToTxn = 24, 0..=5, flexible from 3;
     AddOffsetsToTxn = 25, 0..=4, flexible from 3;
     EndTxn = 26, 0..=5, flexible from 3;
     WriteTxnMarkers = 27, 1..=2, flexible from 1;
-    TxnOffsetCommit = 28, 0..=5, flexible from 3;
+    TxnOffsetCommit = 28, 0..=6, flexible from 3;
     DescribeAcls = 29, 1..=3, flexible from 2;
     CreateAcls = 30, 1..=3, flexible from 2;
     DeleteAcls = 31, 1..=3, flexible from 2;
@@ -96,7 +96,7 @@ apis! {
     RenewDelegationToken = 39, 1..=2, flexible from 2;
     ExpireDelegationToken = 40, 1..=2, flexible from 2;
     DescribeDelegationToken = 41, 1..=3, flexible from 2;
-    DeleteGroups = 42, 0..=2, flexible from 2;
+    DeleteGroups = 42, 0..=3, flexible from 2;
     ElectLeaders = 43, 0..=2, flexible from 2;
     IncrementalAlterConfigs = 44, 0..=1, flexible from 1;
     AlterPartitionReassignments = 45, 0..=1, flexible from 0;
@@ -126,6 +126,7 @@ apis! {
     DescribeShareGroupOffsets = 90, 0..=1, flexible from 0;
     AlterShareGroupOffsets = 91, 0..=0, flexible from 0;
     DeleteShareGroupOffsets = 92, 0..=0, flexible from 0;
+    UnregisterController = 94, 0..=0, flexible from 0;
 }
 
 impl ApiKey {

@@ -39,6 +39,7 @@ fn rules() -> ValidationRules {
         timestamp_after_max_ms: 3_600_000,
         is_compacted: false,
         max_message_bytes: 1_048_588,
+        max_decompressed_record_bytes: usize::MAX,
         compression: CompressionPolicy::Producer,
     }
 }
@@ -382,6 +383,23 @@ fn the_decompressed_size_is_limited_unless_the_topic_allows_such_messages() {
         expect!["MESSAGE_TOO_LARGE: The records of a batch must not exceed 268435456 bytes without compression. []"],
     );
     check(&batch, &ValidationRules { max_message_bytes: 2 * MAX_DECOMPRESSED_BYTES, ..rules() }, expect!["ok"]);
+}
+
+#[test]
+fn only_the_records_of_compressed_batches_have_a_limit_of_their_own() {
+    // A value of 1,000 bytes takes 1,007 with the record's other fields.
+    let limited = |max_decompressed_record_bytes| ValidationRules { max_decompressed_record_bytes, ..rules() };
+    for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        check(&zeros(codec, 1000), &limited(1007), expect!["ok"]);
+        check(
+            &zeros(codec, 1000),
+            &limited(1006),
+            expect![
+                "INVALID_RECORD: Invalid record size: 1007 exceeds the configured maximum record size of 1006 (max.decompressed.message.bytes). []"
+            ],
+        );
+    }
+    check(&zeros(Compression::None, 1000), &limited(1), expect!["ok"]);
 }
 
 #[test]

@@ -27,6 +27,7 @@ macro_rules! with_request_type {
             ListPartitionReassignments ListPartitionReassignmentsRequest, OffsetDelete OffsetDeleteRequest,
             DescribeQuorum DescribeQuorumRequest, DescribeCluster DescribeClusterRequest,
             DescribeProducers DescribeProducersRequest, UnregisterBroker UnregisterBrokerRequest,
+            UnregisterController UnregisterControllerRequest,
             AddPartitionsToTxn AddPartitionsToTxnRequest, AddOffsetsToTxn AddOffsetsToTxnRequest,
             EndTxn EndTxnRequest, WriteTxnMarkers WriteTxnMarkersRequest,
             TxnOffsetCommit TxnOffsetCommitRequest, UpdateFeatures UpdateFeaturesRequest,
@@ -123,7 +124,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         15 DescribeGroups 0-6
         16 ListGroups 0-5
         17 SaslHandshake 0-1
-        18 ApiVersions 0-4
+        18 ApiVersions 0-5
         19 CreateTopics 2-7
         20 DeleteTopics 1-6
         21 DeleteRecords 0-2
@@ -133,7 +134,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         25 AddOffsetsToTxn 0-4
         26 EndTxn 0-5
         27 WriteTxnMarkers 1-2
-        28 TxnOffsetCommit 0-5
+        28 TxnOffsetCommit 0-6
         29 DescribeAcls 1-3
         30 CreateAcls 1-3
         31 DeleteAcls 1-3
@@ -147,7 +148,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         39 RenewDelegationToken 1-2
         40 ExpireDelegationToken 1-2
         41 DescribeDelegationToken 1-3
-        42 DeleteGroups 0-2
+        42 DeleteGroups 0-3
         43 ElectLeaders 0-2
         44 IncrementalAlterConfigs 0-1
         45 AlterPartitionReassignments 0-1
@@ -177,6 +178,7 @@ fn advertised_ranges_are_those_of_kafka_4_3() {
         90 DescribeShareGroupOffsets 0-1
         91 AlterShareGroupOffsets 0-0
         92 DeleteShareGroupOffsets 0-0
+        94 UnregisterController 0-0
     "#]]
     .assert_eq(&shown);
 }

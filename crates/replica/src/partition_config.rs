@@ -83,6 +83,7 @@ impl PartitionConfig {
             timestamp_after_max_ms: self.topic.message_timestamp_after_max_ms,
             is_compacted: self.topic.is_compacted,
             max_message_bytes: usize::try_from(self.topic.max_message_bytes).unwrap_or(0),
+            max_decompressed_record_bytes: usize::try_from(self.topic.max_decompressed_message_bytes).unwrap_or(0),
             compression: self.compression(),
         }
     }

@@ -96,6 +96,7 @@ mod tests {
             // The record has no key.
             is_compacted: !is_valid,
             max_message_bytes: 1 << 20,
+            max_decompressed_record_bytes: usize::MAX,
             compression: CompressionPolicy::Producer,
         };
         let count = async move {

@@ -4,6 +4,7 @@
 //! written.
 
 pub mod audit;
+mod levels;
 mod line;
 mod main_log;
 mod queue;
@@ -26,6 +27,7 @@ use vltava::node::ErrorRecorder;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
+use levels::Levels;
 use line::Format;
 use main_log::EventWriter;
 use raft_warnings::RaftWarningLimit;
@@ -76,17 +78,19 @@ pub fn init(file: Option<LogFile>) -> anyhow::Result<()> {
     // The levels apply to standard error. An audit log file gets its events regardless.
     let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
     let audit = AuditLayer::new(!is_hidden);
-    // The doctor needs the errors of the modules that the directives leave out.
-    let filter = EnvFilter::new(format!("error,{directives}"))
-        .add_directive(format!("{AUDIT}=info").parse().expect("a valid directive"));
-    let is_debugging = filter.max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
+    let is_debugging = EnvFilter::new(&directives).max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
     let raft_limit = (!is_debugging).then(RaftWarningLimit::new);
     let errors = ErrorRecorder::default();
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| EventWriter);
+    let (levels, filter) = Levels::new(directives);
+    let registry = tracing_subscriber::registry().with(filter);
+    let layer = tracing_subscriber::fmt::layer().with_writer(|| EventWriter);
     match format {
-        Format::Human => builder.with_ansi(is_terminal).finish().with(audit).with(raft_limit).with(errors).init(),
-        Format::Json => builder.json().flatten_event(true).finish().with(audit).with(raft_limit).with(errors).init(),
+        Format::Human => registry.with(layer.with_ansi(is_terminal)).with(audit).with(raft_limit).with(errors).init(),
+        Format::Json => {
+            registry.with(layer.json().flatten_event(true)).with(audit).with(raft_limit).with(errors).init()
+        }
     }
+    vltava_broker::loggers::install(Box::new(levels));
     Ok(())
 }
 

@@ -32,6 +32,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         nodes::set_aside_data,
         reports::problems,
         reports::clocks,
+        reports::ignored_configs,
         partitions::replication,
         redundancy::single_copies,
         redundancy::racks,

@@ -18,6 +18,7 @@ use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
 use crate::api::memory::Budget;
 use crate::api::{Caller, RequestContext};
+use crate::loggers::AUTHORIZER;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
 use crate::topic_creation::SCHEMAS_TOPIC;
@@ -165,7 +166,19 @@ impl<'a> AccessContext<'a> {
             Some(grants) => grants.check(&self.image.acls, operation, resource, decide),
             None => decide(),
         };
-        let Err(decision) = decided else { return Ok(()) };
+        let Err(decision) = decided else {
+            tracing::debug!(
+                target: AUTHORIZER,
+                principal = self.principal.as_str(),
+                peer = %self.connection.peer,
+                api = self.api.name(),
+                operation = operation.name(),
+                resource_type = resource.resource_type.name(),
+                resource = resource.name,
+                "allowed"
+            );
+            return Ok(());
+        };
         if self.connection.is_schema_registry() && resource == Resource::topic(SCHEMAS_TOPIC) {
             return Ok(());
         }

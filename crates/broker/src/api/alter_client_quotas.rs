@@ -39,7 +39,8 @@ pub async fn handle(context: &AccessContext<'_>, request: AlterClientQuotasReque
             .or_insert(Ok(&entry.ops[..]));
     }
     let (of_ips, of_clients): (Vec<_>, Vec<_>) = by_entity.into_iter().partition(|(parts, _)| parts.contains_key(IP));
-    let items: Vec<_> = of_clients.iter().map(|(parts, operations)| read(parts, operations.clone()?)).collect();
+    let items: Vec<_> =
+        of_clients.iter().map(|(parts, operations)| read(&context.image, parts, operations.clone()?)).collect();
     let mut results = alter(context, &items, request.validate_only).await;
     if !of_ips.is_empty() {
         let items = of_ips.iter().map(|(parts, operations)| ips::read(parts, operations.clone()?)).collect();
@@ -106,7 +107,7 @@ fn parts(entry: &EntryData) -> Parts<'_> {
     entry.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref())).collect()
 }
 
-fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, ControllerError> {
+fn read(image: &ClusterImage, parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, ControllerError> {
     let mut entity = QuotaEntity { user: EntityName::Absent, client_id: EntityName::Absent };
     for (kind, name) in parts {
         let name = name.map_or(EntityName::Default, |name| EntityName::Named(name.to_owned()));
@@ -121,15 +122,13 @@ fn read(parts: &Parts<'_>, operations: &[OpData]) -> Result<QuotaAlteration, Con
     for operation in operations {
         let name = operation.key.as_str();
         match QuotaKey::from_name(name) {
-            Some(key) => drop(changes.insert(key, (!operation.remove).then_some(QuotaValue(operation.value)))),
+            Some(key) => match key.check_enabled(image) {
+                Ok(()) => _ = changes.insert(key, (!operation.remove).then_some(QuotaValue(operation.value))),
+                Err(_) if operation.remove => {}
+                Err(error) => return Err(error),
+            },
             // As in Kafka, removing a quota that is not set succeeds, whatever its key.
             None if operation.remove => {}
-            None if name == "controller_mutation_rate" => {
-                return Err(invalid(format!(
-                    "Quota {name} is not supported. Supported quotas: {}.",
-                    QuotaKey::ALL.map(QuotaKey::name).join(", ")
-                )));
-            }
             None => return Err(invalid(format!("Invalid configuration key {name}"))),
         }
     }

@@ -8,7 +8,7 @@ use vltava_protocol::make;
 use vltava_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use vltava_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use vltava_protocol::versions::ApiKey;
-use vltava_types::ErrorCode;
+use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::access::Access;
 use crate::api::{RequestContext, is_served};
@@ -18,8 +18,21 @@ pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let names_itself_properly =
         is_software_name(&request.client_software_name) && is_software_name(&request.client_software_version);
-    if context.version >= 3 && !names_itself_properly {
+    let names_half_a_target = request.cluster_id.is_some() != (request.node_id != BrokerId::NONE.value());
+    if (context.version >= 3 && !names_itself_properly) || names_half_a_target {
         return make!(ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code() });
+    }
+    // The client's metadata is stale if the address now leads to another broker or cluster (KIP-1242).
+    if let Some(cluster_id) = &request.cluster_id
+        && (cluster_id.as_str() != context.image.cluster_id || BrokerId(request.node_id) != context.broker.node_id)
+    {
+        tracing::debug!(
+            peer = %context.connection.peer,
+            cluster_id = cluster_id.as_str(),
+            node_id = request.node_id,
+            "a client wants another broker; check advertised.listeners if this repeats"
+        );
+        return make!(ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code() });
     }
 
     let api_keys = ApiKey::ALL.iter().copied().filter(|api| is_served(*api)).map(describe).collect();

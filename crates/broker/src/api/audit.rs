@@ -3,6 +3,7 @@
 pub mod changes;
 
 use vltava_acl::{Decision, Operation, Resource};
+use vltava_protocol::messages::error_name;
 use vltava_protocol::versions::ApiKey;
 use vltava_security::{AUDIT, Principal};
 use vltava_types::ErrorCode;
@@ -69,9 +70,10 @@ pub(super) fn record_change(origin: Origin<'_>, change: &Change) {
         return;
     }
     let description = change.description.as_str();
-    match ErrorCode::from_code(change.error_code).unwrap_or(ErrorCode::UnknownServerError) {
-        ErrorCode::None => event!(origin, change = description, outcome = "OK", "changed"),
-        error => event!(origin, change = description, outcome = error.name(), "change failed"),
+    if change.error_code == ErrorCode::None.code() {
+        event!(origin, change = description, outcome = "OK", "changed");
+    } else {
+        event!(origin, change = description, outcome = error_name(change.error_code), "change failed");
     }
 }
 

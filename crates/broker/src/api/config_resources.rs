@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant};
 use vltava_acl::{self as acl, Operation, Resource};
-use vltava_metadata::configs::{Configs, tuning_warning};
+use vltava_metadata::configs::{Configs, Ignored};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, check_topic_operations,
 };
@@ -15,6 +15,7 @@ use crate::api::RequestContext;
 use crate::api::access::AccessContext;
 use crate::api::certificate_reload::take_reloads;
 use crate::api::config_resource_type::ResourceType;
+use crate::api::log_levels;
 use crate::api::refused::{denied, mismatched, refuse, unanswered};
 use crate::api::repeats::duplicates;
 use crate::schemas::protection;
@@ -72,7 +73,7 @@ pub fn alterable(image: &ClusterImage, type_code: i8, name: &str) -> Result<Conf
         ResourceType::Broker if name.is_empty() => Ok(ConfigResource::ClusterDefault),
         ResourceType::Broker => broker_id(name).map(ConfigResource::Broker),
         ResourceType::BrokerLogger => {
-            Err(refuse(ErrorCode::InvalidRequest, "Log levels are set when the broker starts."))
+            Err(refuse(ErrorCode::InvalidRequest, "Log levels can be changed only with IncrementalAlterConfigs."))
         }
         ResourceType::ClientMetrics => Ok(ConfigResource::ClientMetrics(name.to_owned())),
         ResourceType::Group if name.is_empty() => {
@@ -106,6 +107,12 @@ impl Alteration<'_> {
         }
         Ok((resource?, operations))
     }
+
+    fn alter_log_levels(self, context: &AccessContext<'_>, validate_only: bool) -> Result<(), ControllerError> {
+        let operations = self.operations?;
+        authorize_configs(context, Operation::AlterConfigs, self.type_code, self.name)?;
+        log_levels::alter(context.broker.node_id, self.name, &operations, validate_only)
+    }
 }
 
 /// A request may name each config of a resource once.
@@ -124,12 +131,14 @@ pub async fn alter(
     validate_only: bool,
 ) -> Vec<Result<(), ControllerError>> {
     let mut resources: Vec<(ConfigResource, Vec<ConfigOperation>)> = vec![];
-    // For each alteration: its index in `resources`, or its validation error.
-    let mut places: Vec<Result<usize, ControllerError>> = vec![];
+    // For each alteration: its index in `resources` if it needs the controller, or its validation error.
+    let mut places: Vec<Result<Option<usize>, ControllerError>> = vec![];
     let repeated = duplicates(alterations.iter().map(|alteration| (alteration.type_code, alteration.name)));
     for alteration in alterations {
         let place = if repeated.contains(&(alteration.type_code, alteration.name)) {
             Err(refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+        } else if alteration.type_code == ResourceType::BrokerLogger.code() && !replace_all {
+            alteration.alter_log_levels(context, validate_only).map(|()| None)
         } else {
             let resolved = match alteration.resolve(context) {
                 Ok((resource, operations)) => {
@@ -146,7 +155,7 @@ pub async fn alter(
                 }
                 protection::check_configs(context.broker, &context.image, &resource, &operations, replace_all)?;
                 resources.push((resource, operations));
-                Ok(resources.len() - 1)
+                Ok(Some(resources.len() - 1))
             })
         };
         places.push(place);
@@ -166,24 +175,23 @@ pub async fn alter(
             Err(_unavailable) => outcomes.fill(Err(unanswered(ErrorCode::RequestTimedOut))),
         }
         if !validate_only {
-            warn_of_ignored_tuning(&resources, &outcomes);
+            warn_of_ignored(&resources, &outcomes);
             wait_until_seen(context, &resources, &outcomes, deadline).await;
         }
     }
-    places.into_iter().map(|place| place.and_then(|index| outcomes[index].clone())).collect()
+    places.into_iter().map(|place| place?.map_or(Ok(()), |index| outcomes[index].clone())).collect()
 }
 
 /// Logs a warning for settings that have no effect, because the response has no field for it.
-fn warn_of_ignored_tuning(
-    resources: &[(ConfigResource, Vec<ConfigOperation>)],
-    outcomes: &[Result<(), ControllerError>],
-) {
+fn warn_of_ignored(resources: &[(ConfigResource, Vec<ConfigOperation>)], outcomes: &[Result<(), ControllerError>]) {
     let mut warnings = BTreeSet::new();
     for ((resource, operations), outcome) in resources.iter().zip(outcomes) {
-        if outcome.is_ok() && matches!(resource, ConfigResource::Broker(_) | ConfigResource::ClusterDefault) {
+        if outcome.is_ok() {
             warnings.extend(operations.iter().filter_map(|operation| match operation {
-                ConfigOperation::Set { name, .. } => tuning_warning(name),
-                _ => None,
+                ConfigOperation::Set { name, .. }
+                | ConfigOperation::Append { name, .. }
+                | ConfigOperation::Subtract { name, .. } => Some(Ignored::of(resource, name)?.warning(name)),
+                ConfigOperation::Delete { .. } => None,
             }));
         }
     }

@@ -16,6 +16,7 @@ use vltava_types::{BrokerId, ErrorCode};
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
+use crate::api::mutation_quota;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 use crate::api::repeats::duplicates;
 use crate::schemas::protection;
@@ -38,6 +39,14 @@ pub async fn handle(context: &AccessContext<'_>, request: CreatePartitionsReques
             Err(error) => _ = outcomes.insert(topic.name.to_string(), Err(error)),
         }
     }
+    if context.meter.limits_mutations() && !wanted.is_empty() {
+        let mut validated = BTreeMap::from_iter(expand(context, &wanted, true, timeout).await);
+        wanted.retain(|topic| {
+            let outcome = validated.remove(&topic.name).unwrap_or(Ok(()));
+            let admitted = outcome.and_then(|()| mutation_quota::admit(context, added(&context.image, topic)));
+            admitted.map_err(|refused| outcomes.insert(topic.name.clone(), Err(refused))).is_ok()
+        });
+    }
     if !wanted.is_empty() {
         outcomes.extend(expand(context, &wanted, request.validate_only, timeout).await);
     }
@@ -54,6 +63,11 @@ fn to_expand(topic: &CreatePartitionsTopic) -> Expansion {
         assignments.iter().map(|assignment| brokers(&assignment.broker_ids)).collect()
     });
     Expansion { name: topic.name.to_string(), count: topic.count, assignments }
+}
+
+fn added(image: &ClusterImage, expansion: &Expansion) -> usize {
+    let existing = image.topic_by_name(&expansion.name).map_or(0, |topic| topic.partitions.len());
+    usize::try_from(expansion.count).unwrap_or(0).saturating_sub(existing)
 }
 
 async fn expand(

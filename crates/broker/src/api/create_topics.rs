@@ -17,6 +17,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
 use crate::api::config_resources::configs;
+use crate::api::mutation_quota;
 use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
 use crate::api::repeats::duplicates;
 use crate::schemas::protection;
@@ -69,27 +70,47 @@ async fn create(
             Err(refused) => _ = outcomes.insert(topic.name.to_string(), Err(refused)),
         }
     }
-    if wanted.is_empty() {
-        return outcomes;
+    if context.meter.limits_mutations() {
+        let mut validated = ask_controller(context, wanted.clone(), true, timeout).await;
+        for topic in std::mem::take(&mut wanted) {
+            let Some(outcome) = validated.remove(&topic.name) else { continue };
+            let admit = |(_, detail): (_, CreatedTopicDetail)| {
+                mutation_quota::admit(context, usize::try_from(detail.partition_count).unwrap_or(0))
+            };
+            match outcome.and_then(admit) {
+                Ok(()) => wanted.push(topic),
+                Err(refused) => _ = outcomes.insert(topic.name, Err(refused)),
+            }
+        }
     }
+    outcomes.extend(ask_controller(context, wanted, request.validate_only, timeout).await);
+    outcomes
+}
 
-    let asked =
-        ControllerRequest::CreateTopics(CreateTopics { topics: wanted.clone(), validate_only: request.validate_only });
+async fn ask_controller(
+    context: &AccessContext<'_>,
+    topics: Vec<CreateTopic>,
+    validate_only: bool,
+    timeout: ControllerTimeout,
+) -> BTreeMap<String, Outcome> {
+    if topics.is_empty() {
+        return BTreeMap::new();
+    }
+    let asked = ControllerRequest::CreateTopics(CreateTopics { topics: topics.clone(), validate_only });
     let failure = match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::CreateTopics(created)) => {
             let mut created: BTreeMap<_, _> = created.into_iter().map(|topic| (topic.name, topic.result)).collect();
-            for topic in wanted {
+            let outcome = |topic: CreateTopic| {
                 let result =
                     created.remove(&topic.name).unwrap_or_else(|| Err(refuse(ErrorCode::UnknownServerError, "")));
-                outcomes.insert(topic.name.clone(), result.map(|detail| (topic, detail)));
-            }
-            return outcomes;
+                (topic.name.clone(), result.map(|detail| (topic, detail)))
+            };
+            return topics.into_iter().map(outcome).collect();
         }
         Ok(other) => mismatched(&other),
         Err(_unavailable) => unanswered(ErrorCode::RequestTimedOut),
     };
-    outcomes.extend(wanted.into_iter().map(|topic| (topic.name, Err(failure.clone()))));
-    outcomes
+    topics.into_iter().map(|topic| (topic.name, Err(failure.clone()))).collect()
 }
 
 /// Create on the cluster covers every topic.

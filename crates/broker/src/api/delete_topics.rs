@@ -18,6 +18,7 @@ use vltava_types::{ErrorCode, TopicId};
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::changes;
+use crate::api::mutation_quota;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
 use crate::schemas::protection;
 
@@ -143,6 +144,9 @@ fn select(
         (None, false) => authorize_by_id(context, topic_id).map(|()| topic_id)?,
     };
     protection::check_deletion(context.broker, &context.image, topic_id)?;
+    if let Some(topic) = context.image.topic(topic_id) {
+        mutation_quota::admit(context, topic.partitions.len())?;
+    }
     selected.insert(topic_id, name.map(str::to_owned));
     Ok(TopicSelector::Id(topic_id))
 }

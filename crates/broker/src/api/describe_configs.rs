@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tracing::Level;
 use vltava_acl::{self as acl, Operation};
-use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType, broker_config};
+use vltava_metadata::configs::{ConfigEntry, ConfigSource, ConfigType, Ignored};
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::{ConfigImage, ConfigResource};
 use vltava_protocol::make;
@@ -12,22 +13,21 @@ use vltava_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use vltava_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use vltava_types::ErrorCode;
+use vltava_types::{ErrorCode, TopicId};
 
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::config_resource_type::ResourceType;
 use crate::api::config_resources::{authorize_configs, broker_id, configs, topic_resource};
 use crate::api::refused::{error_fields, refuse};
+use crate::loggers;
 
-/// Kafka's `ConfigSource` of client metrics subscriptions.
+/// Kafka's `ConfigSource`s of loggers and of client metrics subscriptions.
+const LOGGER_SOURCE: i8 = 6;
 const CLIENT_METRICS_SOURCE: i8 = 7;
 
 /// Charged for each config that is resolved but not asked for, which bounds the time of a request with keys.
 const OMITTED_CONFIG_BYTES: usize = 128;
-
-/// The console shows this, and `vltava configs set` warns if a config's documentation begins with its first three words.
-const NO_EFFECT: &str = "Has no effect in Vltava.";
 
 pub const ACCESS: Access<DescribeConfigsRequest> = Access::per_resource(&[
     (Operation::DescribeConfigs, acl::ResourceType::Topic),
@@ -71,18 +71,22 @@ fn describe_resource(
     let count = entries.len();
     let keys: BTreeSet<&str> = resource.configuration_keys.iter().flatten().map(|key| key.as_str()).collect();
     entries.retain(|entry| keys.is_empty() || keys.contains(entry.name.as_str()));
-    if request.include_documentation && resource.resource_type == ResourceType::Broker.code() {
-        for entry in entries.iter_mut().filter(|entry| entry.documentation.is_empty()) {
-            if broker_config(&entry.name).is_some_and(|config| !config.is_honoured) {
-                entry.documentation = NO_EFFECT;
-            }
+    let described = entries.into_iter().map(|entry| {
+        let ignored = request.include_documentation.then(|| ignored(context, resource, &entry)).flatten();
+        let mut config = describe(context, request, entry);
+        // The console and the tools recognize the start of this text.
+        if let Some(ignored) = ignored.filter(|_| context.version >= 3) {
+            config.documentation = Some(format!("Has {}.", ignored.consequence()).into());
         }
-    }
-    let mut configs: Vec<_> = entries.into_iter().map(|entry| describe(context, request, entry)).collect();
+        match ResourceType::from_code(resource.resource_type) {
+            Some(ResourceType::ClientMetrics) => config.config_source = CLIENT_METRICS_SOURCE,
+            Some(ResourceType::BrokerLogger) => (config.config_source, config.config_type) = (LOGGER_SOURCE, 0),
+            _ => {}
+        }
+        config
+    });
+    let mut configs: Vec<_> = described.collect();
     configs.shrink_to_fit();
-    if resource.resource_type == ResourceType::ClientMetrics.code() {
-        configs.iter_mut().for_each(|config| config.config_source = CLIENT_METRICS_SOURCE);
-    }
     let omitted = count - configs.len();
     let result = make!(DescribeConfigsResult {
         error_code,
@@ -92,6 +96,22 @@ fn describe_resource(
         configs,
     });
     (result, omitted)
+}
+
+/// Why the value of an entry has no effect, if so.
+fn ignored(context: &RequestContext<'_>, resource: &DescribeConfigsResource, entry: &ConfigEntry) -> Option<Ignored> {
+    let owner = match (ResourceType::from_code(resource.resource_type)?, entry.source) {
+        (ResourceType::Topic, _) => ConfigResource::Topic(TopicId::ZERO),
+        (ResourceType::Group, _) => ConfigResource::Group(String::new()),
+        (ResourceType::Broker, ConfigSource::DynamicBroker) => ConfigResource::Broker(context.broker.node_id),
+        (ResourceType::Broker, ConfigSource::DynamicDefaultBroker) => ConfigResource::ClusterDefault,
+        (ResourceType::Broker, _) => {
+            let ignored = Ignored::of(&ConfigResource::ClusterDefault, &entry.name);
+            return ignored.filter(|ignored| *ignored == Ignored::NotImplemented);
+        }
+        (ResourceType::BrokerLogger | ResourceType::ClientMetrics, _) => return None,
+    };
+    Ignored::of(&owner, &entry.name)
 }
 
 fn entries(
@@ -114,8 +134,10 @@ fn entries(
             refuse(format!("Unexpected broker id, expected {own_id} or empty string, but received {name}"))
         }
         Some(ResourceType::BrokerLogger) if name.is_empty() => refuse("Broker id must not be empty".to_owned()),
-        // Vltava has one filter for all of its log, set at start-up.
-        Some(ResourceType::BrokerLogger) if broker_id(name)? == own_id => Ok(vec![]),
+        Some(ResourceType::BrokerLogger) if broker_id(name)? == own_id => {
+            let entry = |(name, level): (&str, Level)| plain_entry(name, level.as_str(), ConfigType::String);
+            Ok(loggers::levels().into_iter().map(entry).collect())
+        }
         Some(ResourceType::BrokerLogger) => {
             refuse(format!("Unexpected broker id, expected {own_id} but received {name}"))
         }
@@ -133,17 +155,24 @@ fn entries(
 }
 
 fn client_metrics(configs: &ConfigImage) -> Vec<ConfigEntry> {
-    let entry = |(name, value): (&String, &String)| ConfigEntry {
-        name: name.clone(),
-        value: Some(value.clone()),
+    let entry = |(name, value): (&String, &String)| {
+        plain_entry(name, value, if name == "interval.ms" { ConfigType::Int } else { ConfigType::List })
+    };
+    configs.iter().map(entry).collect()
+}
+
+/// An entry without a definition.
+fn plain_entry(name: &str, value: &str, config_type: ConfigType) -> ConfigEntry {
+    ConfigEntry {
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
         source: ConfigSource::Default,
-        config_type: if name == "interval.ms" { ConfigType::Int } else { ConfigType::List },
+        config_type,
         is_sensitive: false,
         is_read_only: false,
         synonyms: vec![],
         documentation: "",
-    };
-    configs.iter().map(entry).collect()
+    }
 }
 
 fn describe(

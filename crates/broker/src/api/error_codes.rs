@@ -101,6 +101,7 @@ error_codes! {
     SyncGroupResponse: error_code;
     TxnOffsetCommitResponse: topics.partitions.error_code;
     UnregisterBrokerResponse: error_code;
+    UnregisterControllerResponse: error_code;
     UpdateFeaturesResponse: error_code, results.error_code;
     WriteTxnMarkersResponse: markers.topics.partitions.error_code;
 }

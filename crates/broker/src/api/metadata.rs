@@ -45,7 +45,9 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
     let mut image = Arc::clone(&context.image);
     let mut refused = BTreeMap::new();
     if may_create {
-        let missing = missing_names(&image, &wanted);
+        let mut missing = missing_names(&image, &wanted);
+        let partitions = usize::try_from(context.broker.config.topics.default_partitions).unwrap_or(0);
+        missing.retain(|name| is_internal(name) || context.meter.admit_automatic_creation(partitions));
         if !missing.is_empty() {
             let deadline = Instant::now() + CREATION_TIMEOUT;
             refused = context.broker.topic_creation.create(context.broker, &missing, deadline).await;

@@ -68,9 +68,11 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod log_levels;
 pub(crate) mod memory;
 mod metadata;
 mod mirrors;
+mod mutation_quota;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
@@ -95,6 +97,7 @@ mod throttle_time;
 mod tiered_storage;
 mod txn_offset_commit;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 mod voter_changes;
 mod write_txn_markers;
@@ -222,6 +225,7 @@ handlers! {
     SyncGroupRequest => sync_group,
     TxnOffsetCommitRequest => txn_offset_commit,
     UnregisterBrokerRequest => unregister_broker,
+    UnregisterControllerRequest => unregister_controller,
     UpdateFeaturesRequest => update_features,
     WriteTxnMarkersRequest => write_txn_markers,
 }

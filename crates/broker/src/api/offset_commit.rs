@@ -19,19 +19,21 @@ pub const ACCESS: Access<OffsetCommitRequest> = Access::checked(
 .and_per_resource(&[(Operation::Read, ResourceType::Topic)]);
 
 pub async fn handle(context: &AccessContext<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    commit_existing(context, request, |request| context.broker.groups.offset_commit(caller(context), request)).await
+    let commit = |request| context.broker.groups.offset_commit(caller(context), request);
+    commit_existing(context, request, context.version >= 10, commit).await
 }
 
 /// Passes the partitions that are authorized and exist to `commit`, and answers the others with an error.
 pub(super) async fn commit_existing<F: Future<Output = Outcome<OffsetCommitResponse>>>(
     context: &AccessContext<'_>,
     mut request: OffsetCommitRequest,
+    uses_topic_ids: bool,
     commit: impl FnOnce(OffsetCommitRequest) -> F,
 ) -> OffsetCommitResponse {
     let mut topics = Vec::new();
     let mut valid = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
-        match resolve(context, &mut topic) {
+        match resolve(context, &mut topic, uses_topic_ids) {
             Err(error) => topics.push(with_error(&topic, &topic.partitions, error)),
             Ok(()) => {
                 let topic_id = TopicId::from_wire(topic.topic_id);
@@ -72,9 +74,13 @@ pub(super) fn deny(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCom
 }
 
 /// Authorizes a topic and fills in its name or id, whichever the request version omits.
-fn resolve(context: &AccessContext<'_>, topic: &mut OffsetCommitRequestTopic) -> Result<(), ErrorCode> {
+fn resolve(
+    context: &AccessContext<'_>,
+    topic: &mut OffsetCommitRequestTopic,
+    uses_topic_ids: bool,
+) -> Result<(), ErrorCode> {
     let image = &context.image;
-    if context.version >= 10 {
+    if uses_topic_ids {
         let known = image.topic(TopicId::from_wire(topic.topic_id)).ok_or(ErrorCode::UnknownTopicId)?;
         context.authorize(Operation::Read, Resource::topic(&known.name))?;
         topic.name = known.name.as_str().into();

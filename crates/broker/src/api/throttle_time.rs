@@ -48,6 +48,7 @@ with_throttle_time! {
     ListOffsetsResponse ListPartitionReassignmentsResponse ListTransactionsResponse MetadataResponse
     OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse SyncGroupResponse
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse AddRaftVoterResponse RemoveRaftVoterResponse
+    UnregisterControllerResponse
     ProduceResponse CreateDelegationTokenResponse RenewDelegationTokenResponse ExpireDelegationTokenResponse
     DescribeDelegationTokenResponse ShareGroupHeartbeatResponse ShareGroupDescribeResponse ShareFetchResponse
     ShareAcknowledgeResponse DescribeShareGroupOffsetsResponse AlterShareGroupOffsetsResponse

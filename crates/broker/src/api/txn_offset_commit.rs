@@ -22,6 +22,9 @@ use crate::transactions;
 /// From this version on, the request itself adds the offsets partition to the transaction (KIP-890).
 const FIRST_V2_VERSION: i16 = 5;
 
+/// From this version on, ids take the place of topic names (KIP-1319).
+const FIRST_TOPIC_ID_VERSION: i16 = 6;
+
 pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(
     |context, request: &TxnOffsetCommitRequest| {
         context.authorize(Operation::Write, Resource::transactional_id(&request.transactional_id))?;
@@ -33,7 +36,8 @@ pub const ACCESS: Access<TxnOffsetCommitRequest> = Access::checked(
 
 pub async fn handle(context: &AccessContext<'_>, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     let request = &request;
-    let response = commit_existing(context, to_offset_commit(request), |offsets| async move {
+    let uses_topic_ids = context.version >= FIRST_TOPIC_ID_VERSION;
+    let response = commit_existing(context, to_offset_commit(request), uses_topic_ids, |offsets| async move {
         commit(context, request, offsets).await.map_err(|error| match error {
             // Producers before Kafka 2.1 treat this error as fatal (KAFKA-7296).
             ErrorCode::CoordinatorLoadInProgress if context.version < 2 => ErrorCode::CoordinatorNotAvailable,
@@ -63,7 +67,7 @@ async fn commit(
     transactions::verify(broker, &partition, &request.transactional_id, producer_id, producer_epoch, is_v2)
         .await
         .map_err(verification_error)?;
-    broker.groups.txn_offset_commit(Transaction { producer_id, producer_epoch }, offsets).await
+    broker.groups.txn_offset_commit(Transaction { producer_id, producer_epoch }, context.version, offsets).await
 }
 
 fn verification_error(error: ErrorCode) -> ErrorCode {
@@ -88,7 +92,11 @@ fn to_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
                 committed_metadata: partition.committed_metadata.clone(),
             })
         });
-        make!(OffsetCommitRequestTopic { name: topic.name.clone(), partitions: partitions.collect() })
+        make!(OffsetCommitRequestTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect()
+        })
     });
     make!(OffsetCommitRequest {
         group_id: request.group_id.clone(),
@@ -107,7 +115,11 @@ fn from_offset_commit(response: OffsetCommitResponse) -> TxnOffsetCommitResponse
                 error_code: partition.error_code
             })
         });
-        make!(TxnOffsetCommitResponseTopic { name: topic.name, partitions: partitions.collect() })
+        make!(TxnOffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: partitions.collect()
+        })
     });
     make!(TxnOffsetCommitResponse { topics: topics.collect() })
 }

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
 use vltava_metadata::ClusterImage;
+use vltava_protocol::messages::error_name;
 use vltava_protocol::versions::ApiKey;
-use vltava_types::{ErrorCode, TopicId};
+use vltava_types::TopicId;
 
 use crate::api::error_codes::ErrorCodes;
 use crate::config::BrokerConfig;
@@ -73,8 +74,7 @@ impl Counters {
     /// How often each API has responded with each error: the names of both, and the count.
     #[must_use]
     pub fn errors(&self) -> Vec<(&'static str, &'static str, u64)> {
-        let name = |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name();
-        self.errors.lock().iter().map(|((api, code), count)| (api.name(), name(*code), *count)).collect()
+        self.errors.lock().iter().map(|((api, code), count)| (api.name(), error_name(*code), *count)).collect()
     }
 
     /// By listener name.

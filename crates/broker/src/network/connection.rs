@@ -243,8 +243,19 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             }
             Ok(Incoming::Request { header, body }) => {
                 let (image, client_id) = (broker.image(), header.client_id.as_deref());
+                debug!(
+                    target: crate::loggers::REQUESTS,
+                    api = header.api.name(),
+                    version = header.version,
+                    correlation_id = header.correlation_id,
+                    client_id,
+                    principal = principal.as_str(),
+                    peer = %info.peer,
+                    bytes = body.len(),
+                    "request"
+                );
                 if !info.is_schema_registry() {
-                    meter = broker.quotas.meter(&image.client_quotas, &principal, client_id);
+                    meter = broker.quotas.meter(&image.client_quotas, &principal, client_id, header.api);
                 }
                 let version = header.version;
                 let context =

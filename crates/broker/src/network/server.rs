@@ -165,7 +165,8 @@ impl Server {
     pub fn open(&self, broker: Arc<Broker>) {
         let image = broker.image();
         let configs = broker.config.with_image(&image);
-        for warning in configs.override_warnings().into_iter().chain(configs.tuning_warnings()) {
+        let ignored = configs.ignored().into_iter().map(|(_, name, reason)| reason.warning(name));
+        for warning in configs.override_warnings().into_iter().chain(ignored) {
             warn!("{warning}");
         }
         broker.security.get_or_init(|| Arc::clone(&self.security));

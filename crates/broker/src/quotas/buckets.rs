@@ -64,6 +64,16 @@ impl Buckets {
         backlog.saturating_sub(self.burst).min(MAX_DELAY)
     }
 
+    /// Adds `amount` unless the account is over its quota already. The error is how long that lasts.
+    pub fn try_charge(&mut self, account: Account, amount: f64, now: Instant) -> Result<(), Duration> {
+        let delay = self.charge(account, 0.0, now);
+        if delay.as_millis() > 0 {
+            return Err(delay);
+        }
+        self.charge(account, amount, now);
+        Ok(())
+    }
+
     fn has_capacity_for(&mut self, id: u64, now: Instant) -> bool {
         if self.buckets.len() >= MAX_BUCKETS && now >= self.next_sweep {
             self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
@@ -95,6 +105,15 @@ mod tests {
         assert_eq!(buckets.charge(account(1, 100.0), 300.0, now), 3 * SECOND);
         assert_eq!(buckets.charge(account(2, 100.0), 300.0, now), Duration::ZERO);
         assert_eq!(buckets.charge(account(1, 100.0), 0.0, now + 2 * SECOND), SECOND);
+    }
+
+    #[test]
+    fn a_refused_charge_adds_nothing_and_an_admitted_one_may_exceed_the_burst() {
+        let (mut buckets, now) = buckets();
+        assert_eq!(buckets.try_charge(account(1, 1.0), 15.0, now), Ok(()));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now), Err(5 * SECOND));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now + 4 * SECOND), Err(SECOND));
+        assert_eq!(buckets.try_charge(account(1, 1.0), 1.0, now + 5 * SECOND), Ok(()));
     }
 
     #[test]

@@ -4,21 +4,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use vltava_client::admin::{ConfigChange, ConfigResourceType};
 use vltava_client::{Admin, AdminError, ApiError};
-use vltava_protocol::make;
-use vltava_protocol::messages::DescribeConfigsRequest;
-use vltava_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use super::report::Report;
 use super::{Common, Outcome, pair};
 use crate::console::Console;
 use crate::failures::cannot;
+use crate::ignored_configs;
 use crate::kafka::source_name;
-
-const DESCRIBE_CONFIGS_VERSION: i16 = 4;
-
-/// How a broker's documentation of a config begins if it ignores the config.
-const NO_EFFECT: &str = "Has no effect";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -63,6 +56,7 @@ pub struct Entity {
 enum Kind {
     Topic,
     Broker,
+    BrokerLogger,
     Group,
     ClientMetrics,
 }
@@ -72,6 +66,7 @@ impl Entity {
         match self.kind {
             Kind::Topic => ConfigResourceType::Topic,
             Kind::Broker => ConfigResourceType::Broker,
+            Kind::BrokerLogger => ConfigResourceType::BrokerLogger,
             Kind::Group => ConfigResourceType::Group,
             Kind::ClientMetrics => ConfigResourceType::ClientMetrics,
         }
@@ -83,31 +78,11 @@ impl Entity {
 
     /// The broker to ask: only a broker itself knows all its configs.
     fn broker(&self) -> Option<i32> {
-        if self.kind == Kind::Broker { self.entity.parse().ok() } else { None }
+        if matches!(self.kind, Kind::Broker | Kind::BrokerLogger) { self.entity.parse().ok() } else { None }
     }
 
     async fn alter(&self, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
         admin.alter_configs(self.broker(), self.resource_type(), self.name(), changes).await
-    }
-
-    /// The changed configs that the broker stores but ignores. The response to a change cannot report them.
-    async fn ignored(&self, changes: &[ConfigChange], admin: &mut Admin) -> Vec<String> {
-        let resource = make!(DescribeConfigsResource {
-            resource_type: self.resource_type() as i8,
-            resource_name: self.name().into(),
-            configuration_keys: Some(changes.iter().map(|change| change.name.as_str().into()).collect()),
-        });
-        let request = make!(DescribeConfigsRequest { resources: vec![resource], include_documentation: true });
-        let response = match self.broker() {
-            Some(broker) => admin.client().call_broker(broker, DESCRIBE_CONFIGS_VERSION, &request).await,
-            None => admin.client().call_any(DESCRIBE_CONFIGS_VERSION, &request).await,
-        };
-        // The change is made, so a failure here only costs the warning.
-        let configs = response.into_iter().flat_map(|response| response.results).flat_map(|result| result.configs);
-        configs
-            .filter(|config| config.documentation.as_ref().is_some_and(|text| text.as_str().starts_with(NO_EFFECT)))
-            .map(|config| config.name.to_string())
-            .collect()
     }
 }
 
@@ -131,12 +106,8 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
             let mut admin = common.admin(console).await?;
             entity.alter(&changes, &mut admin).await.map_err(cannot(format!("set configs of {}", entity.entity)))?;
-            if entity.kind == Kind::Broker {
-                let ignored = tokio::time::timeout(common.limit(), entity.ignored(&changes, &mut admin)).await;
-                for name in ignored.unwrap_or_default() {
-                    console.complain(format_args!("warning: {name} is stored, but has no effect in Vltava"))?;
-                }
-            }
+            let resource = (entity.resource_type(), entity.name());
+            ignored_configs::warn(&mut admin, entity.broker(), resource, &changes, console).await?;
             Ok(console.complain(format_args!("set {} of {}", list(&changes), entity.entity))?)
         }
         Command::Unset { common, entity, names } => {

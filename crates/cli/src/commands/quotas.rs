@@ -22,7 +22,8 @@ pub enum Command {
     List(Common),
     /// Set quotas of a user, a client id, or both together. Each broker enforces them separately.
     Set {
-        /// producer_byte_rate, consumer_byte_rate (bytes per second) or request_percentage.
+        /// producer_byte_rate, consumer_byte_rate (bytes per second), request_percentage, or controller_mutation_rate
+        /// (partitions per second).
         #[arg(required = true, value_name = "QUOTA=LIMIT", value_parser = quota_limit)]
         quotas: Vec<(String, f64)>,
         #[command(flatten)]

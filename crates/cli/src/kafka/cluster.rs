@@ -1,9 +1,10 @@
-//! kafka-cluster: shows the cluster id and the brokers' endpoints, and unregisters brokers.
+//! kafka-cluster: shows the cluster id and the brokers' endpoints, and unregisters brokers and controllers.
 
 use std::fmt::Write as _;
 
-use vltava_client::Admin;
+use vltava_client::{Admin, AdminError};
 use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use vltava_protocol::versions::ApiKey;
 
 use super::broker_api_versions;
 use super::connection::reach;
@@ -12,6 +13,9 @@ use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, sw
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+
+pub(super) const CANNOT_UNREGISTER_CONTROLLERS: &str =
+    "The target cluster does not support the controller unregistration API.";
 
 const SERVER: Argument =
     option("--bootstrap-server", "-b", "The bootstrap brokers, as host:port, separated by commas.");
@@ -37,7 +41,7 @@ const GRAMMAR: Grammar = Grammar {
         },
         Command {
             name: "unregister-controller",
-            help: "Unregister a controller. (Not built yet.)",
+            help: "Unregister a controller.",
             arguments: &[SERVER, CONTROLLER, CONFIG, COMMAND_CONFIG, ID],
         },
         Command {
@@ -79,8 +83,17 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             admin.unregister_broker(id).await.map_err(failed)?;
             console.line(format_args!("Broker {id} is no longer registered."))?;
         }
-        ("unregister-controller", Some(_)) => {
-            console.line("The target cluster does not support the controller unregistration API.")?;
+        ("unregister-controller", Some(_)) if !can_unregister_controllers(&mut admin).await.map_err(failed)? => {
+            console.line(CANNOT_UNREGISTER_CONTROLLERS)?;
+        }
+        ("unregister-controller", Some(id)) => {
+            if !admin.unregister_controller(id).await.map_err(failed)? {
+                return Err(Failure::Message(format!(
+                    "org.apache.kafka.common.errors.ControllerIdNotRegisteredException: Controller ID {id} is not \
+                     currently registered."
+                )));
+            }
+            console.line(format_args!("Controller {id} is no longer registered."))?;
         }
         ("list-endpoints", _) => {
             let is_all = parsed.has("--include-fenced-brokers");
@@ -91,6 +104,17 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         _ => return Err(GRAMMAR.refuse("argument --id/-i is required")),
     }
     Ok(0)
+}
+
+/// A broker that does not know the request would close the connection until the time is up.
+pub(super) async fn can_unregister_controllers(admin: &mut Admin) -> Result<bool, AdminError> {
+    for broker in admin.describe_cluster(false).await?.brokers {
+        let apis = admin.api_versions(broker.broker_id).await?.api_keys;
+        if apis.iter().all(|api| api.api_key != ApiKey::UnregisterController.code()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Console<'_>) -> Result<Admin, Failure> {

@@ -16,6 +16,7 @@ use super::options::{OptionSpec, Options, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+use crate::ignored_configs;
 use changes::changes;
 use entity::{Entity, check};
 
@@ -99,6 +100,7 @@ async fn alter(
     let name = entity.name.as_deref().unwrap_or_default();
     let kind = entity.resource_type();
     admin.alter_configs(asked(kind, name), kind, name, &changes).await?;
+    ignored_configs::warn(admin, asked(kind, name), (kind, name), &changes, console).await?;
     Ok(console.line(completed(entity))?)
 }
 

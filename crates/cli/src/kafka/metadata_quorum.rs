@@ -46,7 +46,7 @@ const GRAMMAR: Grammar = Grammar {
                 option("--controller-id", "-i", "The controller."),
                 option("--controller-directory-id", "-d", "Its directory."),
                 switch("--dry-run", "Only show what would be done."),
-                switch("--unregister", "Not supported: use kafka-cluster unregister."),
+                switch("--unregister", "Also unregister the controller, which must be stopped."),
             ],
         },
     ],

@@ -14,9 +14,10 @@ use vltava_protocol::messages::list_partition_reassignments_request::ListPartiti
 use vltava_protocol::messages::list_partition_reassignments_response::OngoingTopicReassignment;
 use vltava_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, ApiVersionsRequest, ApiVersionsResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeLogDirsRequest,
-    DescribeQuorumResponse, ElectLeadersRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
-    ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    CONTROLLER_ID_NOT_REGISTERED, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
+    DescribeLogDirsRequest, DescribeQuorumResponse, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    UnregisterControllerRequest,
 };
 
 use super::{Admin, AdminError, ApiError, ByPartition, Partition, To, by_topic};
@@ -31,6 +32,7 @@ const ALTER_REPLICA_LOG_DIRS_VERSION: i16 = 2;
 const DESCRIBE_QUORUM_VERSION: i16 = 2;
 const API_VERSIONS_VERSION: i16 = 3;
 const UNREGISTER_BROKER_VERSION: i16 = 0;
+const UNREGISTER_CONTROLLER_VERSION: i16 = 0;
 const LIST_PARTITION_REASSIGNMENTS_VERSION: i16 = 0;
 
 /// `ConfigResource.Type` on the wire.
@@ -240,6 +242,17 @@ impl Admin {
         })
         .await?;
         Ok(())
+    }
+
+    /// Unregisters a stopped controller that is no longer a voter. Returns `false` if no controller has this id.
+    pub async fn unregister_controller(&mut self, controller_id: i32) -> Result<bool, AdminError> {
+        let request = make!(UnregisterControllerRequest { controller_id });
+        let response =
+            self.call(To::Any, UNREGISTER_CONTROLLER_VERSION, &request, |response| match response.error_code {
+                CONTROLLER_ID_NOT_REGISTERED => Ok(()),
+                code => ApiError::check(code, response.error_message.as_ref()),
+            });
+        Ok(response.await?.error_code != CONTROLLER_ID_NOT_REGISTERED)
     }
 
     /// Reassigns partitions to the given brokers. `None` cancels a partition's reassignment. Returns a result for each

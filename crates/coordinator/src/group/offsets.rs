@@ -47,10 +47,34 @@ impl GroupCoordinator {
         request: &OffsetCommitRequest,
         now: Now,
     ) -> Decision {
-        let group_id = request.group_id.as_str();
-        if let Err(error) = self.validate_commit(kind, request) {
-            return answer(token, GroupResponse::OffsetCommit(commit_response(request, |_| error)));
+        match self.validate_commit(kind, request) {
+            Ok(()) => self.store_offsets(token, kind, request, now),
+            Err(error) => refuse_commit(token, request, error),
         }
+    }
+
+    pub(super) fn txn_offset_commit(
+        &mut self,
+        token: Token,
+        version: i16,
+        request: &OffsetCommitRequest,
+        now: Now,
+    ) -> Decision {
+        let error = match self.validate_commit(CommitKind::Transactional, request) {
+            Ok(()) => return self.store_offsets(token, CommitKind::Transactional, request, now),
+            // Producers know these two errors from version 6 on (KIP-1319).
+            Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound)
+                if version < 6 && !self.shares.contains(&request.group_id) =>
+            {
+                ErrorCode::IllegalGeneration
+            }
+            Err(error) => error,
+        };
+        refuse_commit(token, request, error)
+    }
+
+    fn store_offsets(&mut self, token: Token, kind: CommitKind, request: &OffsetCommitRequest, now: Now) -> Decision {
+        let group_id = request.group_id.as_str();
         // A commit also counts as a heartbeat.
         let state = self.live.get(group_id).map(|group| group.state);
         if kind != CommitKind::Transactional
@@ -101,8 +125,8 @@ impl GroupCoordinator {
                 // A consumer with manual assignment, or an administrator.
                 (..0, _) => Ok(()),
                 (_, true) => Err(ErrorCode::UnknownMemberId),
-                (_, false) if matches!(kind, CommitKind::Plain { version: 9.. }) => Err(ErrorCode::GroupIdNotFound),
-                (_, false) => Err(ErrorCode::IllegalGeneration),
+                (_, false) if matches!(kind, CommitKind::Plain { version: ..9 }) => Err(ErrorCode::IllegalGeneration),
+                (_, false) => Err(ErrorCode::GroupIdNotFound),
             };
         };
         if generation < 0 && group.state == GroupState::Empty {
@@ -246,6 +270,10 @@ struct Committed<'a> {
     offset: Offset,
     leader_epoch: LeaderEpoch,
     metadata: &'a str,
+}
+
+fn refuse_commit(token: Token, request: &OffsetCommitRequest, error: ErrorCode) -> Decision {
+    answer(token, GroupResponse::OffsetCommit(commit_response(request, |_| error)))
 }
 
 /// The response to a commit, with the error that `decide` finds for each partition.

@@ -9,7 +9,7 @@ use vltava_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 use vltava_types::{ErrorCode, ProducerId, TimestampMs, Uuid};
 
 use super::consumer::ConsumerGroups;
-use super::offsets::{CommitKind, PendingPolicy};
+use super::offsets::PendingPolicy;
 use super::{
     Caller, ClusterSource, ConsumerGroupConfig, GroupCompletion, GroupConfig, GroupCoordinator, GroupEvent,
     GroupResponse, ShareEvent, ShareResponse, TopicFilter,
@@ -39,6 +39,7 @@ pub enum ServiceEvent {
     /// Shaped and answered like [`GroupEvent::OffsetCommit`]. The shell appends the records in the producer's transaction.
     TxnOffsetCommit {
         token: Token,
+        version: i16,
         request: OffsetCommitRequest,
     },
     /// [`GroupEvent::OffsetFetch`] with `require_stable`.
@@ -115,8 +116,8 @@ impl Coordinator for GroupService {
                 let completion = ServiceCompletion::Answer(token, ServiceResponse::Share(response));
                 Decision { completion: Some(completion), ..widen(decision) }
             }
-            ServiceEvent::TxnOffsetCommit { token, request } => {
-                widen(self.0.offset_commit(token, CommitKind::Transactional, &request, now))
+            ServiceEvent::TxnOffsetCommit { token, version, request } => {
+                widen(self.0.txn_offset_commit(token, version, &request, now))
             }
             ServiceEvent::StableOffsetFetch { token, request } => {
                 widen(self.0.offset_fetch(token, request, PendingPolicy::Report))

@@ -39,7 +39,9 @@ wire_struct! { ScramCredential { salt, iterations, stored_key, server_key } }
 wire_struct! { ScramAlteration { user, mechanism, credential } }
 
 wire_enum! { EntityName { 0 => Absent {}, 1 => Default {}, 2 => Named { 0: name } } }
-wire_enum! { QuotaKey { 0 => ProducerByteRate {}, 1 => ConsumerByteRate {}, 2 => RequestPercentage {} } }
+wire_enum! {
+    QuotaKey { 0 => ProducerByteRate {}, 1 => ConsumerByteRate {}, 2 => RequestPercentage {}, 3 => ControllerMutationRate {} }
+}
 wire_struct! { QuotaEntity { user, client_id } }
 wire_struct! { IpQuota { address, rate } }
 wire_struct! { QuotaAlteration { entity, changes } }

@@ -36,24 +36,15 @@ pub(super) static TABLE: LazyLock<Vec<ConfigDef>> = LazyLock::new(|| {
 });
 
 /// Dynamic in Kafka, but read only at start-up here.
-const NEED_RESTART: [&str; 2] = ["listener.security.protocol.map", "listeners"];
-
-/// Like [`NEED_RESTART`], but only tuning, so that a dynamic value is stored and not rejected.
-const STATIC_TUNING: [&str; 2] = ["num.recovery.threads.per.data.dir", "num.replica.fetchers"];
-
-/// Dynamic in Kafka and not implemented here. These are not tuning: an operator who sets one relies on its effect.
-const NOT_TUNING: [&str; 3] =
-    ["max.decompressed.message.bytes", "metric.reporters", "transaction.partition.verification.enable"];
+const NEED_RESTART: [&str; 5] = [
+    "follower.fetch.last.tiered.offset.enable",
+    "listener.security.protocol.map",
+    "listeners",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+];
 
 impl ConfigDef {
-    /// Whether a dynamic value of this broker config only tunes Kafka's own implementation, like `num.io.threads`. Such a
-    /// value is stored and has no effect.
-    #[must_use]
-    pub fn is_ignored_tuning(&self) -> bool {
-        let is_ignored = !self.is_honoured || STATIC_TUNING.contains(&self.name);
-        is_ignored && !self.is_security_setting() && !NOT_TUNING.contains(&self.name)
-    }
-
     /// Whether this broker config concerns encryption, authentication, authorization or a policy.
     #[must_use]
     pub fn is_security_setting(&self) -> bool {
@@ -70,8 +61,7 @@ impl ConfigDef {
     /// Whether a running broker applies a change of this broker config.
     #[must_use]
     pub fn applies_without_restart(&self) -> bool {
-        let needs_restart =
-            NEED_RESTART.contains(&self.name) || STATIC_TUNING.contains(&self.name) || self.is_security_setting();
+        let needs_restart = NEED_RESTART.contains(&self.name) || self.is_security_setting();
         self.is_honoured && self.dynamic != DynamicScope::ReadOnly && !needs_restart
     }
 }
@@ -131,8 +121,14 @@ const GENERAL: &[ConfigDef] = &[
     int("controller.quorum.request.timeout.ms", "2000", Medium),
     int("controller.quorum.retry.backoff.ms", "20", Low),
     list("controller.quorum.voters", "", High).honoured().doc("The voters of the metadata quorum, as id@host:port."),
-    int("controller.quota.window.num", "11", Low),
-    int("controller.quota.window.size.seconds", "1", Low),
+    int("controller.quota.window.num", "11", Low)
+        .at_least(1)
+        .honoured()
+        .doc("A client may use this many windows of its controller_mutation_rate at once."),
+    int("controller.quota.window.size.seconds", "1", Low)
+        .at_least(1)
+        .honoured()
+        .doc("The length of a window of controller_mutation_rate."),
     int("controller.socket.timeout.ms", "30000", Medium),
     list("cordoned.log.dirs", "", Medium).per_broker().honoured().doc("The log directories that get no new replicas, or * for all."),
     int("default.replication.factor", "1", Medium)
@@ -363,7 +359,11 @@ const GENERAL: &[ConfigDef] = &[
         .cluster_wide()
         .honoured()
         .doc("Limits that replace max.connections.per.ip for single IP addresses, as address:count,..."),
-    int("max.decompressed.message.bytes", "2147483639", Medium).between(1, 2_147_483_639).cluster_wide(),
+    int("max.decompressed.message.bytes", "2147483639", Medium)
+        .between(1, 2_147_483_639)
+        .cluster_wide()
+        .honoured()
+        .doc("The largest record in a compressed batch, after decompression."),
     int("max.incremental.fetch.session.cache.slots", "1000", Medium).at_least(0).honoured()
         .doc("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     int("max.request.partition.size.limit", "2000", Medium),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use vltava_types::{BrokerId, TopicId};
 
 use super::define::{BrokerSynonym, ConfigDef};
+use super::ignored::{Ignored, UNCLEAN_LEADER_ELECTION};
 use super::source::ConfigSource;
 use super::topic_config::TopicConfig;
 use super::value::ConfigValue;
-use super::{broker_config, topic_configs, tuning_warning};
+use super::{broker_config, topic_configs};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::ConfigResource;
 
@@ -106,12 +107,16 @@ impl<'a> Configs<'a> {
         self.properties.iter().filter_map(warning).collect()
     }
 
-    /// One warning for each dynamic config of this broker that is stored and has no effect.
+    /// The dynamic configs of this broker, and of all brokers, that are stored and have no effect.
     #[must_use]
-    pub fn tuning_warnings(&self) -> Vec<String> {
-        let resources = [ConfigResource::Broker(self.broker_id), ConfigResource::ClusterDefault];
-        let stored = resources.iter().filter_map(|resource| self.overrides(resource));
-        stored.flat_map(BTreeMap::keys).filter_map(|name| tuning_warning(name)).collect()
+    pub fn ignored(&self) -> Vec<(ConfigResource, &'a str, Ignored)> {
+        let mut ignored = vec![];
+        for resource in [ConfigResource::Broker(self.broker_id), ConfigResource::ClusterDefault] {
+            for name in self.overrides(&resource).into_iter().flat_map(BTreeMap::keys) {
+                ignored.extend(Ignored::of(&resource, name).map(|reason| (resource.clone(), name.as_str(), reason)));
+            }
+        }
+        ignored
     }
 
     pub(super) fn resolve_topic_config(&self, config: &ConfigDef, overrides: &ConfigImage) -> Resolved {
@@ -120,6 +125,10 @@ impl<'a> Configs<'a> {
         }
         // The source takes precedence over the synonym: a dynamic config overrides the file, whichever synonym it uses.
         for (source, values) in self.layers() {
+            // A leader must agree with the controller on who can succeed it.
+            if source == ConfigSource::DynamicBroker && config.name == UNCLEAN_LEADER_ELECTION {
+                continue;
+            }
             for synonym in config.synonyms {
                 let value = values.get(synonym.name).filter(|value| is_valid(synonym, value));
                 if let Some(value) = value {

@@ -119,7 +119,8 @@ pub(super) const TABLE: &[ConfigDef] = &[
     int("max.decompressed.message.bytes", "2147483639", Medium)
         .between(1, 2_147_483_639)
         .synonyms(from![same_unit("max.decompressed.message.bytes")])
-        .doc("Only the default is accepted. Vltava limits the decompressed size of a whole batch."),
+        .honoured()
+        .doc("The largest record that a producer may send in a compressed batch, after decompression."),
     int("max.message.bytes", "1048588", Medium)
         .at_least(0)
         .synonyms(from![same_unit("message.max.bytes")])

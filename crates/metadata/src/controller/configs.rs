@@ -9,17 +9,17 @@ use super::draft::{Draft, error};
 use super::{AlterConfigs, ConfigOperation, Controller, ControllerError, Decision};
 use super::{client_metrics, growth, mirrors, remote};
 use crate::balancer::{CORDONED_LOG_DIRS, THROTTLE, check_cordoned};
+use crate::configs::ignored::UNCLEAN_LEADER_ELECTION;
 use crate::configs::{
-    ConfigDef, ConfigType, DynamicScope, broker_config, broker_conflicts, group_config, per_ip_overrides, split_list,
-    topic_config, validate_topic_overrides,
+    ConfigDef, ConfigType, DynamicScope, Ignored, broker_config, broker_conflicts, group_config, per_ip_overrides,
+    split_list, topic_config, validate_topic_overrides,
 };
-use crate::features::{BALANCER_VERSION, SCHEMA_VERSION};
+use crate::features::{BALANCER_VERSION, CONTROLLER_VERSION, SCHEMA_VERSION};
 use crate::image::{ClusterImage, ConfigImage};
 use crate::record::{ConfigResource, MetadataRecord};
 
 const MAX_DECOMPRESSED_RECORD: &str = "max.decompressed.message.bytes";
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
-const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 
 type Alterations = Vec<(ConfigResource, Result<(), ControllerError>)>;
 
@@ -48,20 +48,22 @@ pub(super) fn check_topic_configs(configs: &BTreeMap<String, String>) -> Result<
         let message = format!("confluent.{name} and vltava.{name} are the same config; set only one of them.");
         return Err(error(ErrorCode::InvalidConfig, message));
     }
-    let no_limit = topic_config(MAX_DECOMPRESSED_RECORD).and_then(|config| config.default);
-    if configs.get(MAX_DECOMPRESSED_RECORD).is_some_and(|limit| Some(limit.trim()) != no_limit) {
-        let message = format!(
-            "Vltava does not enforce {MAX_DECOMPRESSED_RECORD}; remove it. The decompressed size of a whole batch has a \
-             fixed limit."
-        );
-        return Err(error(ErrorCode::InvalidConfig, message));
-    }
     Ok(())
 }
 
-/// An older broker would ignore the configs of the registry, and an older controller would refuse every further change
-/// of the topic's configs.
+/// Fails if a limit on decompressed records is set while a node may be too old to enforce it.
+pub fn check_record_limit_enabled(image: &ClusterImage, name: &str, value: &str) -> Result<(), ControllerError> {
+    let no_limit = topic_config(MAX_DECOMPRESSED_RECORD).and_then(|config| config.default);
+    if name != MAX_DECOMPRESSED_RECORD || Some(value.trim()) == no_limit || CONTROLLER_VERSION.level(image) >= 3 {
+        return Ok(());
+    }
+    Err(error(ErrorCode::InvalidConfig, format!("{name} needs controller.version 3. Run `vltava features upgrade`.")))
+}
+
+/// An older broker would ignore these configs, and an older controller would refuse every further change of the topic's
+/// configs.
 pub(super) fn check_topic_features(image: &ClusterImage, configs: &ConfigImage) -> Result<(), ControllerError> {
+    configs.iter().try_for_each(|(name, value)| check_record_limit_enabled(image, name, value))?;
     let prefixes = ["vltava.key.", "vltava.value.", "vltava.schema.", "confluent.key.", "confluent.value."];
     match configs.keys().find(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))) {
         Some(name) if SCHEMA_VERSION.level(image) < 1 => Err(error(
@@ -93,6 +95,10 @@ pub(super) fn alter_resource(
         && changed.iter().any(|name| *name == CORDONED_LOG_DIRS)
     {
         check_cordon(draft, *broker_id, cordoned)?;
+    }
+    if let ConfigResource::Broker(_) | ConfigResource::ClusterDefault = resource {
+        let mut set = changed.iter().filter_map(|name| after.get_key_value(*name));
+        set.try_for_each(|(name, value)| check_record_limit_enabled(&draft.image, name, value))?;
     }
     if let ConfigResource::Topic(topic_id) = resource {
         check_topic_features(&draft.image, &after)?;
@@ -253,7 +259,7 @@ fn check_configs(resource: &ConfigResource, after: &ConfigImage, changed: &[&Str
 /// Whether a broker config can be set to any value at all, for one broker or as the default of all.
 #[must_use]
 pub fn is_broker_config_settable(resource: &ConfigResource, name: &str) -> bool {
-    check_scopes(resource, &[&name.to_owned()]).is_ok() && why_not_applied(resource, name, "").is_none()
+    check_scopes(resource, &[&name.to_owned()]).is_ok() && why_refused(resource, name, "").is_none()
 }
 
 /// Rejects read-only broker configs, and per-broker configs at the cluster level.
@@ -276,15 +282,15 @@ fn check_scopes(resource: &ConfigResource, changed: &[&String]) -> Result<(), Co
     Ok(())
 }
 
-/// Refuses a change of broker configs that running brokers would not apply, unless it is mere tuning. A refused config can
-/// still be deleted.
+/// Refuses a change of broker configs that would do harm, or that would weaken security because running brokers do not
+/// apply it. A refused config can still be deleted.
 fn check_applicable(
     resource: &ConfigResource,
     after: &ConfigImage,
     changed: &[&String],
 ) -> Result<(), ControllerError> {
     for (name, value) in changed.iter().filter_map(|name| after.get_key_value(*name)) {
-        if let Some(reason) = why_not_applied(resource, name, value) {
+        if let Some(reason) = why_refused(resource, name, value) {
             return Err(error(ErrorCode::InvalidRequest, format!("Cannot update {name} dynamically: {reason}.")));
         }
     }
@@ -293,15 +299,14 @@ fn check_applicable(
     caused.map_or(Ok(()), |conflict| Err(error(ErrorCode::InvalidRequest, conflict.message)))
 }
 
-fn why_not_applied(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+fn why_refused(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
     let reason = match broker_config(name) {
         None if name.starts_with("vltava.") => "it is not a Vltava setting",
-        Some(config) if config.is_ignored_tuning() => return None,
-        Some(config) if !config.is_honoured_as(name) => "it has no effect in Vltava",
-        Some(config) if !config.applies_without_restart() => "set it in the properties file and restart the broker",
-        Some(_) if name == UNCLEAN_LEADER_ELECTION && *resource != ConfigResource::ClusterDefault => {
-            "it applies to a topic or to all brokers, not to one broker"
-        }
+        Some(config) if let Some(ignored) = Ignored::of(resource, name) => match ignored {
+            _ if !config.adds_protection(value) => return None,
+            Ignored::Static => "it concerns security; set it in the properties file and restart the broker",
+            Ignored::NotImplemented | Ignored::NotPerBroker => "it is a security setting that Vltava does not enforce",
+        },
         Some(_)
             if name.starts_with("vltava.balancer.")
                 && name != THROTTLE

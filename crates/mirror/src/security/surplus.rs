@@ -47,7 +47,7 @@ impl Surplus {
             }
         }
         if settings.copies_quotas && is_whole {
-            let theirs = source.quotas(&mut vec![]).await?;
+            let theirs = source.quotas(&image, &mut vec![]).await?;
             for (entity, values) in image.client_quotas.iter() {
                 if theirs.get(entity) == Some(values) || mirror.owned.contains_key(&Owned::Quota(entity.clone())) {
                     continue;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use vltava_admin::mirrors::Failure;
 use vltava_client::admin::ConfigResourceType;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::security::{QuotaAlteration, check_acl};
 use vltava_metadata::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue, QuotaValues};
 use vltava_protocol::make;
@@ -84,7 +85,11 @@ impl Source {
     }
 
     /// Adds a warning for each quota that cannot exist here.
-    pub async fn quotas(&mut self, warnings: &mut Vec<String>) -> Result<BTreeMap<QuotaEntity, QuotaValues>, Failure> {
+    pub async fn quotas(
+        &mut self,
+        here: &ClusterImage,
+        warnings: &mut Vec<String>,
+    ) -> Result<BTreeMap<QuotaEntity, QuotaValues>, Failure> {
         let response = self.call(None, 0..=1, &DescribeClientQuotasRequest::default()).await?;
         check(response.error_code, "DescribeConfigs on the cluster")?;
         let mut quotas: BTreeMap<QuotaEntity, QuotaValues> = BTreeMap::new();
@@ -97,17 +102,17 @@ impl Source {
                     let alteration = QuotaAlteration { entity: entity.clone(), changes: [(*key, Some(value))].into() };
                     entity.parts().count() == entry.entity.len() && alteration.check().is_ok()
                 };
-                if let Some(key) = QuotaKey::from_name(&quota.key).filter(is_valid) {
-                    quotas.entry(entity.clone()).or_default().insert(key, value);
-                    continue;
-                }
+                let reason = match QuotaKey::from_name(&quota.key).filter(is_valid) {
+                    Some(key) if key.check_enabled(here).is_ok() => {
+                        quotas.entry(entity.clone()).or_default().insert(key, value);
+                        continue;
+                    }
+                    Some(_) => "it needs `vltava features upgrade`",
+                    None => "mirrors copy only the quotas of users and client ids",
+                };
                 let names: Vec<_> =
                     entry.entity.iter().map(|part| part.entity_name.as_deref().unwrap_or("<default>")).collect();
-                warnings.push(format!(
-                    "quota {} of {} is not copied: mirrors copy only byte rates and request percentages",
-                    quota.key,
-                    names.join("/")
-                ));
+                warnings.push(format!("quota {} of {} is not copied: {reason}", quota.key, names.join("/")));
             }
         }
         Ok(quotas)

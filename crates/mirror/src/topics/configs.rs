@@ -2,7 +2,7 @@
 
 use vltava_metadata::ConfigImage;
 use vltava_metadata::configs::{ConfigSource, Configs, TieringConfig, topic_config};
-use vltava_metadata::controller::{ConfigOperation, check_topic_operations};
+use vltava_metadata::controller::{ConfigOperation, check_record_limit_enabled, check_topic_operations};
 use vltava_metadata::mirrors::is_local_config;
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use vltava_types::TopicId;
@@ -65,7 +65,9 @@ pub fn choose(
         if !is_wanted {
             continue;
         }
-        match check_topic_operations(&[ConfigOperation::Set { name: name.to_owned(), value: value.to_owned() }]) {
+        let checked =
+            check_topic_operations(&[ConfigOperation::Set { name: name.to_owned(), value: value.to_owned() }]);
+        match checked.and_then(|()| check_record_limit_enabled(here.image, name, value)) {
             Ok(()) => _ = configs.insert(name.to_owned(), value.to_owned()),
             Err(_) if topic_config(name).is_none() => dropped.push((name.to_owned(), "Vltava does not have it".into())),
             Err(error) => dropped.push((name.to_owned(), error.message)),

@@ -273,21 +273,35 @@ pub(super) struct ShapeReader<R> {
     /// The bytes consumed so far, and their limit.
     taken: u64,
     limit: u64,
+    /// The limit for one record, without its length.
+    record_limit: usize,
     index: usize,
 }
 
+/// Why a [`ShapeReader`] rejects a record.
+pub(super) enum ShapeError {
+    Invalid(RecordError),
+    RecordTooLarge { size: usize, maximum: usize },
+}
+
+impl From<RecordError> for ShapeError {
+    fn from(error: RecordError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
 impl<R: BufRead> ShapeReader<R> {
-    pub(super) const fn new(reader: R, limit: u64) -> Self {
-        Self { reader, taken: 0, limit, index: 0 }
+    pub(super) const fn new(reader: R, limit: u64, record_limit: usize) -> Self {
+        Self { reader, taken: 0, limit, record_limit, index: 0 }
     }
 
     #[inline]
-    pub(super) fn next(&mut self, observer: &mut impl Observer) -> Result<RecordShape, RecordError> {
+    pub(super) fn next(&mut self, observer: &mut impl Observer) -> Result<RecordShape, ShapeError> {
         let index = self.index;
         self.index += 1;
         let buffered = self.reader.fill_buf().map_err(|_| RecordError::Truncated { index })?;
         match RecordShape::parse(buffered, observer) {
-            Some((shape, size)) if self.taken + size as u64 <= self.limit => {
+            Some((shape, size)) if self.taken + size as u64 <= self.limit && size <= self.record_limit => {
                 self.reader.consume(size);
                 self.taken += size as u64;
                 Ok(shape)
@@ -298,17 +312,20 @@ impl<R: BufRead> ShapeReader<R> {
 
     /// Reads a record that crosses the end of the reader's buffer, or finds out why it is invalid.
     #[cold]
-    fn next_by_bytes(&mut self, index: usize, observer: &mut impl Observer) -> Result<RecordShape, RecordError> {
+    fn next_by_bytes(&mut self, index: usize, observer: &mut impl Observer) -> Result<RecordShape, ShapeError> {
         let malformed = |what| RecordError::Malformed { index, what };
         let length = self.varint().map_err(|_| RecordError::Truncated { index })?;
-        let length = u64::try_from(length).map_err(|_| malformed("negative length"))?;
-        let end = self.taken + length;
+        let size = usize::try_from(length).map_err(|_| malformed("negative length"))?;
+        if size > self.record_limit {
+            return Err(ShapeError::RecordTooLarge { size, maximum: self.record_limit });
+        }
+        let end = self.taken + size as u64;
         if end > self.limit {
-            return Err(RecordError::TooLarge { limit: self.limit });
+            return Err(RecordError::TooLarge { limit: self.limit }.into());
         }
         self.fields(end, observer).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => RecordError::Truncated { index },
-            _ => malformed("fields do not fit the record's length"),
+            io::ErrorKind::UnexpectedEof => RecordError::Truncated { index }.into(),
+            _ => malformed("fields do not fit the record's length").into(),
         })
     }
 
@@ -414,7 +431,7 @@ mod tests {
             let mut changed = valid;
             changed[position] = byte;
             for bytes in (0..=changed.len()).map(|length| &changed[..length]) {
-                let mut reader = ShapeReader::new(bytes, u64::MAX);
+                let mut reader = ShapeReader::new(bytes, u64::MAX, usize::MAX);
                 let expected = reader.next_by_bytes(0, &mut ()).ok().map(|shape| (shape, reader.taken as usize));
                 assert_eq!(RecordShape::parse(bytes, &mut ()), expected, "{bytes:?}");
             }

@@ -7,7 +7,7 @@ use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs};
 
 use super::header::{ATTRIBUTES_AT, BatchError, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType, batches};
 use super::observer::Observer;
-use super::records::{RecordError, ShapeReader, known_compression};
+use super::records::{RecordError, ShapeError, ShapeReader, known_compression};
 use super::schema_ids::IdCollector;
 use crate::compression::{Compression, Framing, lz4};
 
@@ -37,6 +37,8 @@ pub struct ValidationRules {
     pub is_compacted: bool,
     /// `max.message.bytes`.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`, which limits each record of a compressed batch.
+    pub max_decompressed_record_bytes: usize,
     pub compression: CompressionPolicy,
 }
 
@@ -92,6 +94,11 @@ pub enum InvalidBatch {
     /// The decompressed records exceed `maximum` bytes.
     #[error("The records of a batch must not exceed {maximum} bytes without compression.")]
     UnfoldsTooFar { maximum: u64 },
+    #[error(
+        "Invalid record size: {size} exceeds the configured maximum record size of {maximum} \
+         (max.decompressed.message.bytes)."
+    )]
+    RecordTooLarge { size: usize, maximum: usize },
     #[error("The baseOffset of the record batch in the append should be 0, but it is {base_offset}")]
     NonZeroBaseOffset { base_offset: Offset },
     #[error("Clients are not allowed to write control records")]
@@ -129,6 +136,7 @@ impl InvalidBatch {
             | Self::InvalidCount { .. }
             | Self::InconsistentCount { .. }
             | Self::InvalidSequence { .. }
+            | Self::RecordTooLarge { .. }
             | Self::InvalidRecord(_)
             | Self::InvalidRecords { .. } => ErrorCode::InvalidRecord,
             Self::ZstdTooEarly { .. } => ErrorCode::UnsupportedCompressionType,
@@ -393,14 +401,17 @@ fn check_observed_records(
     max_bytes: usize,
     observer: &mut impl Observer,
 ) -> Result<(Newest, usize), InvalidBatch> {
-    let mut shapes = ShapeReader::new(reader, max_bytes as u64);
+    let is_compressed = header.compression() != Some(Compression::None);
+    let max_record_bytes = if is_compressed { rules.max_decompressed_record_bytes } else { usize::MAX };
+    let mut shapes = ShapeReader::new(reader, max_bytes as u64, max_record_bytes);
     let mut newest = Newest { timestamp: TimestampMs::NONE, offset_delta: 0 };
     let mut without_key = Vec::new();
     let mut out_of_time = Vec::new();
     for index in 0..header.record_count {
         let record = shapes.next(observer).map_err(|error| match error {
-            RecordError::TooLarge { limit } => InvalidBatch::UnfoldsTooFar { maximum: limit },
-            error => InvalidBatch::InvalidRecord(error),
+            ShapeError::RecordTooLarge { size, maximum } => InvalidBatch::RecordTooLarge { size, maximum },
+            ShapeError::Invalid(RecordError::TooLarge { limit }) => InvalidBatch::UnfoldsTooFar { maximum: limit },
+            ShapeError::Invalid(error) => InvalidBatch::InvalidRecord(error),
         })?;
         observer.on_record(index);
         if record.offset_delta != index {

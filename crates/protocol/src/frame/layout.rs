@@ -135,7 +135,7 @@ layouts! {
     DescribeGroups: &[STRINGS, fixed(1).since(3)];
     ListGroups: &[STRINGS.since(4), STRINGS.since(5)];
     SaslHandshake: &[STRING];
-    ApiVersions: &[STRING.since(3), STRING.since(3)];
+    ApiVersions: &[STRING.since(3), STRING.since(3), STRING.since(5), fixed(4).since(5)];
     CreateTopics: &[structs(&[STRING, fixed(6), structs(&[fixed(4), REPLICAS]), structs(&[STRING, STRING])]), fixed(5)];
     DeleteTopics: &[structs(&[STRING, UUID]).since(6), STRINGS.until(5), fixed(4)];
     DeleteRecords: &[structs(&[STRING, structs(&[fixed(12)])]), fixed(4)];
@@ -157,7 +157,7 @@ layouts! {
         fixed(4).since(3),
         STRING.since(3),
         STRING.since(3),
-        structs(&[STRING, structs(&[fixed(12), fixed(4).since(2), STRING])]),
+        structs(&[STRING.until(5), UUID.since(6), structs(&[fixed(12), fixed(4).since(2), STRING])]),
     ];
     DescribeAcls: ACL;
     CreateAcls: &[structs(ACL)];
@@ -187,6 +187,7 @@ layouts! {
     DescribeCluster: &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
     DescribeProducers: &[TOPIC_INDEXES];
     UnregisterBroker: &[fixed(4)];
+    UnregisterController: &[fixed(4)];
     DescribeTransactions: &[STRINGS];
     ListTransactions: &[STRINGS, numbers(8), fixed(8).since(1), STRING.since(2)];
     ConsumerGroupHeartbeat: &[

@@ -4,11 +4,11 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vltava_admin::reports::{Problem, Report};
+use vltava_admin::reports::{IgnoredConfig, Problem, Report};
 use vltava_admin::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
-use vltava_metadata::ClusterImage;
+use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_peer::reports::ReportsHandler;
 use vltava_storage::PartitionName;
 use vltava_types::{IncarnationId, TopicPartition};
@@ -51,6 +51,7 @@ impl Reporter {
             now_ms: clock::now().value(),
             unready: view.health().problem,
             problems,
+            ignored_configs: ignored_configs(view, &image),
         }
     }
 }
@@ -84,6 +85,17 @@ fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
     };
     let state = |name: &str| replica_state(view, image, name).unwrap_or(ReplicaState::NotHosted);
     logged_errors::problems(Instant::now(), conditions, state)
+}
+
+fn ignored_configs(view: &NodeView, image: &ClusterImage) -> Vec<IgnoredConfig> {
+    let Some(running) = &view.broker else { return vec![] };
+    let ignored = running.broker.config.with_image(image).ignored();
+    let reported = ignored.into_iter().map(|(resource, name, reason)| IgnoredConfig {
+        broker_id: (resource != ConfigResource::ClusterDefault).then(|| view.node_id.value()),
+        name: name.to_owned(),
+        consequence: reason.consequence().to_owned(),
+    });
+    reported.collect()
 }
 
 fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {

@@ -1,6 +1,6 @@
 //! What the nodes report about themselves, and where their reports disagree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use indicatif::HumanDuration;
@@ -51,6 +51,22 @@ pub fn problems(facts: &Facts) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Every broker reports the configs that are set for all of them.
+pub fn ignored_configs(facts: &Facts) -> Vec<Finding> {
+    let mut names: BTreeMap<(Option<i32>, &str), BTreeSet<&str>> = BTreeMap::new();
+    for config in nodes(facts).into_values().flat_map(|node| &node.report.ignored_configs) {
+        names.entry((config.broker_id, &config.consequence)).or_default().insert(&config.name);
+    }
+    let findings = names.into_iter().map(|((broker_id, consequence), names)| {
+        let entity = broker_id.map_or_else(|| "default".to_owned(), |id| id.to_string());
+        let problem = format!("broker {entity} stores {} with {consequence}", some_of(&names));
+        Finding::new(Severity::Note, Check::Nodes, problem, "To remove what is stored:")
+            .with_command(["configs", "unset", "broker"])
+            .with_operands(std::iter::once(entity.as_str()).chain(names))
+    });
+    findings.collect()
 }
 
 pub fn unready(facts: &Facts) -> Vec<Finding> {

@@ -92,6 +92,7 @@ impl<'a> ErrorResponse<'a> {
             (ShareGroupHeartbeat, _) => with_message!(ShareGroupHeartbeatResponse),
             (SyncGroup, _) => with_code!(SyncGroupResponse),
             (UnregisterBroker, _) => with_message!(UnregisterBrokerResponse),
+            (UnregisterController, _) => with_message!(UnregisterControllerResponse),
             (UpdateFeatures, _) => with_message!(UpdateFeaturesResponse),
             _ => return None,
         })

@@ -161,6 +161,13 @@ pub fn unregister_broker(request: &UnregisterBrokerRequest, response: &Unregiste
     vec![change(format!("unregister broker {}", request.broker_id), response.error_code)]
 }
 
+pub fn unregister_controller(
+    request: &UnregisterControllerRequest,
+    response: &UnregisterControllerResponse,
+) -> Vec<Change> {
+    vec![change(format!("unregister controller {}", request.controller_id), response.error_code)]
+}
+
 pub fn add_raft_voter(request: &AddRaftVoterRequest, response: &AddRaftVoterResponse) -> Vec<Change> {
     vec![change(format!("add voter {}", request.voter_id), response.error_code)]
 }
@@ -187,7 +194,7 @@ pub fn write_txn_markers(_: &WriteTxnMarkersRequest, response: &WriteTxnMarkersR
     results.collect()
 }
 
-/// Values appear only once a topic or group has accepted them. A broker's values and rejected ones may be passwords.
+/// Values appear only once a topic, group or logger has accepted them. A broker's values and rejected ones may be passwords.
 fn configs<'a>(
     verb: &str,
     type_code: i8,
@@ -200,7 +207,7 @@ fn configs<'a>(
         Some(ResourceType::Group) => ("group", true),
         Some(ResourceType::Broker) if name.is_empty() => ("all brokers", false),
         Some(ResourceType::Broker) => ("broker", false),
-        Some(ResourceType::BrokerLogger) => ("the loggers of broker", false),
+        Some(ResourceType::BrokerLogger) => ("the loggers of broker", true),
         Some(ResourceType::ClientMetrics) => ("client metrics subscription", false),
         None => ("unknown resource", false),
     };

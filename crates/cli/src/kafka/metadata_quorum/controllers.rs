@@ -10,6 +10,7 @@ use super::GRAMMAR;
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+use crate::kafka::cluster::{CANNOT_UNREGISTER_CONTROLLERS, can_unregister_controllers};
 use crate::kafka::connection::reach;
 use crate::kafka::exceptions::java_text;
 use crate::kafka::subcommands::Parsed;
@@ -47,18 +48,24 @@ pub async fn remove(parsed: &Parsed, connection: &Target, console: &mut Console<
     }
     let directory_id: Uuid =
         directory_id.parse().map_err(|error| refuse(format!("Failed to parse --controller-directory-id: {error}")))?;
-    if parsed.has("--unregister") {
-        return Err(refuse("--unregister is not supported: unregister a broker with kafka-cluster unregister"));
-    }
     let controller = format!("KRaft controller {node_id} with directory id {directory_id}");
     if parsed.has("--dry-run") {
         console.line(format_args!("DRY RUN of removing  {controller}"))?;
         return Ok(0);
     }
     let mut admin = reach(connection, console).await?;
+    let unregisters = parsed.has("--unregister");
+    if unregisters && !can_unregister_controllers(&mut admin).await.map_err(|error| refuse(java_text(&error)))? {
+        return Err(refuse(CANNOT_UNREGISTER_CONTROLLERS));
+    }
     admin.remove_raft_voter(node_id, DirectoryId(directory_id)).await.map_err(|error| refuse(java_text(&error)))?;
     // Kafka prints two spaces.
     console.line(format_args!("Removed  {controller}"))?;
+    if unregisters {
+        // The quorum may have dropped a stopped controller already.
+        admin.unregister_controller(node_id).await.map_err(|error| refuse(java_text(&error)))?;
+        console.line(format_args!("Unregistered KRaft controller {node_id}"))?;
+    }
     Ok(0)
 }
 

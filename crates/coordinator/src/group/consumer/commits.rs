@@ -38,7 +38,7 @@ impl ConsumerGroup {
         if epoch == current.epoch || (epoch < current.epoch && partitions.all(is_held_since)) {
             return Ok(());
         }
-        Err(if kind == CommitKind::Transactional { ErrorCode::IllegalGeneration } else { stale_epoch(member) })
+        Err(stale_epoch(member))
     }
 
     pub fn validate_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {

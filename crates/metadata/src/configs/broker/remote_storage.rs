@@ -4,7 +4,7 @@ use crate::configs::define::Importance::{Low, Medium};
 use crate::configs::define::{ConfigDef, boolean, int, list, long, password, string, unset_string};
 
 pub(super) const TABLE: &[ConfigDef] = &[
-    boolean("follower.fetch.last.tiered.offset.enable", "false", Medium).honoured().doc(
+    boolean("follower.fetch.last.tiered.offset.enable", "false", Medium).cluster_wide().honoured().doc(
         "Whether an empty follower of this broker skips the records that are uploaded, even if they are still local.",
     ),
     long("log.local.retention.bytes", "-2", Medium)

@@ -8,6 +8,7 @@ use super::{MAX_CHANGES_PER_REQUEST, check_capacity, check_count, check_enabled,
 use crate::controller::draft::error;
 use crate::controller::mirrors::{check_not_followed, release};
 use crate::controller::{Controller, ControllerError, Decision};
+use crate::features::CONTROLLER_VERSION;
 use crate::image::ClusterImage;
 use crate::mirrors::Owned;
 use crate::quotas::{QuotaEntity, QuotaKey, QuotaValue};
@@ -66,7 +67,10 @@ impl QuotaAlteration {
         let mut values = before.clone();
         for (key, value) in &self.changes {
             match value {
-                Some(value) => values.insert(*key, *value),
+                Some(value) => {
+                    key.check_enabled(image)?;
+                    values.insert(*key, *value)
+                }
                 None => values.remove(key),
             };
         }
@@ -77,6 +81,17 @@ impl QuotaAlteration {
             check_capacity(image.client_quotas.iter().len(), "quota entities")?;
         }
         Ok(Some(MetadataRecord::ClientQuotas { entity: self.entity.clone(), values }))
+    }
+}
+
+impl QuotaKey {
+    /// Fails unless every node can read this key, in a record or in a request to the controller.
+    pub fn check_enabled(self, image: &ClusterImage) -> Result<(), ControllerError> {
+        if self != Self::ControllerMutationRate || CONTROLLER_VERSION.level(image) >= 3 {
+            return Ok(());
+        }
+        let message = format!("{self} needs controller.version 3. Run `vltava features upgrade`.");
+        Err(error(ErrorCode::UnsupportedVersion, message))
     }
 }
 
@@ -93,7 +108,7 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), ControllerError> {
 }
 
 fn check_value(key: QuotaKey, value: QuotaValue) -> Result<(), ControllerError> {
-    let is_byte_rate = key != QuotaKey::RequestPercentage;
+    let is_byte_rate = matches!(key, QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate);
     let message = if value.0 <= 0.0 {
         format!("Quota {key} must be greater than 0")
     } else if is_byte_rate && value.0 > MAX_BYTE_RATE {

@@ -129,7 +129,7 @@ impl<'a> Line<'a> {
         });
         let caller = caller(self.number("version").unwrap_or(9) as i16);
         match self.option("producer") {
-            Some(_) => ServiceEvent::TxnOffsetCommit { token, request },
+            Some(_) => ServiceEvent::TxnOffsetCommit { token, version: 5, request },
             None => ServiceEvent::Classic(GroupEvent::OffsetCommit { token, caller, request }),
         }
     }
