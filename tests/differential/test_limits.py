@@ -121,6 +121,11 @@ def running(directory, limit, **settings):
 def broker(tmp_path_factory, pytestconfig):
     limit = pytestconfig.getoption("request_memory_mib") * MIB
     with running(tmp_path_factory.mktemp("limits"), limit, **{SETTING: str(limit)}) as broker:
+        # With this quota, which is never reached, creations are validated before they are made.
+        broker.require("AlterClientQuotas", Entries=[{
+            "Entity": [{"EntityType": "user", "EntityName": None}],
+            "Ops": [{"Key": "controller_mutation_rate", "Value": 1e12}],
+        }])
         yield broker
 
 

@@ -143,7 +143,8 @@ def test_acls_and_quotas_spare_what_belongs_to_this_cluster(start, tmp_path):
         return run(target, f"{line} --command-config {alice}", code)
 
     for line in ["topics create copied excluded", "acls allow bob all --cluster", "acls allow bob read --topic '*'",
-                 "acls allow bob write --topic excluded", "quotas set --user bob producer_byte_rate=1000"]:
+                 "acls allow bob write --topic excluded",
+                 "quotas set --user bob producer_byte_rate=1000 controller_mutation_rate=2.5"]:
         run(source, f"{line} --command-config {admin}")
     here("topics create own")
     created = here(f"mirror create m --source {source.bootstrap} --source-config {admin} --exclude excluded "
@@ -151,6 +152,7 @@ def test_acls_and_quotas_spare_what_belongs_to_this_cluster(start, tmp_path):
     assert "ACLs on the cluster are not copied" in created.stderr
     (copied,) = json.loads(here("acls list").stdout)
     assert "copied" in copied.values()
+    assert "controller_mutation_rate" in here("quotas list").stdout
     here("acls allow alice all --cluster")
     wait_for("the ACL on the cluster", lambda: "User:bob" in here("acls list --cluster").stdout, TIMEOUT, 0.5)
 

@@ -153,7 +153,7 @@ impl Meter<'_> {
     /// Charges partitions that are created or deleted, and delays the client by its excess.
     pub(crate) fn on_mutation(&self, partitions: usize) {
         if let Some(mutation) = self.mutation {
-            self.throttle(mutation, mutation.charge(partitions as f64));
+            self.extend_delay(mutation, mutation.charge(partitions as f64));
         }
     }
 
@@ -161,10 +161,7 @@ impl Meter<'_> {
     pub(crate) fn admit_mutation(&self, partitions: usize) -> bool {
         let Some(mutation) = self.mutation else { return true };
         let Err(delay) = mutation.try_charge(partitions as f64) else { return true };
-        // The topics of one request share one delay.
-        if self.delay().as_millis() < delay.as_millis() {
-            self.throttle(mutation, delay);
-        }
+        self.extend_delay(mutation, delay);
         false
     }
 
@@ -184,12 +181,22 @@ impl Meter<'_> {
     }
 
     fn throttle(&self, charged: Charged<'_>, delay: Duration) {
-        let delay_ms = u32::try_from(delay.as_millis()).expect("a delay is at most MAX_DELAY");
-        if delay_ms > 0 {
-            self.delay_ms.fetch_max(delay_ms, Ordering::Relaxed);
-            let label = QuotaLabel { quota: charged.key.name() };
-            charged.quotas.throttled.get_or_create(&label).inc_by(delay.as_secs_f64());
+        if delay.as_millis() > 0 {
+            self.raise_delay(delay);
+            charged.count(delay);
         }
+    }
+
+    /// As [`Self::throttle`], for the entries of one request, whose delays do not add up.
+    fn extend_delay(&self, charged: Charged<'_>, delay: Duration) {
+        let before = self.delay();
+        self.raise_delay(delay);
+        charged.count(self.delay().saturating_sub(before));
+    }
+
+    fn raise_delay(&self, delay: Duration) {
+        let delay_ms = u32::try_from(delay.as_millis()).expect("a delay is at most MAX_DELAY");
+        self.delay_ms.fetch_max(delay_ms, Ordering::Relaxed);
     }
 }
 
@@ -200,6 +207,10 @@ impl<'a> Charged<'a> {
 
     fn try_charge(self, amount: f64) -> Result<(), Duration> {
         self.buckets().lock().try_charge(self.account, amount, Instant::now())
+    }
+
+    fn count(self, delay: Duration) {
+        self.quotas.throttled.get_or_create(&QuotaLabel { quota: self.key.name() }).inc_by(delay.as_secs_f64());
     }
 
     fn buckets(self) -> &'a Mutex<Buckets> {

@@ -27,13 +27,15 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 const HEARTBEATS_PER_SESSION: i64 = 4;
 
 /// The settings that earlier releases start with, whatever their values are.
-const LENIENT_PREFIXES: [&str; 8] = [
+const LENIENT_PREFIXES: [&str; 10] = [
+    "controller.quota.",
     "errors.deadletterqueue.",
     "follower.fetch.last.",
     "group.share.",
     "log.local.",
     "log.remote.",
     "max.connection.creation.",
+    "max.decompressed.",
     "queued.max.",
     "remote.",
 ];

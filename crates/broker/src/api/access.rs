@@ -167,16 +167,7 @@ impl<'a> AccessContext<'a> {
             None => decide(),
         };
         let Err(decision) = decided else {
-            tracing::debug!(
-                target: AUTHORIZER,
-                principal = self.principal.as_str(),
-                peer = %self.connection.peer,
-                api = self.api.name(),
-                operation = operation.name(),
-                resource_type = resource.resource_type.name(),
-                resource = resource.name,
-                "allowed"
-            );
+            self.log_allowed(operation, resource);
             return Ok(());
         };
         if self.connection.is_schema_registry() && resource == Resource::topic(SCHEMAS_TOPIC) {
@@ -192,10 +183,14 @@ impl<'a> AccessContext<'a> {
         })
     }
 
-    /// As [`Self::authorize`], but not recorded: for listings, and for the first of two alternatives.
+    /// As [`Self::authorize`], but a denial is not recorded: for listings, and for the first of two alternatives.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer(operation, resource.resource_type)
-            .is_none_or(|authorizer| authorizer.decide(self.acls(), self.requester(), operation, resource).is_allowed())
+        let Some(authorizer) = self.authorizer(operation, resource.resource_type) else { return true };
+        let is_allowed = authorizer.decide(self.acls(), self.requester(), operation, resource).is_allowed();
+        if is_allowed {
+            self.log_allowed(operation, resource);
+        }
+        is_allowed
     }
 
     /// Whether the operation is allowed on at least one resource of the type.
@@ -241,6 +236,19 @@ impl<'a> AccessContext<'a> {
             self.api.name()
         );
         self.broker.authorizer.as_ref()
+    }
+
+    fn log_allowed(&self, operation: Operation, resource: Resource<'_>) {
+        tracing::debug!(
+            target: AUTHORIZER,
+            principal = self.principal.as_str(),
+            peer = %self.connection.peer,
+            api = self.api.name(),
+            operation = operation.name(),
+            resource_type = resource.resource_type.name(),
+            resource = resource.name,
+            "allowed"
+        );
     }
 
     fn acls(&self) -> &AclSet {
