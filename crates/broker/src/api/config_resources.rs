@@ -111,7 +111,12 @@ impl Alteration<'_> {
     fn alter_log_levels(self, context: &AccessContext<'_>, validate_only: bool) -> Result<(), ControllerError> {
         let operations = self.operations?;
         authorize_configs(context, Operation::AlterConfigs, self.type_code, self.name)?;
-        log_levels::alter(context.broker.node_id, self.name, &operations, validate_only)
+        let own_id = context.broker.node_id;
+        if broker_id(self.name)? != own_id {
+            let message = format!("Unexpected node id. Expected {own_id}, but received {}", self.name);
+            return Err(refuse(ErrorCode::InvalidRequest, message));
+        }
+        log_levels::alter(&operations, validate_only)
     }
 }
 

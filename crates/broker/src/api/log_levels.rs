@@ -2,23 +2,13 @@
 
 use tracing::Level;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
-use vltava_types::{BrokerId, ErrorCode};
+use vltava_types::ErrorCode;
 
-use crate::api::config_resources::broker_id;
 use crate::api::refused::refuse;
 use crate::loggers;
 
-/// Applies all operations or none. `resource_name` must be this broker's id.
-pub fn alter(
-    own_id: BrokerId,
-    resource_name: &str,
-    operations: &[ConfigOperation],
-    validate_only: bool,
-) -> Result<(), ControllerError> {
-    if broker_id(resource_name)? != own_id {
-        let message = format!("Unexpected node id. Expected {own_id}, but received {resource_name}");
-        return Err(refuse(ErrorCode::InvalidRequest, message));
-    }
+/// Applies all operations or none.
+pub fn alter(operations: &[ConfigOperation], validate_only: bool) -> Result<(), ControllerError> {
     let (mut changes, mut descriptions) = (vec![], vec![]);
     for operation in operations {
         let (name, targets, level) = read(operation)?;
