@@ -169,7 +169,7 @@ def test_pending_dead_letters_are_written_after_a_restart_without_a_member(make_
 
 def test_an_oversized_record_holds_back_no_other(group):
     oversized, compressible = random.Random(1).randbytes(5000), bytes(5000)
-    group.create_target(max_message_bytes="2000")
+    group.create_target(max_message_bytes="2000", max_decompressed_message_bytes="5050")
     group.copy_dead_letters()
     group.produce(b"before", oversized, compressible, b"after")
     group.member().process(*[REJECT] * 4)

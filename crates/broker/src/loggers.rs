@@ -94,3 +94,8 @@ pub(crate) fn change(changes: &[(&'static str, Option<Level>)]) {
         filter.change(changes);
     }
 }
+
+/// The start of a name that a client has chosen, so that a line for each request stays short.
+pub(crate) fn abridged(name: &str) -> &str {
+    &name[..name.floor_char_boundary(256)]
+}

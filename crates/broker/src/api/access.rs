@@ -246,7 +246,7 @@ impl<'a> AccessContext<'a> {
             api = self.api.name(),
             operation = operation.name(),
             resource_type = resource.resource_type.name(),
-            resource = resource.name,
+            resource = crate::loggers::abridged(resource.name),
             "allowed"
         );
     }

@@ -248,7 +248,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     api = header.api.name(),
                     version = header.version,
                     correlation_id = header.correlation_id,
-                    client_id,
+                    client_id = client_id.map(crate::loggers::abridged),
                     principal = principal.as_str(),
                     peer = %info.peer,
                     bytes = body.len(),

@@ -80,7 +80,7 @@ async fn append(broker: &Broker, id: TopicPartition, batch: &Bytes) -> Result<()
     broker.image().mirrors.check_writable(id.topic_id).map_err(|error| error.message)?;
     let partition = broker.replicas.partition(id).ok_or("its leader has not opened it yet")?;
     let options = AppendOptions { origin: Origin::Client, acks: Acks::All, leader_epoch: None };
-    let appended = partition.append_from_client(batch, &options).await.map_err(|error| error.to_string())?;
+    let appended = partition.append_copies(batch, &options).await.map_err(|error| error.to_string())?;
     let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, partition.wait_for_acks(Acks::All, &appended)).await;
     replicated.unwrap_or(Err(ErrorCode::RequestTimedOut)).map_err(|error| error.to_string())
 }

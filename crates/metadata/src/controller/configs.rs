@@ -300,9 +300,13 @@ fn check_applicable(
 }
 
 fn why_refused(resource: &ConfigResource, name: &str, value: &str) -> Option<String> {
+    const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
     let reason = match broker_config(name) {
         None if name.starts_with("vltava.") => "it is not a Vltava setting",
         Some(config) if let Some(ignored) = Ignored::of(resource, name) => match ignored {
+            Ignored::NotPerBroker if name == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("false") => {
+                "it would not prevent unclean elections; set it for a topic or for all brokers"
+            }
             _ if !config.adds_protection(value) => return None,
             Ignored::Static => "it concerns security; set it in the properties file and restart the broker",
             Ignored::NotImplemented | Ignored::NotPerBroker => "it is a security setting that Vltava does not enforce",

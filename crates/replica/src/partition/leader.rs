@@ -98,6 +98,21 @@ impl Partition {
         self.append_checked(batch, options, None)
     }
 
+    /// As [`Partition::append_from_client`], for records that another topic has accepted and this broker has compressed.
+    /// `max.decompressed.message.bytes` does not apply.
+    pub async fn append_copies(
+        self: &Arc<Self>,
+        records: &Bytes,
+        options: &AppendOptions,
+    ) -> Result<Appended, ProduceError> {
+        self.wait_for_short_queue().await;
+        let mut rules =
+            self.validation_rules(options, records.len()).inspect_err(|error| self.on_append_rejected(error))?;
+        rules.max_decompressed_record_bytes = usize::MAX;
+        let batch = self.context.validator.validate(records, rules, None).await.map_err(AppendError::from)?;
+        self.append_checked(batch, options, None)
+    }
+
     /// The first step of [`Partition::append_from_client`], for a caller with further checks of the records.
     pub async fn validate_from_client(
         &self,

@@ -20,6 +20,9 @@ const MAX_RECORD_BYTES: usize = 100 << 20;
 
 const RERUN: &str = "cannot send dead letters; run the command again to continue";
 
+const DECOMPRESSED_LIMIT: &str =
+    " (if it exceeds the topic's max.decompressed.message.bytes, set compression.type=none for this command)";
+
 pub struct Sender {
     producer: TransactionalProducer,
     limit: Duration,
@@ -74,7 +77,14 @@ impl Sender {
         for (name, record) in records {
             let outcome = self.write(vec![record.clone()]).await?;
             if let Some(cause) = outcome.as_ref().err().and_then(invalid_record) {
-                bail!("cannot send dead letter {name} to {}: {cause}; fix that, or add --skip {name}", record.topic);
+                let hint = match cause {
+                    ProduceError::Refused(ErrorCode::InvalidRecord) => DECOMPRESSED_LIMIT,
+                    _ => "",
+                };
+                bail!(
+                    "cannot send dead letter {name} to {}: {cause}{hint}; fix that, or add --skip {name}",
+                    record.topic
+                );
             }
             outcome.context(RERUN)?;
         }

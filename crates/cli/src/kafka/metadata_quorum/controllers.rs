@@ -64,7 +64,13 @@ pub async fn remove(parsed: &Parsed, connection: &Target, console: &mut Console<
     if unregisters {
         // The quorum may have dropped a stopped controller already.
         admin.unregister_controller(node_id).await.map_err(|error| refuse(java_text(&error)))?;
-        console.line(format_args!("Unregistered KRaft controller {node_id}"))?;
+        let cluster = admin.describe_cluster(true).await.map_err(|error| refuse(java_text(&error)))?;
+        if cluster.brokers.iter().any(|broker| broker.broker_id == node_id) {
+            console
+                .line(format_args!("Node {node_id} is still registered as a broker: use kafka-cluster unregister"))?;
+        } else {
+            console.line(format_args!("Unregistered KRaft controller {node_id}"))?;
+        }
     }
     Ok(0)
 }
