@@ -111,7 +111,7 @@ def run_kafka_tools(bootstrap: str, directory) -> list[subprocess.CompletedProce
     offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "t", "partition": 0, "offset": 0}]}))
 
     def run(tool):
-        option = "--config-file" if "streams" in tool else "--command-config"
+        option = "--config-file" if "application-reset" in tool else "--command-config"
         words = [*tool.split(), "--bootstrap-server", bootstrap, option, settings]
         words += KAFKA_TOOLS[tool].format(offsets=offsets).split()
         done = subprocess.run([binary(), *words], capture_output=True, text=True, timeout=DEADLINE, input="x\n")

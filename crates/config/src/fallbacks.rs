@@ -27,7 +27,8 @@ const MIN_SEGMENT_BYTES: i64 = 1 << 20;
 const HEARTBEATS_PER_SESSION: i64 = 4;
 
 /// The settings that earlier releases start with, whatever their values are.
-const LENIENT_PREFIXES: [&str; 9] = [
+const LENIENT_PREFIXES: [&str; 11] = [
+    "controller.quota.",
     "errors.deadletterqueue.",
     "follower.fetch.last.",
     "group.share.",
@@ -35,6 +36,7 @@ const LENIENT_PREFIXES: [&str; 9] = [
     "log.local.",
     "log.remote.",
     "max.connection.creation.",
+    "max.decompressed.",
     "queued.max.",
     "remote.",
 ];

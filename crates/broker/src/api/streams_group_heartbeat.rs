@@ -11,6 +11,7 @@ use super::create_topics::authorize_creation;
 use super::heartbeat::unless_replaced;
 use super::join_group::caller;
 use crate::api::access::{Access, AccessContext};
+use crate::api::audit::{self, Change};
 use crate::groups::settings::check_streams_protocol;
 use crate::topic_creation::{self, is_internal, is_valid_name};
 
@@ -77,7 +78,15 @@ fn create(context: &AccessContext<'_>, topics: &[InternalTopic]) -> Result<(), S
     if !denied.is_empty() {
         return Err(format!("Unauthorized to CREATE on topics {}.", first_few(&denied)));
     }
-    let failures = topic_creation::streams::start(context.broker, topics);
+    let admit = |topic: &InternalTopic| {
+        let is_admitted = context.meter.admit_automatic_creation(usize::try_from(topic.partitions).unwrap_or(0));
+        if is_admitted {
+            let description = format!("begin to create topic {} for a streams group", topic.name);
+            audit::record_change(context.origin(), &Change { description, error_code: 0 });
+        }
+        is_admitted
+    };
+    let failures = topic_creation::streams::start(context.broker, topics, admit);
     if failures.is_empty() { Ok(()) } else { Err(format!("Creation failed: {}.", first_few(&failures))) }
 }
 

@@ -37,8 +37,13 @@ struct Attempt {
     failure: Option<String>,
 }
 
-/// Starts to create those topics that are due. Returns the known failures, each as a name and its cause.
-pub(crate) fn start(broker: &Arc<Broker>, topics: &[InternalTopic]) -> Vec<String> {
+/// Starts to create those topics that are due. `admit` decides about each first attempt.
+/// Returns the known failures, each as a name and its cause.
+pub(crate) fn start(
+    broker: &Arc<Broker>,
+    topics: &[InternalTopic],
+    admit: impl Fn(&InternalTopic) -> bool,
+) -> Vec<String> {
     let (now, mut attempts) = (Instant::now(), broker.topic_creation.streams.0.lock());
     attempts.retain(|_, attempt| now < attempt.started + FAILURE_LIFETIME);
     let (mut due, mut failures, mut partitions) = (Vec::new(), Vec::new(), 0);
@@ -47,7 +52,10 @@ pub(crate) fn start(broker: &Arc<Broker>, topics: &[InternalTopic]) -> Vec<Strin
         let failure = last.and_then(|last| last.failure.clone());
         failures.extend(failure.iter().map(|failure| format!("{} ({failure})", topic.name)));
         let is_due = last.map_or(attempts.len() < MAX_ATTEMPTS, |last| last.started + RETRY_INTERVAL <= now);
-        if is_due && (due.is_empty() || partitions + topic.partitions <= MAX_PARTITIONS) {
+        if is_due
+            && (due.is_empty() || partitions + topic.partitions <= MAX_PARTITIONS)
+            && (last.is_some() || admit(topic))
+        {
             partitions += topic.partitions;
             attempts.insert(topic.name.clone(), Attempt { started: now, failure });
             due.push(topic.clone());

@@ -50,7 +50,7 @@ pub(super) trait EpochGroup {
         if epoch == member.epoch || (epoch < member.epoch && request.topics.iter().all(has_held)) {
             return Ok(());
         }
-        Err(if kind == CommitKind::Transactional { ErrorCode::IllegalGeneration } else { stale_epoch(member) })
+        Err(stale_epoch(member))
     }
 
     fn validate_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {

@@ -93,10 +93,18 @@ impl GroupCoordinator {
                 step.join_existing_member(token, caller, request);
             }
         });
-        if self.live.contains_key(request.group_id.as_str()) {
+        let is_replacement = self.epoch_group(&request.group_id).is_some();
+        if let Some(group) = self.live.get_mut(request.group_id.as_str()) {
             // The classic group replaces an empty consumer group or streams group.
             decision.records.extend(self.consumers.tombstones(&request.group_id));
             decision.records.extend(self.streams.tombstones(&request.group_id));
+            if is_replacement && self.replicated.offsets.contains_key(request.group_id.as_str()) {
+                // Without a protocol type, retention would count from each commit if the join is never completed.
+                let mut empty = ClassicGroup::new(&request.group_id, now.wall_clock);
+                empty.protocol_type =
+                    Some(group.protocol_type.get_or_insert_with(|| request.protocol_type.to_string()).clone());
+                decision.records.push(empty.to_record(&BTreeMap::new()));
+            }
         }
         decision
     }

@@ -10,7 +10,7 @@ use vltava_metadata::configs::{ConfigSource, group_config};
 use vltava_metadata::controller::{AlterConfigs, ConfigOperation, ControllerRequest, ControllerResponse};
 use vltava_metadata::{ConfigImage, ConfigResource};
 use vltava_protocol::messages::describe_configs_response::DescribeConfigsResult;
-use vltava_types::TopicId;
+use vltava_types::{ErrorCode, TopicId};
 
 use super::commit::failure;
 use super::{GROUPS_PER_REQUEST, Pass, Reading, has_members, is_queue};
@@ -85,7 +85,11 @@ impl Pass<'_> {
             else {
                 return Err(unanswered());
             };
-            results.into_iter().try_for_each(|(_, result)| result.map_err(refused))?;
+            match results.into_iter().try_for_each(|(_, result)| result) {
+                // The source may have wider bounds. That must not hold back the offsets.
+                Err(error) if error.code == ErrorCode::InvalidConfig => return Ok(Some(error.message)),
+                outcome => outcome.map_err(refused)?,
+            }
         }
         let Some(topic) = dead_letters.filter(|topic| !topic.is_empty()) else { return Ok(None) };
         let Some(id) = image.topic_id(&topic) else {

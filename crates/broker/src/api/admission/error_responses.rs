@@ -93,6 +93,7 @@ impl<'a> ErrorResponse<'a> {
             (StreamsGroupHeartbeat, _) => with_message!(StreamsGroupHeartbeatResponse),
             (SyncGroup, _) => with_code!(SyncGroupResponse),
             (UnregisterBroker, _) => with_message!(UnregisterBrokerResponse),
+            (UnregisterController, _) => with_message!(UnregisterControllerResponse),
             (UpdateFeatures, _) => with_message!(UpdateFeaturesResponse),
             _ => return None,
         })

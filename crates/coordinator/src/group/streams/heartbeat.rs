@@ -17,7 +17,7 @@ use crate::group::reconcile::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::group::timers::{Timer, Timers};
 use crate::group::{Caller, Decision, GroupCoordinator, GroupState, Topics};
 use crate::records::consumer_group::TargetMetadata;
-use crate::records::streams_group::{MemberMetadata, NO_TOPOLOGY, Pairs, Role, Tasks, Topology, by_subtopology};
+use crate::records::streams_group::{MemberMetadata, NO_TOPOLOGY, Pairs, Role, Task, Tasks, Topology, by_subtopology};
 
 const STALE_TOPOLOGY: i8 = 0;
 const SHUTDOWN_APPLICATION: i8 = 4;
@@ -133,7 +133,14 @@ fn identify(
         (request.group_id.as_str(), request.member_id.as_str(), request.instance_id.as_deref());
     if request.member_epoch != JOIN_EPOCH {
         let member = group.member(group_id, member_id, instance_id)?;
-        return member.current.check_epoch(GROUP_TYPE, request.member_epoch, owned).map(|()| false);
+        // A member that has missed a response still owns the standby of a task that has become active on it.
+        let as_assigned = |task: &Task| {
+            let active = Task { role: Role::Active, ..task.clone() };
+            if member.current.assigned.contains_key(&active) { active } else { task.clone() }
+        };
+        let is_retry = request.member_epoch != member.current.epoch;
+        let owned: Option<Tasks> = owned.filter(|_| is_retry).map(|owned| owned.iter().map(as_assigned).collect());
+        return member.current.check_epoch(GROUP_TYPE, request.member_epoch, owned.as_ref()).map(|()| false);
     }
     let members = &group.members;
     members
@@ -162,8 +169,8 @@ fn agree_on_topology(group: &mut StreamsGroup, sent: Option<Topology>) -> Result
     match (&group.topology, sent) {
         (Some(stored), Some(sent)) if sent.epoch >= stored.epoch && sent != **stored => Err(GroupError::new(
             ErrorCode::InvalidRequest,
-            "Topology updates are not supported yet. Use another application.id, or stop the application and delete its \
-             group, which also deletes its offsets.",
+            "Topology updates are not supported yet. Stop the application, and run the new version once with \
+             group.protocol=classic, which keeps its offsets. Or use another application.id.",
         )),
         (Some(stored), _) => Ok(Arc::clone(stored)),
         (None, Some(sent)) => Ok(Arc::clone(group.topology.insert(Arc::new(sent)))),

@@ -135,6 +135,9 @@ fn a_task_changes_its_role_on_a_member_within_one_assignment() {
     let [a, b] = &mut clients;
     assert_eq!(show(&b.assigned), "0_1 1_1 (1_0)");
     a.leave(&mut world, -1);
+    for lost in 0..2 {
+        assert_eq!(world.heartbeat(b.request()).unwrap().response.error_code, 0, "after {lost} lost responses");
+    }
     b.beat(&mut world);
     assert_eq!(show(&b.assigned), "0_0 0_1 1_0 1_1");
 }
@@ -211,6 +214,23 @@ fn an_empty_group_converts_in_both_directions_and_keeps_its_offsets() {
         world.failover();
         assert!(world.service.0.streams.stored.is_empty() && world.service.0.replicated.offsets.contains_key("g"));
     }
+}
+
+#[test]
+fn a_conversion_that_is_never_completed_keeps_old_offsets() {
+    let (mut world, mut client) = (World::with_topics(2), Client::new("a", "a"));
+    let retention_ms = world.service.0.config.offsets_retention_ms as u64;
+    world.configure(|config| config.timings.session_timeout_ms = i32::MAX);
+    client.beat(&mut world);
+    commit(&mut world, "a", client.epoch, 0);
+    world.advance(2 * retention_ms);
+    client.leave(&mut world, -1);
+    // This version is answered with MEMBER_ID_REQUIRED.
+    world.send(|_, token| join(token, 5, "", None, &Partitions::new()));
+    world.advance(retention_ms / 2);
+    world.failover();
+    world.advance(retention_ms / 4);
+    assert!(world.service.0.streams.stored.is_empty() && world.service.0.replicated.offsets.contains_key("g"));
 }
 
 #[test]
