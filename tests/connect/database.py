@@ -76,6 +76,9 @@ class Database:
             "unix_socket_directories=",
             "ssl=on",
             "fsync=off",
+            "wal_level=logical",
+            "max_replication_slots=64",
+            "max_wal_senders=64",
             "timezone=America/New_York",
             "datestyle=German",
         ]

@@ -108,6 +108,11 @@ pub fn kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/differential/pom.xml", "kafka-broker")
 }
 
+/// Apache Kafka's Connect worker with Debezium; returns a file with their class path.
+pub fn connect() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/connect/pom.xml", "connect")
+}
+
 /// Apache Kafka with a plugin for tiered storage; returns a file with its class path.
 pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/tiered/pom.xml", "kafka-tiered")

@@ -278,8 +278,10 @@ impl Suite {
             Self::Readme => run(readme(&build_for_tests()?)?.arg("--built")),
             Self::Chaos => chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"].map(str::to_owned)),
             Self::Cli => with_cluster(&mut process_tests("cli")?),
-            Self::Connect => run(&mut process_tests("connect")?),
-            Self::LongConnect => run(process_tests("connect")?.arg("--long")),
+            Self::Connect => run(process_tests("connect")?.env("CONNECT_CLASS_PATH", install::connect()?)),
+            Self::LongConnect => {
+                run(process_tests("connect")?.arg("--long").env("CONNECT_CLASS_PATH", install::connect()?))
+            }
             Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
             Self::Queues => run(&mut process_tests("queues")?),
             Self::LongMirror => {
