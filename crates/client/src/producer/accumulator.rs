@@ -15,6 +15,7 @@ pub struct Accumulator<T> {
     rules: Rules,
     identity: Option<ProducerIdAndEpoch>,
     is_transactional: bool,
+    has_fixed_epoch: bool,
     /// Empty queues are kept, because they hold the partition's next sequence number.
     queues: BTreeMap<TopicPartition, PartitionQueue<T>>,
     /// The number of requests in flight to each broker.
@@ -47,6 +48,7 @@ impl<T> Accumulator<T> {
             rules,
             identity: None,
             is_transactional: false,
+            has_fixed_epoch: false,
             queues: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             last_served: None,
@@ -55,7 +57,8 @@ impl<T> Accumulator<T> {
 
     /// Appends a record. Returns whether the sender must be woken.
     pub fn append(&mut self, to: TopicPartition, record: &RecordFields<'_>, waiting: T, now: Millis) -> bool {
-        let queue = self.queues.entry(to).or_insert_with(|| PartitionQueue::new(self.is_transactional));
+        let queue =
+            self.queues.entry(to).or_insert_with(|| PartitionQueue::new(self.is_transactional, self.has_fixed_epoch));
         queue.append(&self.rules, record, waiting, now)
     }
 
@@ -148,12 +151,18 @@ impl<T> Accumulator<T> {
         self.identity = Some(identity);
     }
 
-    /// Sets the identity of the next transaction. All queues must be empty.
-    pub fn set_transactional_identity(&mut self, identity: ProducerIdAndEpoch) {
-        self.is_transactional = true;
+    /// Sets an identity that the producer keeps. All queues must be empty.
+    pub fn set_fixed_identity(&mut self, identity: ProducerIdAndEpoch) {
+        self.has_fixed_epoch = true;
         if self.identity.replace(identity) != Some(identity) {
             self.queues.values_mut().for_each(PartitionQueue::restart_sequence);
         }
+    }
+
+    /// Sets the identity of the next transaction. All queues must be empty.
+    pub fn set_transactional_identity(&mut self, identity: ProducerIdAndEpoch) {
+        self.is_transactional = true;
+        self.set_fixed_identity(identity);
     }
 
     /// Makes all current batches ready to send, regardless of `linger.ms`.

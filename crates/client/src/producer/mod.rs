@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use vltava_host::{clock, random, task};
 use vltava_protocol::batch::RecordHeader;
 use vltava_protocol::compression::Compression;
-use vltava_types::{ErrorCode, Offset, TimestampMs};
+use vltava_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 use crate::network::Network;
 use crate::{ApiError, ClusterView, Security, SettingError, Settings};
@@ -238,6 +238,16 @@ impl Producer {
     pub fn with_security(config: ProducerConfig, security: Security) -> Self {
         let network = Network::new(&config.bootstrap_servers, config.connection.clone(), security);
         Self::start(config, network, None)
+    }
+
+    /// An idempotent producer with a given id and epoch, which it never changes. Its first batch in a partition fences
+    /// the lower epochs there. No two producers may have the same id and epoch, or a broker drops records as duplicates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fixed_epoch(config: ProducerConfig, security: Security, id: ProducerId, epoch: ProducerEpoch) -> Self {
+        let producer = Self::with_security(config, security);
+        producer.shared.pending.lock().accumulator.set_fixed_identity(queue::ProducerIdAndEpoch { id, epoch });
+        producer
     }
 
     /// Takes the settings of [`Security`] and [`ProducerConfig`], and leaves the others.

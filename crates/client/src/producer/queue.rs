@@ -71,6 +71,8 @@ impl RecordFields<'_> {
 pub struct PartitionQueue<T> {
     identity: Option<ProducerIdAndEpoch>,
     is_transactional: bool,
+    /// The next epoch may belong to another producer, so the queue must not take it.
+    has_fixed_epoch: bool,
     next_sequence: i32,
     /// Whether a batch was acknowledged under the current producer id and epoch.
     is_known: bool,
@@ -120,6 +122,7 @@ impl<T> Default for PartitionQueue<T> {
         Self {
             identity: None,
             is_transactional: false,
+            has_fixed_epoch: false,
             next_sequence: 0,
             is_known: false,
             sequenced: VecDeque::new(),
@@ -133,15 +136,15 @@ impl<T> Default for PartitionQueue<T> {
 }
 
 impl<T> PartitionQueue<T> {
-    pub fn new(is_transactional: bool) -> Self {
-        Self { is_transactional, ..Self::default() }
+    pub fn new(is_transactional: bool, has_fixed_epoch: bool) -> Self {
+        Self { is_transactional, has_fixed_epoch, ..Self::default() }
     }
 
     /// The next batch takes the producer's new epoch and sequence 0. Attempts keep counting, since responses to discarded
     /// batches may still arrive.
     pub fn restart_sequence(&mut self) {
         assert!(self.is_empty(), "a transaction ends only after its batches");
-        *self = Self { next_attempt: self.next_attempt, ..Self::new(self.is_transactional) };
+        *self = Self { next_attempt: self.next_attempt, ..Self::new(self.is_transactional, self.has_fixed_epoch) };
     }
 
     /// Adds a record to the open batch, or to a new one. Returns whether the sender must be woken.
@@ -235,8 +238,7 @@ impl<T> PartitionQueue<T> {
                 self.retry_at = self.retry_at.max(now + backoff);
                 return None;
             }
-            // Only the coordinator may raise the epoch of a transactional producer.
-            Step::BumpEpoch if !self.is_transactional => {
+            Step::BumpEpoch if !self.has_fixed_epoch => {
                 self.must_bump_epoch = true;
                 return None;
             }
@@ -251,6 +253,11 @@ impl<T> PartitionQueue<T> {
             }),
         };
         let batch = self.sequenced.remove(index).expect("found above");
+        // Without a new epoch, only this closes the gap that a refused batch leaves. A transaction is aborted instead.
+        let is_last = advance(batch.base_sequence, batch.waiting.len()) == self.next_sequence;
+        if self.has_fixed_epoch && !self.is_transactional && result.is_err() && !batch.may_be_written && is_last {
+            self.next_sequence = batch.base_sequence;
+        }
         Some(Completed { waiting: batch.waiting, result })
     }
 

@@ -437,7 +437,7 @@ fn random_faults_never_lose_duplicate_or_reorder_acknowledged_records() {
 #[test]
 fn a_sequence_gap_fails_a_transactional_batch_and_a_late_response_does_not_complete_the_next() {
     let mut story = Story::new();
-    story.queue.is_transactional = true;
+    (story.queue.is_transactional, story.queue.has_fixed_epoch) = (true, true);
     story.batch(&[1]);
     let first = story.send(1).expect("a batch");
     assert!(BatchHeader::parse(&first.bytes).expect("a batch").is_transactional());
@@ -449,4 +449,20 @@ fn a_sequence_gap_fails_a_transactional_batch_and_a_late_response_does_not_compl
     story.batch(&[2]);
     assert_eq!(story.send_all(1).1, "0:0+1");
     assert_eq!(story.queue.on_outcome(&story.rules, first.attempt, gap, 0), None);
+}
+
+#[test]
+fn a_fixed_epoch_reuses_the_sequence_of_a_refused_batch_and_fails_at_any_other_gap() {
+    let mut story = Story::new();
+    story.queue.has_fixed_epoch = true;
+    story.batch(&[1, 2]);
+    let (attempts, _) = story.send_all(1);
+    story.refuse(attempts[0], ErrorCode::InvalidRecord).expect("the error is not retriable");
+    story.batch(&[3]);
+    story.batch(&[4]);
+    let (attempts, sent) = story.send_all(1);
+    assert_eq!(sent, "0:0+1 0:1+1");
+    story.refuse(attempts[0], ErrorCode::InvalidRecord).expect("the error is not retriable");
+    let failed = story.refuse(attempts[1], ErrorCode::OutOfOrderSequenceNumber).expect("the epoch is not bumped");
+    assert_eq!(failed.waiting, [4]);
 }
