@@ -12,8 +12,9 @@ use regex::Regex;
 use crate::mask::mask;
 use crate::{FileAccess, spelling};
 
-/// Advice for whatever the standalone worker does not do.
-pub const JAVA_WORKERS: &str = "For Java plugins and distributed mode, run Apache Kafka's own Connect workers against this cluster (docs/develop/java-connect.md).";
+/// Advice for whatever Vltava's worker does not do.
+pub const JAVA_WORKERS: &str =
+    "For Java plugins, run Apache Kafka's own Connect workers against this cluster (docs/develop/java-connect.md).";
 
 /// Names and values, as a properties file holds them.
 pub type Properties = BTreeMap<String, String>;
@@ -25,6 +26,8 @@ pub struct Config {
     /// What [`Config::section`] removed from the names. Errors restore it.
     prefix: String,
     files: FileAccess,
+    /// Identifies a task that can move between workers, among those of all groups and clusters.
+    task_id: Option<String>,
     /// Shared with the sections.
     warnings: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -239,6 +242,14 @@ impl Config {
         Self { files, ..self }
     }
 
+    pub(crate) fn with_task_id(self, task_id: String) -> Self {
+        Self { task_id: Some(task_id), ..self }
+    }
+
+    pub(crate) fn task_id(&self) -> Option<&str> {
+        self.task_id.as_deref()
+    }
+
     /// Takes the values of these settings from `other`, which also receives the warnings.
     pub(crate) fn with_values_of(mut self, other: &Self, names: &[&str]) -> Self {
         self.values.extend(names.iter().filter_map(|name| Some(((*name).to_owned(), other.get(name)?.to_owned()))));
@@ -254,7 +265,7 @@ impl Config {
         let values =
             self.values.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
         let (files, warnings) = (self.files.clone(), Arc::clone(&self.warnings));
-        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files, warnings }
+        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files, task_id: None, warnings }
     }
 
     /// Fills in defaults, and fails if a required setting is absent.

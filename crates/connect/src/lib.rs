@@ -1,4 +1,4 @@
-//! A standalone Kafka Connect worker. It speaks the public protocol only, so it also works with Apache Kafka.
+//! A Kafka Connect worker, standalone or distributed. It speaks the public protocol only, so it also works with Apache Kafka.
 //!
 //! A [`Worker`] runs one task for each connector, and [`rest`] serves Connect's REST API for it. A source task passes the
 //! records of a [`Source`] through transforms and converters to topics. A sink task does the reverse for a [`Sink`].

@@ -15,6 +15,7 @@ mod identity;
 mod literal;
 mod names;
 mod parameters;
+mod predecessor;
 mod probe;
 mod samples;
 mod select;

@@ -17,6 +17,7 @@ use super::calendar::Moment;
 use super::connection::Database;
 use super::destination::{Catalog, Destination};
 use super::parameters::{self, Parameter, Rules};
+use super::predecessor::{self, Predecessor};
 use super::statement::{DOTTED_TOPIC_ADVICE, Plan, Planner};
 use super::{driver, settings, zones};
 use crate::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
@@ -29,6 +30,7 @@ const MAX_TRANSACTION_BYTES: usize = 2 << 20;
 
 pub(crate) struct PostgresSink {
     database: Database,
+    predecessor: Predecessor,
     options: Options,
     session: Option<Session>,
     max_batch_size: usize,
@@ -132,6 +134,7 @@ impl Sink for PostgresSink {
             "false",
             "Whether errors leave out the database's message, which can quote a value.",
         ),
+        predecessor::SETTING,
         settings::DIALECT,
         settings::TIME_ZONE,
         settings::QUOTING,
@@ -151,6 +154,7 @@ impl Sink for PostgresSink {
         let batch_size = config.number("batch.size", 1)?;
         Ok(Self {
             database: Database::new(config)?,
+            predecessor: Predecessor::new(config)?,
             options: Options {
                 planner: Planner::new(config)?,
                 rules: Rules::new(config)?,
@@ -168,6 +172,7 @@ impl Sink for PostgresSink {
 
     async fn start(&mut self) -> anyhow::Result<()> {
         let client = self.database.connect().await?;
+        self.predecessor.fence(&client).await?;
         let catalog = Catalog::new(&client).await.context("cannot read the database's catalog")?;
         let (tables, used, verified, statements, gaps) = Default::default();
         let unreported_fields = self.options.planner.included_fields().to_vec();

@@ -3,22 +3,16 @@
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Response};
-use http::StatusCode;
+use http::{StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{Api, ApiError, App, Reply, VERSION};
-use crate::worker::{Description, properties_from_json};
-use crate::{NewConnector, Offsets, Origin, TargetState, WorkerError};
+use super::{Api, ApiError, App, Reply, VERSION, flag};
+use crate::worker::description::Description;
+use crate::worker::properties_from_json;
+use crate::{NewConnector, Offsets, Origin, Properties, TargetState, WorkerError};
 
 type Name = Path<String>;
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct RestartOptions {
-    include_tasks: bool,
-    only_failed: bool,
-}
 
 #[derive(Deserialize)]
 pub(super) struct OffsetChanges {
@@ -28,21 +22,21 @@ pub(super) struct OffsetChanges {
 pub(super) async fn list(State(api): App, Query(query): Query<Vec<(String, String)>>) -> Json<Value> {
     let connectors = api.worker.describe_all();
     let expands = |part: &str| query.iter().any(|(name, value)| name == "expand" && value == part);
-    if !expands("status") && !expands("info") {
+    if query.iter().all(|(name, _)| name != "expand") {
         return Json(connectors.into_iter().map(|connector| connector.name).collect());
     }
-    let expanded = |connector: &Description<'_>| {
+    let expanded = |connector: &Description| {
         let parts = [("status", status_json(&api, connector)), ("info", info_json(connector))];
         (connector.name.clone(), parts.into_iter().filter(|(part, _)| expands(part)).collect::<Value>())
     };
     Json(connectors.iter().map(expanded).collect())
 }
 
-pub(super) async fn create(State(api): App, Json(body): Json<Value>) -> Reply<(StatusCode, Json<Value>)> {
+pub(super) async fn create(State(api): App, Json(body): Json<Value>) -> Reply<Response> {
     let connector = NewConnector::from_json(&body)?;
     let name = connector.properties.get("name").cloned().unwrap_or_default();
     api.worker.create(connector, Origin::Rest).await?;
-    Ok((StatusCode::CREATED, Json(info_json(&api.worker.describe(name.trim())?))))
+    Ok(created(&api.worker.describe(name.trim())?))
 }
 
 pub(super) async fn info(State(api): App, Path(name): Name) -> Reply {
@@ -58,18 +52,15 @@ pub(super) async fn config(State(api): App, Path(name): Name) -> Reply {
     Ok(Json(json!(api.worker.describe(&name)?.config)))
 }
 
-pub(super) async fn put_config(
-    State(api): App,
-    Path(name): Name,
-    Json(body): Json<Value>,
-) -> Reply<(StatusCode, Json<Value>)> {
+pub(super) async fn put_config(State(api): App, Path(name): Name, Json(body): Json<Value>) -> Reply<Response> {
     let name = name.trim();
     let is_new = api.worker.put(name, |_| properties_from_json(&body, Some(name))).await?;
-    Ok((if is_new { StatusCode::CREATED } else { StatusCode::OK }, Json(info_json(&api.worker.describe(name)?))))
+    let connector = api.worker.describe(name)?;
+    Ok(if is_new { created(&connector) } else { Json(info_json(&connector)).into_response() })
 }
 
 pub(super) async fn patch_config(State(api): App, Path(name): Name, Json(patch): Json<Map<String, Value>>) -> Reply {
-    let edit = |old: Option<crate::Properties>| {
+    let edit = |old: Option<Properties>| {
         let old = old.ok_or_else(|| WorkerError::NotFound(name.clone()))?;
         let patched = old.into_iter().map(|(setting, value)| (setting, Value::String(value))).chain(patch).collect();
         properties_from_json(&patched, Some(&name))
@@ -83,15 +74,10 @@ pub(super) async fn status(State(api): App, Path(name): Name) -> Reply {
 }
 
 /// A connector is nothing but its task here, so the task restarts with or without `includeTasks`.
-pub(super) async fn restart(
-    State(api): App,
-    Path(name): Name,
-    Query(options): Query<RestartOptions>,
-) -> Reply<Response> {
-    if !options.only_failed || api.worker.describe(&name)?.task.failure.is_some() {
-        api.worker.restart(&name).await?;
-    }
-    if !options.include_tasks && !options.only_failed {
+pub(super) async fn restart(State(api): App, Path(name): Name, Query(query): Query<Properties>) -> Reply<Response> {
+    let [include_tasks, only_failed] = ["includeTasks", "onlyFailed"].map(|name| flag(&query, name) == Some(true));
+    api.worker.restart_if(&name, only_failed).await?;
+    if !include_tasks && !only_failed {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     Ok((StatusCode::ACCEPTED, Json(status_json(&api, &api.worker.describe(&name)?))).into_response())
@@ -123,7 +109,7 @@ pub(super) async fn topics(State(api): App, Path(name): Name) -> Reply {
 }
 
 pub(super) async fn reset_topics(State(api): App, Path(name): Name) -> Reply<StatusCode> {
-    api.worker.reset_topics(&name)?;
+    api.worker.reset_topics(&name).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
@@ -142,41 +128,51 @@ pub(super) async fn reset_offsets(State(api): App, Path(name): Name) -> Reply {
     Ok(Json(json!({"message": "The offsets for this connector have been reset successfully"})))
 }
 
-fn with_task<'a>(api: &'a Api, name: &str, task: i32) -> Reply<Description<'a>> {
+fn created(connector: &Description) -> Response {
+    let name = form_urlencoded::byte_serialize(connector.name.as_bytes()).collect::<String>().replace('+', "%20");
+    (StatusCode::CREATED, [(header::LOCATION, format!("/connectors/{name}"))], Json(info_json(connector)))
+        .into_response()
+}
+
+fn worker_id<'a>(api: &'a Api, connector: &'a Description) -> &'a str {
+    connector.worker_id().unwrap_or(&api.worker_id)
+}
+
+fn with_task(api: &Api, name: &str, task: i32) -> Reply<Description> {
     let connector =
         Some(api.worker.describe(name)?).filter(|connector| task == 0 && connector.target != TargetState::Stopped);
     connector.ok_or_else(|| ApiError(StatusCode::NOT_FOUND, format!("Task {name}-{task} not found")))
 }
 
-fn task_list(connector: &Description<'_>, task: Value) -> Value {
+fn task_list(connector: &Description, task: Value) -> Value {
     (connector.target != TargetState::Stopped).then_some(task).into_iter().collect()
 }
 
-fn info_json(connector: &Description<'_>) -> Value {
+fn info_json(connector: &Description) -> Value {
     json!({
         "name": connector.name,
         "config": connector.config,
         "tasks": task_list(connector, json!({"connector": connector.name, "task": 0})),
-        "type": connector.plugin.type_name(),
+        "type": connector.type_name,
     })
 }
 
-fn status_json(api: &Api, connector: &Description<'_>) -> Value {
+fn status_json(api: &Api, connector: &Description) -> Value {
     json!({
         "name": connector.name,
-        "connector": {"state": connector.state(), "worker_id": api.worker_id, "version": VERSION},
+        "connector": {"state": connector.state(), "worker_id": worker_id(api, connector), "version": VERSION},
         "tasks": task_list(connector, task_json(api, connector)),
-        "type": connector.plugin.type_name(),
+        "type": connector.type_name,
     })
 }
 
-fn task_json(api: &Api, connector: &Description<'_>) -> Value {
+fn task_json(api: &Api, connector: &Description) -> Value {
     let task = &connector.task;
     let event = |(time_ms, message): &(i64, String)| json!({"time_ms": time_ms, "message": message});
     let mut status = json!({
         "id": 0,
         "state": connector.task_state(),
-        "worker_id": api.worker_id,
+        "worker_id": worker_id(api, connector),
         "version": VERSION,
         "records": task.records,
         "last_progress_ms": task.last_progress_ms,

@@ -3,7 +3,7 @@
 //! A web page can send requests to a listener on loopback. Browsers add `Origin` to each one that could change
 //! something, and a page that reaches us through a rebound DNS name sends that name in `Host`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use subtle::ConstantTimeEq as _;
 use vltava_host::task;
 
-use super::{ApiError, App, READ_TIMEOUT, Reply};
+use super::{ApiError, App, READ_TIMEOUT, Reply, address};
 use crate::Properties;
 use crate::worker::rest_config::{ALLOWED_HOSTS, RestConfig};
 
@@ -24,8 +24,9 @@ const MAX_BODY_BYTES: usize = 1024 * 1024;
 
 pub(super) async fn guard(State(api): App, request: Request, next: Next) -> Reply<Response> {
     let config = &api.worker.shared().config.rest;
-    let (head, body) = request.into_parts();
-    check_browser(config, &head.headers)?;
+    let (mut head, body) = request.into_parts();
+    let local_address = head.extensions.get::<Option<SocketAddr>>().copied().flatten();
+    check_browser(config, &head.headers, local_address.filter(|_| api.worker.group().is_some())).await?;
     if head.uri.path() != "/health" && config.users.as_ref().is_some_and(|users| !is_logged_in(users, &head.headers)) {
         let challenge = [(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"connect\""))];
         let error = ApiError(StatusCode::UNAUTHORIZED, "a valid user and password are required".to_owned());
@@ -37,6 +38,9 @@ pub(super) async fn guard(State(api): App, request: Request, next: Next) -> Repl
         .map_err(|_| {
             ApiError(StatusCode::PAYLOAD_TOO_LARGE, format!("the body must have at most {MAX_BODY_BYTES} bytes"))
         })?;
+    // Kafka takes a byte order mark, and a body without a type.
+    let body = body.strip_prefix("\u{feff}".as_bytes()).map_or_else(|| body.clone(), |rest| body.slice_ref(rest));
+    head.headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     vltava_json::check(&body).map_err(|error| ApiError(StatusCode::BAD_REQUEST, error.to_string()))?;
     // A change runs to its end, even if the client disconnects.
     let response = task::spawn(next.run(Request::from_parts(head, Body::from(body)))).await;
@@ -55,13 +59,19 @@ pub(super) async fn guard(State(api): App, request: Request, next: Next) -> Repl
     ))
 }
 
-fn check_browser(config: &RestConfig, headers: &HeaderMap) -> Reply<()> {
+/// With `local_address`, the worker also answers under the name of its service.
+async fn check_browser(config: &RestConfig, headers: &HeaderMap, local_address: Option<SocketAddr>) -> Reply<()> {
     if headers.contains_key(header::ORIGIN) {
         return Err(ApiError(StatusCode::FORBIDDEN, "requests from web pages are not accepted".to_owned()));
     }
     let authority = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let host = authority.as_ref().map_or("", |authority| authority.host().trim_matches(['[', ']']));
     if host.parse::<IpAddr>().is_ok() || config.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host)) {
+        return Ok(());
+    }
+    if let Some(local_address) = local_address
+        && address::is_service_name(host, local_address.ip()).await
+    {
         return Ok(());
     }
     Err(ApiError(StatusCode::FORBIDDEN, format!("the host {host:?} is not listed in the worker's {ALLOWED_HOSTS}")))

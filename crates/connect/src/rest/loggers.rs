@@ -1,9 +1,11 @@
-//! `/admin/loggers`: log levels at run time (KIP-495). A logger is `root` or a Rust module path.
+//! `/admin/loggers`: log levels at run time (KIP-495). A logger is `root`, a Rust module path, or one of
+//! Connect's Java packages, which stands for all of `vltava_connect`.
 
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
+use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -11,11 +13,13 @@ use serde_json::{Value, json};
 use tracing::level_filters::LevelFilter;
 
 use super::{ApiError, App, Reply};
+use crate::{Properties, WorkerError};
 
 /// Replaces the process's log filter by directives such as `info,vltava_connect=debug`.
 pub type SetLogFilter = Box<dyn Fn(&str) -> anyhow::Result<()> + Send + Sync>;
 
 const ROOT: &str = "root";
+const JAVA_PACKAGES: [&str; 3] = ["org.apache.kafka.connect", "io.debezium", "io.confluent.connect"];
 const MAX_LOGGERS: usize = 100;
 
 pub(super) struct Loggers {
@@ -34,6 +38,28 @@ impl Loggers {
         let root = Logger { level: LevelFilter::current().to_string().to_uppercase(), last_modified: None };
         Self { set_filter, levels: Mutex::new([(ROOT.to_owned(), root)].into()) }
     }
+
+    pub(super) fn set(&self, name: &str, level: &str) -> Reply<()> {
+        let set_filter = self.set_filter.as_ref().ok_or_else(|| invalid("this program's log levels are fixed"))?;
+        let level = Some(if level.eq_ignore_ascii_case("FATAL") { "ERROR" } else { level });
+        let level = level.filter(|level| !level.is_empty()).and_then(|level| level.parse::<LevelFilter>().ok());
+        let level = level.ok_or_else(|| invalid("level must be OFF, ERROR, WARN, INFO, DEBUG or TRACE"))?;
+        if !target(name).chars().all(|character| character.is_ascii_alphanumeric() || "_:".contains(character)) {
+            return Err(invalid("a logger is root, or a module path such as vltava_connect::worker"));
+        }
+        let mut levels = self.levels.lock();
+        levels.retain(|other, _| target(other) != target(name));
+        if levels.len() >= MAX_LOGGERS {
+            return Err(invalid("too many loggers have a level of their own"));
+        }
+        let last_modified = Some(vltava_host::clock::now().0);
+        levels.insert(name.to_owned(), Logger { level: level.to_string().to_uppercase(), last_modified });
+        let directive = |(name, Logger { level, .. }): (&String, &Logger)| {
+            if name == ROOT { level.clone() } else { format!("{}={level}", target(name)) }
+        };
+        set_filter(&levels.iter().map(directive).collect::<Vec<_>>().join(","))
+            .map_err(|error| invalid(&error.to_string()))
+    }
 }
 
 pub(super) async fn list(State(api): App) -> Json<Value> {
@@ -45,25 +71,27 @@ pub(super) async fn get(State(api): App, Path(name): Path<String>) -> Reply {
     logger.ok_or_else(|| ApiError(StatusCode::NOT_FOUND, format!("Logger {name} not found")))
 }
 
-pub(super) async fn set(State(api): App, Path(name): Path<String>, Json(body): Json<Value>) -> Reply {
-    let invalid = |message: &str| ApiError(StatusCode::BAD_REQUEST, message.to_owned());
-    let set_filter = api.loggers.set_filter.as_ref().ok_or_else(|| invalid("this program's log levels are fixed"))?;
-    let level =
-        body["level"].as_str().filter(|level| !level.is_empty()).and_then(|level| level.parse::<LevelFilter>().ok());
-    let level = level.ok_or_else(|| invalid("level must be OFF, ERROR, WARN, INFO, DEBUG or TRACE"))?;
-    if !name.chars().all(|character| character.is_ascii_alphanumeric() || "_:".contains(character)) {
-        return Err(invalid("a logger is root, or a module path such as vltava_connect::worker"));
-    }
-    let mut levels = api.loggers.levels.lock();
-    if levels.len() >= MAX_LOGGERS && !levels.contains_key(&name) {
-        return Err(invalid("too many loggers have a level of their own"));
-    }
-    let last_modified = Some(vltava_host::clock::now().0);
-    levels.insert(name.clone(), Logger { level: level.to_string().to_uppercase(), last_modified });
-    let directive = |(name, Logger { level, .. }): (&String, &Logger)| {
-        if name == ROOT { level.clone() } else { format!("{name}={level}") }
+/// With `scope=cluster`, the other workers of a group follow (KIP-976).
+pub(super) async fn set(
+    State(api): App,
+    Path(name): Path<String>,
+    Query(query): Query<Properties>,
+    Json(body): Json<Value>,
+) -> Reply<Response> {
+    let level = body["level"].as_str().unwrap_or_default();
+    api.loggers.set(&name, level)?;
+    let is_for_cluster = query.get("scope").is_some_and(|scope| scope.eq_ignore_ascii_case("cluster"));
+    let Some(group) = api.worker.group().filter(|_| is_for_cluster) else {
+        return Ok(Json(json!([name])).into_response());
     };
-    set_filter(&levels.iter().map(directive).collect::<Vec<_>>().join(","))
-        .map_err(|error| invalid(&error.to_string()))?;
-    Ok(Json(json!([name])))
+    group.set_log_level(&name, level).await.map_err(WorkerError::from)?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn target(logger: &str) -> &str {
+    if JAVA_PACKAGES.iter().any(|package| logger.starts_with(package)) { "vltava_connect" } else { logger }
+}
+
+fn invalid(message: &str) -> ApiError {
+    ApiError(StatusCode::BAD_REQUEST, message.to_owned())
 }

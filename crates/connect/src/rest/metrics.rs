@@ -1,4 +1,4 @@
-//! `/metrics`: the tasks' status as OpenMetrics.
+//! `/metrics`: the status of this worker's tasks as OpenMetrics.
 
 use std::sync::atomic::Ordering;
 
@@ -8,12 +8,12 @@ use http::{StatusCode, header};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use vltava_host::output::DROPPED_LOG_LINES;
 
 use super::{ApiError, App, Reply};
-use crate::worker::Description;
+use crate::worker::description::Description;
 use crate::worker::status::Report;
 
 type Labels = Vec<(&'static str, String)>;
@@ -28,7 +28,8 @@ const COUNTERS: [(&str, &str, Count); 5] = [
 ];
 
 pub(super) async fn scrape(State(api): App) -> Reply<Response> {
-    let connectors = api.worker.describe_all();
+    let (connectors, others): (Vec<_>, Vec<_>) =
+        api.worker.describe_all().into_iter().partition(|connector| connector.worker_id().is_none());
     let mut registry = Registry::with_prefix("vltava_connect");
     for (name, help, count) in COUNTERS {
         let family = Family::<Labels, Counter>::default();
@@ -49,6 +50,11 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
     }
     registry.register("task_state", "1 for the task's current state", states);
     registry.register("last_progress_timestamp_seconds", "When the task last completed a record", progress);
+    if api.worker.group().is_some() {
+        let unassigned = others.iter().filter(|connector| connector.state() == "UNASSIGNED").count();
+        let help = "The group's connectors that no worker is known to run";
+        registry.register("unassigned_connectors", help, ConstGauge::new(unassigned as i64));
+    }
     let dropped = ConstCounter::new(DROPPED_LOG_LINES.load(Ordering::Relaxed));
     registry.register("logging_dropped_lines", "Log lines that standard error did not take", dropped);
     let mut body = String::new();
@@ -57,6 +63,6 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], body).into_response())
 }
 
-fn labels(connector: &Description<'_>) -> Labels {
+fn labels(connector: &Description) -> Labels {
     vec![("connector", connector.name.clone())]
 }

@@ -1,6 +1,8 @@
 //! Connect's REST API, and Prometheus metrics at `/metrics`.
 
+mod address;
 mod connectors;
+mod forwarding;
 mod guard;
 mod loggers;
 mod metrics;
@@ -15,7 +17,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -23,8 +25,9 @@ use serde_json::{Value, json};
 use vltava_host::net::slots::Slots;
 use vltava_host::{net, task};
 
+use crate::worker::distributed::{NotLeader, Route};
 use crate::worker::rest_config::{CREDENTIALS, RestConfig};
-use crate::{TargetState, Worker, WorkerError};
+use crate::{Properties, TargetState, Worker, WorkerError};
 use loggers::Loggers;
 
 pub use loggers::SetLogFilter;
@@ -78,41 +81,63 @@ impl Server {
         Self { set_log_filter: Some(set_log_filter), ..self }
     }
 
-    /// Serves until the future is dropped.
+    /// Serves until the future is dropped. A distributed worker joins its group, and fails if the group refuses it.
     pub async fn serve(self, cluster_id: Option<String>) -> io::Result<()> {
-        let address = self.listener.local_addr()?;
-        let worker_id = format!("{}:{}", self.worker.shared().config.rest.advertised_host, address.port());
-        tracing::info!("the REST API listens on http://{address}");
-        let router = router(Arc::new(Api {
-            worker: self.worker,
-            worker_id,
-            cluster_id,
-            loggers: Loggers::new(self.set_log_filter),
-        }));
-        let mut slots = Slots::new(MAX_CONNECTIONS);
-        loop {
-            let Ok((stream, _)) = self.listener.accept().await else {
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
-                continue;
-            };
-            let slot = slots.take().await;
-            let routes = TowerToHyperService::new(router.clone());
-            task::spawn(async move {
-                let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
-                    let (protection, response) = (slot.protect(), routes.call(request));
-                    async move {
-                        let _protection = protection;
-                        response.await
-                    }
-                });
-                let mut http = hyper::server::conn::http1::Builder::new();
-                http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-                let connection = http.serve_connection(TokioIo::new(stream), service);
-                if let Some(Err(error)) = slot.unless_evicted(connection).await {
-                    tracing::debug!("a REST connection failed: {error}");
+        let Self { worker, listener, set_log_filter } = self;
+        let address = listener.local_addr()?;
+        let worker_id = address::worker_id(&worker, address).await;
+        let api = Arc::new(Api { worker, worker_id, cluster_id, loggers: Loggers::new(set_log_filter) });
+        let Some(group) = api.worker.group() else { return accept(&listener, router(Arc::clone(&api))).await };
+        let failed = |error: anyhow::Error| io::Error::other(format!("{error:#}"));
+        let failure = group.start(api.worker_id.clone()).await.map_err(failed)?;
+        tokio::select! {
+            outcome = accept(&listener, router(Arc::clone(&api))) => outcome,
+            Ok(error) = failure => Err(failed(error)),
+            () = group.follow_log_levels(|logger, level| drop(api.loggers.set(logger, level))) => Ok(()),
+        }
+    }
+}
+
+async fn accept(listener: &net::TcpListener, router: Router) -> io::Result<()> {
+    tracing::info!("the REST API listens on http://{}", listener.local_addr()?);
+    let mut slots = Slots::new(MAX_CONNECTIONS);
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        let slot = slots.take().await;
+        let local_address = stream.local_addr().ok();
+        let routes = TowerToHyperService::new(router.clone());
+        task::spawn(async move {
+            let service = service_fn(|mut request: http::Request<hyper::body::Incoming>| {
+                trim_path(request.uri_mut());
+                request.extensions_mut().insert(local_address);
+                let (protection, response) = (slot.protect(), routes.call(request));
+                async move {
+                    let _protection = protection;
+                    response.await
                 }
             });
-        }
+            let mut http = hyper::server::conn::http1::Builder::new();
+            http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
+            let connection = http.serve_connection(TokioIo::new(stream), service);
+            if let Some(Err(error)) = slot.unless_evicted(connection).await {
+                tracing::debug!("a REST connection failed: {error}");
+            }
+        });
+    }
+}
+
+/// Kafka takes every path with a final slash too.
+fn trim_path(uri: &mut Uri) {
+    let path = uri.path().trim_end_matches('/');
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    if !path.is_empty()
+        && path != uri.path()
+        && let Ok(trimmed) = format!("{path}{query}").parse()
+    {
+        *uri = trimmed;
     }
 }
 
@@ -120,9 +145,6 @@ fn router(api: Arc<Api>) -> Router {
     use connectors as c;
     let set_state = |target| put(move |api, name| c::set_state(api, name, target));
     Router::new()
-        .route("/", get(root))
-        .route("/health", get(health))
-        .route("/metrics", get(metrics::scrape))
         .route("/connectors", get(c::list).post(c::create))
         .route("/connectors/{name}", get(c::info).delete(c::delete))
         .route("/connectors/{name}/config", get(c::config).put(c::put_config).patch(c::patch_config))
@@ -137,14 +159,15 @@ fn router(api: Arc<Api>) -> Router {
         .route("/connectors/{name}/topics", get(c::topics))
         .route("/connectors/{name}/topics/reset", put(c::reset_topics))
         .route("/connectors/{name}/offsets", get(c::offsets).patch(c::alter_offsets).delete(c::reset_offsets))
+        .route_layer(middleware::from_fn_with_state(Arc::clone(&api), forwarding::forward))
+        .route("/", get(root))
+        .route("/health", get(health))
+        .route("/metrics", get(metrics::scrape))
         .route("/connector-plugins", get(plugins::list))
         .route("/connector-plugins/{class}/config", get(plugins::config))
         .route("/connector-plugins/{class}/config/validate", put(plugins::validate))
         .route("/admin/loggers", get(loggers::list))
         .route("/admin/loggers/{name}", get(loggers::get).put(loggers::set))
-        // Tutorials write both `/connectors` and `/connectors/`.
-        .route("/connectors/", get(c::list).post(c::create))
-        .route("/connector-plugins/", get(plugins::list))
         .layer(middleware::from_fn_with_state(Arc::clone(&api), guard::guard))
         .with_state(api)
 }
@@ -153,16 +176,26 @@ async fn root(State(api): App) -> Json<Value> {
     Json(json!({"version": VERSION, "commit": "unknown", "kafka_cluster_id": api.cluster_id}))
 }
 
-async fn health() -> Json<Value> {
-    Json(json!({"status": "healthy", "message": "Worker has completed startup and is ready to handle requests."}))
+async fn health(State(api): App) -> (StatusCode, Json<Value>) {
+    let (code, status, message) = match api.worker.group().map(|group| group.route()) {
+        Some(Route::Unknown) => (StatusCode::SERVICE_UNAVAILABLE, "starting", "Worker is not a member of its group."),
+        _ => (StatusCode::OK, "healthy", "Worker has completed startup and is ready to handle requests."),
+    };
+    (code, Json(json!({"status": status, "message": message})))
+}
+
+/// As Java reads a query parameter: `true` in any case, and false for all else.
+fn flag(query: &Properties, name: &str) -> Option<bool> {
+    query.get(name).map(|value| value.eq_ignore_ascii_case("true"))
 }
 
 impl From<WorkerError> for ApiError {
     fn from(error: WorkerError) -> Self {
-        let status = match error {
+        let status = match &error {
             WorkerError::NotFound(_) => StatusCode::NOT_FOUND,
             WorkerError::AlreadyExists(_) => StatusCode::CONFLICT,
             WorkerError::Config(_) | WorkerError::Invalid(_) => StatusCode::BAD_REQUEST,
+            WorkerError::Failed(error) if error.is::<NotLeader>() => StatusCode::CONFLICT,
             WorkerError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self(status, format!("{error:#}"))

@@ -5,7 +5,7 @@ use axum::extract::{Path, Query, State};
 use http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{ApiError, App, Reply, VERSION};
+use super::{ApiError, App, Reply, VERSION, flag};
 use crate::config::Presence;
 use crate::worker::pipeline::{self, Definition};
 use crate::worker::properties_from_json;
@@ -16,7 +16,7 @@ const GROUP: &str = "Common";
 pub(super) async fn list(State(api): App, Query(query): Query<Properties>) -> Json<Value> {
     let connectors = api.worker.shared().plugins.iter().map(|plugin| (plugin.class.to_owned(), plugin.type_name()));
     let mut plugins: Vec<_> = connectors.collect();
-    if query.get("connectorsOnly").is_some_and(|only| only == "false") {
+    if flag(&query, "connectorsOnly") == Some(false) {
         plugins.extend(other_plugins().map(|(class, kind, _)| (class, kind)));
     }
     Json(plugins.into_iter().map(|(class, kind)| json!({"class": class, "type": kind, "version": VERSION})).collect())
@@ -57,7 +57,7 @@ pub(super) async fn validate(State(api): App, Path(class): Path<String>, Json(bo
     let mut errors: Vec<_> = required.filter_map(|setting| config.text(setting.name).err()).collect();
     let first = api.worker.validate(&properties, Origin::Rest).err().filter(|first| !errors.contains(first));
     errors.extend(first);
-    let values = Definition { properties, origin: Origin::Rest }.masked(plugin);
+    let values = Definition { properties, origin: Origin::Rest }.masked(Some(plugin));
     let entry = |name: &str, definition: Value| {
         let errors: Vec<_> = errors.iter().filter(|error| error.name == name).map(|error| &error.message).collect();
         let value = json!({"name": name, "value": values.get(name), "recommended_values": [], "errors": errors, "visible": true});

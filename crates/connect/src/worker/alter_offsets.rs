@@ -1,6 +1,7 @@
 //! Reads and alters a connector's offsets (KIP-875).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -10,52 +11,54 @@ use vltava_client::{Admin, AdminError};
 use vltava_types::ErrorCode;
 
 use super::clients::Clients;
-use super::pipeline::End;
+use super::pipeline::{Definition, End, Pipeline};
 use super::source_output::{Output, committed_offsets};
-use super::{TargetState, Worker, WorkerError};
+use super::status::Status;
+use super::{Shared, TargetState, WorkerError};
 use crate::Offsets;
 
 /// If a task stops during a rebalance, its group takes no offsets from outside until that rebalance ends.
 const EMPTY_GROUP_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-impl Worker {
-    /// The committed offsets. Those of a sink have the keys `kafka_topic`, `kafka_partition` and `kafka_offset`.
-    pub async fn offsets(&self, name: &str) -> Result<Offsets, WorkerError> {
-        let pipeline = self.connector(name)?.definition.build(&self.shared)?;
-        Ok(match pipeline.end {
-            End::Source(..) => committed_offsets(&self.shared, name, &pipeline.clients).await?,
-            End::Sink(..) => group_offsets(&pipeline.clients).await?,
-        })
-    }
+pub(super) async fn read(worker: &Shared, definition: &Definition) -> Result<Offsets, WorkerError> {
+    let Pipeline { end, clients, .. } = definition.build(worker)?;
+    Ok(match end {
+        End::Source(_, options) => {
+            committed_offsets(worker, definition.name(), &clients, options.offset_topic.as_deref()).await?.0
+        }
+        End::Sink(..) => group_offsets(&clients).await?,
+    })
+}
 
-    /// Changes the offsets of a stopped connector, or deletes them all if `changes` is `None`.
-    pub async fn alter_offsets(&self, name: &str, changes: Option<Offsets>) -> Result<(), WorkerError> {
-        let _exclusive = self.supervisors.lock().await;
-        let connector = self.connector(name)?;
-        if connector.target != TargetState::Stopped {
-            return Err(WorkerError::Invalid(format!(
-                "Connector {name} must be stopped before its offsets can be modified"
-            )));
-        }
-        let is_valid =
-            |(partition, offset): (&Value, &Value)| partition.is_object() && (offset.is_object() || offset.is_null());
-        if changes.as_ref().is_some_and(|changes| changes.is_empty() || !changes.iter().all(is_valid)) {
-            return Err(WorkerError::Invalid(
-                "offsets must list partitions as objects, each with an object or null".to_owned(),
-            ));
-        }
-        let pipeline = connector.definition.build(&self.shared)?;
-        let End::Source(mut source, _) = pipeline.end else {
-            return alter_group_offsets(&pipeline.clients, changes).await;
-        };
-        let (mut output, mut offsets) = Output::open(&self.shared, name, &pipeline.clients, &connector.status).await?;
-        let changes = changes.unwrap_or_else(|| offsets.clone().deletions());
-        offsets.apply(changes.clone());
-        source.resume(&offsets).map_err(|error| WorkerError::Invalid(format!("{error:#}")))?;
-        output.commit(changes).await?;
-        Ok(output.close().await?)
+pub(super) async fn alter(
+    worker: &Shared,
+    definition: &Definition,
+    target: TargetState,
+    status: &Arc<Status>,
+    changes: Option<Offsets>,
+) -> Result<(), WorkerError> {
+    let name = definition.name();
+    if target != TargetState::Stopped {
+        return Err(WorkerError::Invalid(format!(
+            "Connector {name} must be stopped before its offsets can be modified"
+        )));
     }
+    let is_valid =
+        |(partition, offset): (&Value, &Value)| partition.is_object() && (offset.is_object() || offset.is_null());
+    if changes.as_ref().is_some_and(|changes| changes.is_empty() || !changes.iter().all(is_valid)) {
+        return Err(WorkerError::Invalid(
+            "offsets must list partitions as objects, each with an object or null".to_owned(),
+        ));
+    }
+    let Pipeline { end, clients, .. } = definition.build(worker)?;
+    let End::Source(mut source, options) = end else { return alter_group_offsets(&clients, changes).await };
+    let (mut output, mut offsets) = Output::open(worker, name, &clients, status, &options).await?;
+    let changes = changes.unwrap_or_else(|| offsets.clone().deletions());
+    offsets.apply(changes.clone());
+    source.resume(&offsets).map_err(|error| WorkerError::Invalid(format!("{error:#}")))?;
+    output.commit(changes).await?;
+    Ok(output.close().await?)
 }
 
 fn group(clients: &Clients) -> anyhow::Result<&str> {

@@ -14,6 +14,7 @@ use vltava_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use vltava_types::ErrorCode;
 
 use super::accepted;
+use super::distributed::epochs::{Epoch, Guard};
 use crate::{Config, ConfigError, Origin, Properties};
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
@@ -38,7 +39,7 @@ pub(super) struct Clients {
     pub(super) consumer: ConsumerConfig,
     protocol: GroupProtocol,
     producer_security: Security,
-    consumer_security: Security,
+    pub(super) consumer_security: Security,
     admin: Settings,
     /// The settings that no client knows.
     pub(super) unused: Vec<String>,
@@ -48,7 +49,10 @@ pub(super) struct Clients {
 pub(super) struct CheckedProducer {
     producer: Producer,
     failure: FirstFailure,
+    guard: Option<Box<Guard>>,
 }
+
+pub(super) type Outcome = Result<RecordMetadata, ProduceError>;
 
 /// The first record that was not acknowledged: why, and its size.
 #[derive(Clone, Default)]
@@ -119,8 +123,20 @@ impl Clients {
     }
 
     pub(super) fn checked_producer(&self) -> CheckedProducer {
-        let producer = Producer::with_security(self.producer.clone(), self.producer_security.clone());
-        CheckedProducer { producer, failure: FirstFailure::default() }
+        CheckedProducer { producer: self.producer(), failure: FirstFailure::default(), guard: None }
+    }
+
+    /// A producer that fences those with an earlier epoch, unless its settings turn idempotence off.
+    pub(super) fn fencing_producer(&self, epoch: &Epoch) -> CheckedProducer {
+        let (config, security) = (self.producer.clone(), self.producer_security.clone());
+        let admin = Admin::with_security(
+            &config.bootstrap_servers,
+            config.connection.clone(),
+            security.clone(),
+            config.max_block,
+        );
+        let producer = Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch);
+        CheckedProducer { producer, failure: FirstFailure::default(), guard: Some(Box::new(Guard::new(epoch, admin))) }
     }
 
     pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
@@ -132,6 +148,10 @@ impl Clients {
             self.producer_security.clone(),
         )
         .await?)
+    }
+
+    pub(super) fn producer(&self) -> Producer {
+        Producer::with_security(self.producer.clone(), self.producer_security.clone())
     }
 
     /// A consumer without a group.
@@ -150,6 +170,13 @@ impl Clients {
         let mut admin = Admin::from_settings(&mut self.admin.clone())?;
         let reached = admin.reach(|error| tracing::warn!("waiting for a broker at {servers}: {error}")).await;
         reached.with_context(|| format!("cannot connect to a broker at {servers}"))?;
+        Ok(admin)
+    }
+
+    /// As [`Clients::admin`], but it also asks the next broker while one is silent, and does not wait for one to start.
+    pub(super) async fn any_admin(&self) -> anyhow::Result<Admin> {
+        let mut admin = Admin::from_settings(&mut self.admin.clone())?;
+        admin.reach_any(Duration::ZERO).await.context("cannot connect to a broker")?;
         Ok(admin)
     }
 
@@ -210,16 +237,21 @@ impl CheckedProducer {
     ) -> anyhow::Result<()> {
         self.failure.check()?;
         let (report, size) = (self.failure.report(&record, on_acknowledged), accepted::size(&record));
-        self.producer.produce(record, report).await.map_err(|error| classify(error, size))
+        let check = self.check_of(&record).await?;
+        self.producer
+            .produce(record, move |outcome| report(check(outcome)))
+            .await
+            .map_err(|error| classify(error, size))
     }
 
     /// Waits for the earlier records, and then for this one. The inner error is a refusal of this very record.
     pub(super) async fn send_alone(&self, record: ProducerRecord) -> anyhow::Result<Result<(), ProduceError>> {
         self.flush().await?;
+        let check = self.check_of(&record).await?;
         let outcome = async {
             let acknowledged = self.producer.send(record).await?;
             self.producer.flush().await;
-            acknowledged.await.map(drop)
+            check(acknowledged.await).map(drop)
         };
         match outcome.await {
             Err(error) if !is_refusal(&error) => Err(classify(error, 0)),
@@ -231,6 +263,20 @@ impl CheckedProducer {
     pub(super) async fn flush(&self) -> anyhow::Result<()> {
         self.producer.flush().await;
         self.failure.check()
+    }
+
+    async fn check_of(
+        &self,
+        record: &ProducerRecord,
+    ) -> anyhow::Result<impl FnOnce(Outcome) -> Outcome + Send + use<>> {
+        let guard = match &self.guard {
+            Some(guard) => Some(guard.of_topic(&record.topic).await?),
+            None => None,
+        };
+        Ok(move |outcome| match guard {
+            Some(guard) => guard.check(outcome),
+            None => outcome,
+        })
     }
 }
 

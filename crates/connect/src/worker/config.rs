@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::clients::{self, Clients};
+use super::distributed::settings::{self as group_settings, GroupConfig};
 use super::rest_config::{self, RestConfig};
 use crate::converter::Converter;
 use crate::secrets::Providers;
@@ -22,9 +23,18 @@ const SETTINGS: &[Setting] = &[
     ),
     converter::overrides::SETTING,
     Setting::with_default("topic.creation.enable", Kind::Boolean, "true", "Whether sources may create their topics."),
-    Setting::required("offset.storage.file.filename", Kind::String, "The file for source offsets."),
     Setting::with_default("offset.flush.interval.ms", Kind::Long, "60000", "How often a busy task commits offsets."),
     Setting::with_default("exactly.once.source.support", Kind::String, "disabled", "Whether sources use transactions."),
+    Setting::with_default("task.shutdown.graceful.timeout.ms", Kind::Long, "5000", "How long a task may take to stop."),
+    Setting::with_default("connector.client.config.override.policy", Kind::String, "All", "All, Principal or None."),
+    Setting::with_default("vltava.restart.backoff.ms", Kind::Long, "1000", "The first delay before a restart."),
+    Setting::with_default("vltava.restart.backoff.max.ms", Kind::Long, "60000", "The longest delay before a restart."),
+    Setting::optional(FILE_DIRECTORY, Kind::List, "The directories whose files a request may name."),
+    Setting::superseded("plugin.path", "the connectors are built in"),
+];
+
+const STANDALONE_SETTINGS: &[Setting] = &[
+    Setting::required("offset.storage.file.filename", Kind::String, "The file for source offsets."),
     Setting::with_default("group.id", Kind::String, "connect-standalone", "The prefix of transactional ids."),
     Setting::with_default(
         "offset.storage.topic",
@@ -34,12 +44,6 @@ const SETTINGS: &[Setting] = &[
     ),
     Setting::with_default("offset.storage.partitions", Kind::Long, "1", "The partitions of that topic."),
     Setting::with_default("offset.storage.replication.factor", Kind::Long, "-1", "The replicas of that topic."),
-    Setting::with_default("task.shutdown.graceful.timeout.ms", Kind::Long, "5000", "How long a task may take to stop."),
-    Setting::with_default("connector.client.config.override.policy", Kind::String, "All", "All, Principal or None."),
-    Setting::with_default("vltava.restart.backoff.ms", Kind::Long, "1000", "The first delay before a restart."),
-    Setting::with_default("vltava.restart.backoff.max.ms", Kind::Long, "60000", "The longest delay before a restart."),
-    Setting::optional(FILE_DIRECTORY, Kind::List, "The directories whose files a request may name."),
-    Setting::superseded("plugin.path", "the connectors are built in"),
 ];
 
 const PREFIXES: [&str; 7] =
@@ -55,25 +59,65 @@ pub struct WorkerConfig {
     pub(super) shutdown_timeout: Duration,
     pub(super) restart_backoff: Duration,
     pub(super) restart_backoff_max: Duration,
-    /// Present if sources commit their offsets in transactions.
-    pub(super) offset_topic: Option<OffsetTopic>,
+    pub(super) group_id: String,
+    /// Whether sources commit their offsets in transactions.
+    pub(super) is_exactly_once: bool,
+    pub(super) offset_topic: StorageTopic,
+    /// `None` in standalone mode.
+    pub(super) group: Option<GroupConfig>,
 }
 
-pub(super) struct OffsetTopic {
+/// A compacted topic of the worker's own.
+#[derive(Clone)]
+pub(super) struct StorageTopic {
+    /// The prefix of its settings, such as `offset.storage.`.
+    pub(super) prefix: &'static str,
     pub(super) name: String,
     pub(super) partitions: i32,
     pub(super) replication_factor: i16,
+    pub(super) configs: Properties,
+}
+
+impl StorageTopic {
+    pub(super) fn new(worker: &Config, prefix: &'static str) -> Result<Self, ConfigError> {
+        let section = worker.section(prefix);
+        Ok(Self {
+            prefix,
+            name: section.text("topic")?.to_owned(),
+            partitions: section.number("partitions", -1)?,
+            replication_factor: section.number("replication.factor", -1)?,
+            configs: [("cleanup.policy".to_owned(), "compact".to_owned())].into(),
+        })
+    }
 }
 
 impl WorkerConfig {
-    /// Unknown settings are logged.
+    /// The settings of a standalone worker. Unknown settings are logged.
     pub fn new(properties: &Properties, read_properties: ReadProperties) -> Result<Self, ConfigError> {
+        Self::read(properties, read_properties, false)
+    }
+
+    /// The settings of a worker of a group. Unknown settings are logged.
+    pub fn distributed(properties: &Properties, read_properties: ReadProperties) -> Result<Self, ConfigError> {
+        Self::read(properties, read_properties, true)
+    }
+
+    fn read(
+        properties: &Properties,
+        read_properties: ReadProperties,
+        is_distributed: bool,
+    ) -> Result<Self, ConfigError> {
         let providers = Providers::new(&Config::new(properties.clone()), read_properties)?;
-        let settings = [SETTINGS, rest_config::SETTINGS].concat();
+        let (mode, of_mode) = if is_distributed {
+            ("distributed", group_settings::SETTINGS)
+        } else {
+            ("standalone", STANDALONE_SETTINGS)
+        };
+        let settings = [SETTINGS, of_mode, rest_config::SETTINGS].concat();
         let values = providers.resolve(properties, Origin::File)?.0.with_defaults(&settings)?;
         for name in values.undeclared(&settings, &PREFIXES.map(str::to_owned)).filter(|name| !clients::is_shared(name))
         {
-            tracing::warn!("{name} is not a setting of the standalone worker, and has no effect");
+            tracing::warn!("{name} is not a setting of the {mode} worker, and has no effect");
         }
         values.flag(converter::overrides::SETTING.name)?;
         for setting in [converter::KEY, converter::VALUE] {
@@ -81,24 +125,31 @@ impl WorkerConfig {
         }
         values.take_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Clients::new(&values, &Config::default(), "worker", Origin::File)?;
-        let offset_topic = OffsetTopic {
-            name: values.text("offset.storage.topic")?.to_owned(),
-            partitions: values.number("offset.storage.partitions", -1)?,
-            replication_factor: values.number("offset.storage.replication.factor", -1)?,
+        let group = is_distributed.then(|| GroupConfig::new(&values)).transpose()?;
+        let offset_topic = match &group {
+            Some(group) => group.offset_topic.clone(),
+            None => StorageTopic::new(&values, "offset.storage.")?,
         };
-        let is_exactly_once =
-            values.choice("exactly.once.source.support", &[("disabled", false), ("enabled", true)])?;
+        // Kafka passes through `preparing` on the way to `enabled`.
+        let modes = [("disabled", false), ("preparing", false), ("enabled", true)];
         Ok(Self {
             rest: RestConfig::new(&values, read_properties)?,
+            group_id: values.text("group.id")?.to_owned(),
+            is_exactly_once: values.choice("exactly.once.source.support", &modes)?,
+            offset_topic,
+            group,
             providers,
             creates_topics: values.flag("topic.creation.enable")?,
             flush_interval: values.millis("offset.flush.interval.ms", 0)?,
             shutdown_timeout: values.millis("task.shutdown.graceful.timeout.ms", 0)?,
             restart_backoff: values.millis("vltava.restart.backoff.ms", 1)?,
             restart_backoff_max: values.millis("vltava.restart.backoff.max.ms", 1)?,
-            offset_topic: is_exactly_once.then_some(offset_topic),
             values,
         })
+    }
+
+    pub(super) fn transactional_id(&self, connector: &str, task: u32) -> String {
+        format!("{}-{connector}-{task}", self.group_id)
     }
 
     pub(super) fn file_access(&self, origin: Origin) -> FileAccess {

@@ -6,6 +6,7 @@ use tokio::sync::watch;
 
 use super::Shared;
 use super::clients::Clients;
+use super::pipeline::Definition;
 use super::status::Status;
 use crate::InvalidRecord;
 use crate::secrets::Secrets;
@@ -13,6 +14,7 @@ use crate::secrets::Secrets;
 /// What one run of a task works with.
 pub(super) struct Context<'a> {
     pub(super) worker: &'a Shared,
+    pub(super) definition: &'a Definition,
     pub(super) name: &'a str,
     pub(super) status: &'a Arc<Status>,
     pub(super) clients: Clients,
@@ -24,6 +26,11 @@ impl Context<'_> {
     /// Completes when the task is to commit and end.
     pub(super) async fn stopped(&self) {
         stopped(self.stop).await;
+    }
+
+    /// Waits until this worker is known to own the task. Until then, the task must not fence another.
+    pub(super) async fn confirm(&self) -> anyhow::Result<()> {
+        self.worker.store.confirm(self.definition).await
     }
 
     pub(super) fn is_stopping(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The worker: its connectors and their life cycles. Connectors live in memory, as in Kafka's standalone mode.
+//! The worker: its connectors and their life cycles, in one process ([`standalone`]) or in a group ([`distributed`]).
 
 mod accepted;
 mod alter_offsets;
@@ -6,7 +6,11 @@ mod clients;
 mod config;
 mod context;
 mod dead_letters;
+pub(crate) mod description;
+pub(crate) mod distributed;
+mod follower;
 mod offset_file;
+mod offset_topic;
 pub(crate) mod pipeline;
 mod refusals;
 pub(crate) mod rest_config;
@@ -16,25 +20,26 @@ mod sink_task;
 mod source_options;
 mod source_output;
 mod source_task;
+mod standalone;
 pub(crate) mod status;
+mod store;
 mod supervisor;
 mod topic_creation;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::Context as _;
-use parking_lot::Mutex;
+use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
-use crate::plugins::Plugin;
-use crate::{Config, ConfigError, Origin, Plugins, Properties};
+use crate::{Config, ConfigError, Offsets, Origin, Plugins, Properties};
 use clients::Clients;
+use description::Description;
+use distributed::{Distributed, Topics};
 use offset_file::OffsetFile;
-use pipeline::{Definition, Pipeline};
-use status::{Report, Status};
-use supervisor::Supervisor;
+use pipeline::Definition;
+use standalone::Standalone;
+use store::Store;
 
 pub use config::WorkerConfig;
 
@@ -43,9 +48,12 @@ const MAX_CONNECTORS: usize = 256;
 /// Runs connectors until [`Worker::stop`].
 pub struct Worker {
     shared: Arc<Shared>,
-    connectors: Mutex<BTreeMap<String, Connector>>,
-    /// Held for the whole of each change. Readers do not wait for it.
-    supervisors: tokio::sync::Mutex<Supervisors>,
+    mode: Mode,
+}
+
+enum Mode {
+    Standalone(Standalone),
+    Distributed(Arc<Distributed>),
 }
 
 /// A connector to create.
@@ -86,29 +94,34 @@ pub enum WorkerError {
 pub(crate) struct Shared {
     pub(crate) config: WorkerConfig,
     pub(crate) plugins: Plugins,
-    offsets: OffsetFile,
+    store: Store,
 }
 
-#[derive(Clone)]
-struct Connector {
-    definition: Definition,
-    target: TargetState,
-    status: Arc<Status>,
+/// A change to one connector. A worker, or a group's leader, makes one change at a time.
+enum Change<'a> {
+    Configure(Configure<'a>),
+    SetState(TargetState),
+    Restart { only_failed: bool },
+    AlterOffsets(Option<Offsets>),
+    Delete,
 }
 
-#[derive(Default)]
-struct Supervisors {
-    running: BTreeMap<String, Supervisor>,
-    is_worker_stopped: bool,
+enum Configure<'a> {
+    Create(Definition, TargetState),
+    /// See [`Worker::put`].
+    Edit(Edit<'a>),
 }
 
-/// A connector at one moment, with its secrets masked.
-pub(crate) struct Description<'a> {
-    pub(crate) name: String,
-    pub(crate) plugin: &'a Plugin,
-    pub(crate) config: Properties,
-    pub(crate) target: TargetState,
-    pub(crate) task: Report,
+type Edit<'a> = Box<dyn FnOnce(Option<Properties>) -> Result<Properties, WorkerError> + Send + 'a>;
+
+impl TargetState {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Running => "RUNNING",
+            Self::Paused => "PAUSED",
+            Self::Stopped => "STOPPED",
+        }
+    }
 }
 
 impl From<ConfigError> for WorkerError {
@@ -126,10 +139,12 @@ impl NewConnector {
     /// Reads `{"name": …, "config": {…}, "initial_state": …}`, or a bare map of settings.
     pub fn from_json(json: &Value) -> Result<Self, WorkerError> {
         let Some(config) = json.get("config") else { return Ok(Self::new(properties_from_json(json, None)?)) };
-        let initial_state = Option::deserialize(&json["initial_state"])
+        let initial_state = json["initial_state"].as_str().map(|state| Value::String(state.to_uppercase()));
+        let initial_state = Option::deserialize(initial_state.as_ref().unwrap_or(&json["initial_state"]))
             .map_err(|error| WorkerError::Invalid(format!("invalid initial_state: {error}")))?;
+        let name = json["name"].as_str().map(str::to_owned).or_else(|| json["name"].as_number().map(Number::to_string));
         Ok(Self {
-            properties: properties_from_json(config, json["name"].as_str())?,
+            properties: properties_from_json(config, name.as_deref())?,
             initial_state: initial_state.unwrap_or_default(),
         })
     }
@@ -158,17 +173,30 @@ pub(crate) fn properties_from_json(json: &Value, name: Option<&str>) -> Result<P
 }
 
 impl Worker {
-    /// Locks and reads the offset file.
+    /// A standalone worker. Locks and reads the offset file.
     pub fn new(config: WorkerConfig, plugins: Plugins) -> anyhow::Result<Self> {
+        ensure!(config.group.is_none(), "these settings are for Worker::distributed");
         let path = config.values.path("offset.storage.file.filename")?;
         let offsets = OffsetFile::open(&path)
             .with_context(|| format!("cannot use offset.storage.file.filename {}", path.display()))?;
-        let shared = Arc::new(Shared { config, plugins, offsets });
-        Ok(Self { shared, connectors: Mutex::default(), supervisors: tokio::sync::Mutex::default() })
+        let shared = Arc::new(Shared { config, plugins, store: Store::File(offsets) });
+        Ok(Self { mode: Mode::Standalone(Standalone::new(Arc::clone(&shared))), shared })
+    }
+
+    /// A worker of a group, for [`WorkerConfig::distributed`]. Creates or checks the group's topics. It joins the group
+    /// in [`Server::serve`](crate::rest::Server::serve). Only the group's leader can change connectors, so use the
+    /// REST API, which forwards requests to it.
+    pub async fn distributed(config: WorkerConfig, plugins: Plugins) -> anyhow::Result<Self> {
+        let topics = Arc::new(Topics::open(&config).await?);
+        let shared = Arc::new(Shared { config, plugins, store: Store::Topics(Arc::clone(&topics)) });
+        Ok(Self { mode: Mode::Distributed(Arc::new(Distributed::new(Arc::clone(&shared), topics))), shared })
     }
 
     /// Waits up to a minute for a broker, and returns the cluster's id.
     pub async fn cluster_id(&self) -> anyhow::Result<Option<String>> {
+        if let Store::Topics(topics) = &self.shared.store {
+            return Ok(topics.cluster_id.clone());
+        }
         let clients = Clients::new(&self.shared.config.values, &Config::default(), "worker", Origin::File)?;
         let metadata = clients.admin().await?.client().metadata(Some(&[]), false).await?;
         Ok(metadata.cluster_id.map(|id| id.to_string()))
@@ -180,48 +208,45 @@ impl Worker {
     }
 
     pub async fn create(&self, connector: NewConnector, origin: Origin) -> Result<(), WorkerError> {
-        let mut supervisors = self.supervisors.lock().await;
         let definition = Definition { properties: connector.properties, origin };
-        if self.connector(definition.name()).is_ok() {
-            return Err(WorkerError::AlreadyExists(definition.name().to_owned()));
-        }
-        let connector = Connector { definition, target: connector.initial_state, status: Arc::default() };
-        self.configure(&mut supervisors, connector).await
+        let name = definition.name().to_owned();
+        self.change(&name, Change::Configure(Configure::Create(definition, connector.initial_state))).await.map(drop)
     }
 
     pub async fn delete(&self, name: &str) -> Result<(), WorkerError> {
-        let mut supervisors = self.supervisors.lock().await;
-        self.connector(name)?;
-        self.stop_task(&mut supervisors, name).await;
-        self.connectors.lock().remove(name);
-        rewinds::delete(&self.shared.offsets, name).await;
-        Ok(())
+        self.change(name, Change::Delete).await.map(drop)
     }
 
     /// Pauses, stops or resumes a connector.
     pub async fn set_state(&self, name: &str, target: TargetState) -> Result<(), WorkerError> {
-        let mut supervisors = self.supervisors.lock().await;
-        let connector = self.connector(name)?;
-        if connector.target != target {
-            self.replace(&mut supervisors, Connector { target, ..connector }).await;
-        }
-        Ok(())
+        self.change(name, Change::SetState(target)).await.map(drop)
     }
 
     /// Restarts the task, unless the connector is paused or stopped.
     pub async fn restart(&self, name: &str) -> Result<(), WorkerError> {
-        let mut supervisors = self.supervisors.lock().await;
-        self.replace(&mut supervisors, self.connector(name)?).await;
-        Ok(())
+        self.restart_if(name, false).await
     }
 
-    /// Lets every task commit its offsets and end. No task starts afterwards.
+    /// The committed offsets. Those of a sink have the keys `kafka_topic`, `kafka_partition` and `kafka_offset`.
+    pub async fn offsets(&self, name: &str) -> Result<Offsets, WorkerError> {
+        let definition = match &self.mode {
+            Mode::Standalone(worker) => worker.definition(name)?,
+            Mode::Distributed(worker) => worker.definition(name)?,
+        };
+        alter_offsets::read(&self.shared, &definition).await
+    }
+
+    /// Changes the offsets of a stopped connector, or deletes them all if `changes` is `None`.
+    pub async fn alter_offsets(&self, name: &str, changes: Option<Offsets>) -> Result<(), WorkerError> {
+        self.change(name, Change::AlterOffsets(changes)).await.map(drop)
+    }
+
+    /// Lets every task commit its offsets and end. No task starts afterwards. A worker of a group then leaves it.
     pub async fn stop(&self) {
-        let mut supervisors = self.supervisors.lock().await;
-        supervisors.is_worker_stopped = true;
-        let running = std::mem::take(&mut supervisors.running).into_values();
-        let stops: Vec<_> = running.map(|supervisor| supervisor.stop(self.shared.config.shutdown_timeout)).collect();
-        futures::future::join_all(stops).await;
+        match &self.mode {
+            Mode::Standalone(worker) => worker.stop().await,
+            Mode::Distributed(worker) => worker.stop().await,
+        }
     }
 
     /// Creates or reconfigures a connector for a request, and returns whether it is new. `edit` receives the masked
@@ -229,99 +254,83 @@ impl Worker {
     pub(crate) async fn put(
         &self,
         name: &str,
-        edit: impl FnOnce(Option<Properties>) -> Result<Properties, WorkerError>,
+        edit: impl FnOnce(Option<Properties>) -> Result<Properties, WorkerError> + Send,
     ) -> Result<bool, WorkerError> {
-        let mut supervisors = self.supervisors.lock().await;
-        let (old, masked) = (self.connector(name).ok(), self.describe(name).ok().map(|old| old.config));
-        let mut properties = edit(masked.clone())?;
-        for (setting, value) in &mut properties {
-            if let Some((old, masked)) = old.as_ref().zip(masked.as_ref())
-                && masked.get(setting) == Some(value)
-            {
-                value.clone_from(&old.definition.properties[setting]);
-            }
-        }
-        let (definition, is_new) = (Definition { properties, origin: Origin::Rest }, old.is_none());
-        let (target, status) = old.map(|old| (old.target, old.status)).unwrap_or_default();
-        self.configure(&mut supervisors, Connector { definition, target, status }).await.map(|()| is_new)
+        self.change(name, Change::Configure(Configure::Edit(Box::new(edit)))).await
+    }
+
+    pub(crate) async fn restart_if(&self, name: &str, only_failed: bool) -> Result<(), WorkerError> {
+        self.change(name, Change::Restart { only_failed }).await.map(drop)
     }
 
     pub(crate) fn shared(&self) -> &Shared {
         &self.shared
     }
 
-    pub(crate) fn describe(&self, name: &str) -> Result<Description<'_>, WorkerError> {
-        let Connector { definition, target, status } = self.connector(name)?;
-        let plugin = definition.plugin(&self.shared)?;
-        Ok(Description {
-            name: name.to_owned(),
-            plugin,
-            config: definition.masked(plugin),
-            target,
-            task: status.report(),
-        })
+    /// `None` in standalone mode.
+    pub(crate) const fn group(&self) -> Option<&Arc<Distributed>> {
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Distributed(worker) => Some(worker),
+        }
     }
 
-    pub(crate) fn describe_all(&self) -> Vec<Description<'_>> {
-        let names: Vec<_> = self.connectors.lock().keys().cloned().collect();
+    pub(crate) fn describe(&self, name: &str) -> Result<Description, WorkerError> {
+        match &self.mode {
+            Mode::Standalone(worker) => worker.describe(name),
+            Mode::Distributed(worker) => worker.describe(name),
+        }
+    }
+
+    pub(crate) fn describe_all(&self) -> Vec<Description> {
+        let names = match &self.mode {
+            Mode::Standalone(worker) => worker.names(),
+            Mode::Distributed(worker) => worker.names(),
+        };
         names.iter().filter_map(|name| self.describe(name).ok()).collect()
     }
 
-    pub(crate) fn reset_topics(&self, name: &str) -> Result<(), WorkerError> {
-        self.connector(name).map(|connector| connector.status.update(|report| report.topics.clear()))
-    }
-
-    fn connector(&self, name: &str) -> Result<Connector, WorkerError> {
-        self.connectors.lock().get(name).cloned().ok_or_else(|| WorkerError::NotFound(name.to_owned()))
-    }
-
-    /// Invalid settings leave a running connector as it is.
-    async fn configure(&self, supervisors: &mut Supervisors, connector: Connector) -> Result<(), WorkerError> {
-        let definition = &connector.definition;
-        if self.connector(definition.name()).is_err() && self.connectors.lock().len() >= MAX_CONNECTORS {
-            return Err(WorkerError::Invalid(format!("a worker runs at most {MAX_CONNECTORS} connectors")));
+    pub(crate) async fn reset_topics(&self, name: &str) -> Result<(), WorkerError> {
+        match &self.mode {
+            Mode::Standalone(worker) => worker.reset_topics(name),
+            Mode::Distributed(worker) => worker.reset_topics(name).await,
         }
-        let Pipeline { clients, warnings, .. } = definition.build(&self.shared)?;
-        let unused =
-            clients.unused.iter().map(|name| format!("{name} is not a setting of this client, and has no effect"));
-        let warnings: Vec<_> = unused.chain(warnings).collect();
-        for warning in &warnings {
-            tracing::warn!(connector = definition.name(), "{warning}");
-        }
-        connector.status.update(|report| report.warnings = warnings);
-        self.replace(supervisors, connector).await;
-        Ok(())
     }
 
-    async fn replace(&self, supervisors: &mut Supervisors, connector: Connector) {
-        let name = connector.definition.name().to_owned();
-        self.stop_task(supervisors, &name).await;
-        connector.status.clear_failure();
-        if connector.target == TargetState::Running && !supervisors.is_worker_stopped {
-            let Connector { definition, status, .. } = connector.clone();
-            supervisors.running.insert(name.clone(), Supervisor::start(Arc::clone(&self.shared), definition, status));
-        }
-        self.connectors.lock().insert(name, connector);
-    }
-
-    async fn stop_task(&self, supervisors: &mut Supervisors, name: &str) {
-        if let Some(supervisor) = supervisors.running.remove(name) {
-            supervisor.stop(self.shared.config.shutdown_timeout).await;
+    /// Returns whether the connector is new.
+    async fn change(&self, name: &str, change: Change<'_>) -> Result<bool, WorkerError> {
+        match &self.mode {
+            Mode::Standalone(worker) => worker.change(name, change).await,
+            Mode::Distributed(worker) => worker.change(name, change).await,
         }
     }
 }
 
-impl Description<'_> {
-    /// The task's state in Kafka's terms. A stopped connector has no task.
-    pub(crate) const fn task_state(&self) -> &'static str {
-        if self.task.failure.is_some() { "FAILED" } else { self.state() }
-    }
-
-    pub(crate) const fn state(&self) -> &'static str {
-        match self.target {
-            TargetState::Running => "RUNNING",
-            TargetState::Paused => "PAUSED",
-            TargetState::Stopped => "STOPPED",
+impl Configure<'_> {
+    /// The connector's new settings, and its state if it is new. `count` is the number of existing connectors.
+    fn decide(
+        self,
+        worker: &Shared,
+        old: Option<&Definition>,
+        count: usize,
+    ) -> Result<(Definition, TargetState), WorkerError> {
+        if old.is_none() && count >= MAX_CONNECTORS {
+            return Err(WorkerError::Invalid(format!("there can be at most {MAX_CONNECTORS} connectors")));
         }
+        let edit = match (self, old) {
+            (Self::Create(..), Some(old)) => return Err(WorkerError::AlreadyExists(old.name().to_owned())),
+            (Self::Create(definition, initial_state), None) => return Ok((definition, initial_state)),
+            (Self::Edit(edit), _) => edit,
+        };
+        let masked = old.map(|old| old.masked(old.plugin(worker).ok()));
+        let mut properties = edit(masked.clone())?;
+        for (setting, value) in &mut properties {
+            if let Some((old, masked)) = old.zip(masked.as_ref())
+                && masked.get(setting) == Some(value)
+            {
+                value.clone_from(&old.properties[setting]);
+            }
+        }
+        Ok((Definition { properties, origin: Origin::Rest }, TargetState::Running))
     }
 }

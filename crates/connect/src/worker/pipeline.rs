@@ -7,6 +7,7 @@ use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
 use super::sink_options::SinkOptions;
 use super::source_options::SourceOptions;
+use super::store::Store;
 use super::topic_creation::TopicCreation;
 use crate::converter::{self, Converter};
 use crate::plugins::{AnySink, AnySource, Factory, Plugin};
@@ -21,7 +22,7 @@ const RESTARTS: &str = "a failed task restarts with back-off";
 const COMMON_SETTINGS: &[Setting] = &[
     Setting::required("name", Kind::String, "The connector's unique name."),
     Setting::required("connector.class", Kind::String, "The connector's class."),
-    Setting::with_default("tasks.max", Kind::Long, "1", "The most tasks to run. The standalone worker runs one."),
+    Setting::with_default("tasks.max", Kind::Long, "1", "The most tasks to run. The worker runs one."),
     Setting::optional("key.converter", Kind::String, "Replaces the worker's converter of keys."),
     Setting::optional("value.converter", Kind::String, "Replaces the worker's converter of values."),
     Setting::optional(
@@ -47,7 +48,7 @@ const COMMON_SETTINGS: &[Setting] = &[
 ];
 
 /// A connector's settings as given, with references unresolved.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Definition {
     pub(crate) properties: Properties,
     pub(crate) origin: Origin,
@@ -95,9 +96,20 @@ impl Definition {
         let plugin = self.plugin(worker)?;
         let (config, secrets) = worker.config.providers.resolve(&self.properties, self.origin)?;
         let secrets = Arc::new(secrets);
-        let config = config.with_files(worker.config.file_access(self.origin));
+        let mut config = config.with_files(worker.config.file_access(self.origin));
+        if let Store::Topics(topics) = &worker.store {
+            config = config.with_task_id(topics.task_id(self.name()));
+        }
         self.assemble(worker, plugin, config, Arc::clone(&secrets))
             .map_err(|error| ConfigError { message: secrets.scrub(error.message), ..error })
+    }
+
+    /// Validates the settings, and describes those that have no effect, or another than in Kafka.
+    pub(super) fn warnings(&self, worker: &Shared) -> Result<Vec<String>, ConfigError> {
+        let Pipeline { clients, warnings, .. } = self.build(worker)?;
+        let unused =
+            clients.unused.iter().map(|name| format!("{name} is not a setting of this client, and has no effect"));
+        Ok(unused.chain(warnings).collect())
     }
 
     fn assemble(
@@ -146,10 +158,10 @@ impl Definition {
     }
 
     /// The settings as they may be shown.
-    pub(crate) fn masked(&self, plugin: &Plugin) -> Properties {
+    pub(crate) fn masked(&self, plugin: Option<&Plugin>) -> Properties {
+        let settings = plugin.map_or(&[][..], |plugin| plugin.settings);
         let mask = |name: &str, value: &str| {
-            let is_password =
-                plugin.settings.iter().any(|setting| setting.name == name && setting.kind == Kind::Password);
+            let is_password = settings.iter().any(|setting| setting.name == name && setting.kind == Kind::Password);
             if is_password { mask::mask_password(value) } else { mask::mask(name, value) }
         };
         self.properties.iter().map(|(name, value)| (name.clone(), mask(name, value))).collect()

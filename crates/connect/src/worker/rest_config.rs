@@ -7,10 +7,14 @@ use crate::{Config, ConfigError, Kind, Properties, ReadProperties, Setting};
 pub(crate) const CREDENTIALS: &str = "vltava.rest.credentials.file";
 pub(crate) const ALLOWED_HOSTS: &str = "vltava.rest.allowed.hosts";
 
+const ADVERTISED_PORT: &str = "rest.advertised.port";
+
 pub(crate) const SETTINGS: &[Setting] = &[
     Setting::optional("listeners", Kind::String, "One address, written http://host:port."),
     Setting::with_default("rest.port", Kind::Long, "8083", "The port on loopback, if listeners is not set."),
-    Setting::optional("rest.advertised.host.name", Kind::String, "The host in the worker's id."),
+    Setting::optional("rest.advertised.host.name", Kind::String, "The host at which other workers reach this one."),
+    Setting::optional(ADVERTISED_PORT, Kind::Long, "The port at which other workers reach this one."),
+    Setting::superseded("rest.advertised.listener", "there is only one listener"),
     Setting::optional(CREDENTIALS, Kind::String, "A file of user=password lines, for basic authentication."),
     Setting::optional(ALLOWED_HOSTS, Kind::List, "Further names that the Host header may hold."),
 ];
@@ -19,6 +23,7 @@ pub(crate) struct RestConfig {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) advertised_host: String,
+    pub(crate) advertised_port: Option<u16>,
     pub(crate) allowed_hosts: Vec<String>,
     /// Passwords by user, if a login is required.
     pub(crate) users: Option<Properties>,
@@ -53,7 +58,8 @@ impl RestConfig {
         let advertised_host = config.get("rest.advertised.host.name").unwrap_or(&host).to_owned();
         let mut allowed_hosts = config.list(ALLOWED_HOSTS);
         allowed_hosts.extend(["localhost".to_owned(), host.clone(), advertised_host.clone()]);
-        Ok(Self { host, port, advertised_host, allowed_hosts, users })
+        let advertised_port = config.get(ADVERTISED_PORT).map(|_| config.number(ADVERTISED_PORT, 1)).transpose()?;
+        Ok(Self { host, port, advertised_host, advertised_port, allowed_hosts, users })
     }
 }
 

@@ -1,5 +1,5 @@
 //! The records that a [`Recoverable`] sink has lost, until they are written again and committed. They are
-//! stored in the offset file together with the sink's state, which no longer has them.
+//! stored with the source offsets, together with the sink's state, which no longer has them.
 //!
 //! The sink's offsets only stand for its records while each partition continues where the sink left it, in the same topic.
 //! So the positions and the topic ids are stored too. The sink marks its commits: one beyond the stored position shows that the
@@ -16,8 +16,6 @@ use vltava_client::consumer::OffsetAndMetadata;
 use vltava_types::{Offset, TopicId};
 
 use super::context::Context;
-use super::offset_file::OffsetFile;
-use crate::Offsets;
 use crate::redelivery::{PartitionOffsets, Recoverable};
 
 /// How long a member of the group waits for a partition. Its earlier session may hold it for a while.
@@ -42,8 +40,7 @@ pub(super) struct Rewinds {
 }
 
 impl Rewinds {
-    pub(super) fn resume(context: &Context<'_>, sink: &mut dyn Recoverable) -> Self {
-        let stored = context.worker.offsets.get(&key(context.name)).get(&json!({})).cloned().unwrap_or_default();
+    pub(super) fn resume(stored: Value, sink: &mut dyn Recoverable) -> Self {
         sink.resume(stored["sink"].clone());
         Self {
             pending: PartitionOffsets::deserialize(&stored["lost"]).unwrap_or_default(),
@@ -212,22 +209,10 @@ impl Rewinds {
         if value == self.stored {
             return;
         }
-        let mut changes = Offsets::default();
-        changes.insert(json!({}), value.clone());
-        context.worker.offsets.apply(&key(context.name), changes);
-        match context.worker.offsets.save().await {
+        match context.worker.store.set_sink_state(context.name, value.clone()).await {
             Ok(()) => self.stored = value,
             Err(error) => context.on_error(format!("after a restart, the sink may not notice lost records: {error:#}")),
         }
-    }
-}
-
-/// Removes what is stored for a connector that is deleted.
-pub(super) async fn delete(offsets: &OffsetFile, connector: &str) {
-    if offsets.remove(&key(connector))
-        && let Err(error) = offsets.save().await
-    {
-        tracing::warn!(connector, "the sink's state stays in the offset file until its next write: {error:#}");
     }
 }
 
@@ -237,11 +222,6 @@ fn new_mark() -> String {
 
 fn gap(partition: &TopicPartition, Offset(offset): Offset, reason: &str) -> String {
     format!("records of {partition} from offset {offset} were lost, and {reason}")
-}
-
-/// No source has this name, since a connector's has no control character.
-fn key(connector: &str) -> String {
-    format!("sink\t{connector}")
 }
 
 #[cfg(test)]

@@ -48,8 +48,12 @@ pub(super) async fn run(
     stages: Stages,
     options: SinkOptions,
 ) -> anyhow::Result<()> {
-    let rewinds = sink.as_recoverable().map(|sink| Rewinds::resume(context, sink)).unwrap_or_default();
+    let mut rewinds = Rewinds::default();
     let start = async {
+        context.confirm().await?;
+        if let Some(sink) = sink.as_recoverable() {
+            rewinds = Rewinds::resume(context.worker.store.sink_state(context.name).await?, sink);
+        }
         sink.start().await?;
         match options.dead_letters {
             Some(options) => DeadLetters::open(options, &context.clients).await.map(Some),

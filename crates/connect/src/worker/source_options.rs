@@ -7,9 +7,13 @@ use super::clients::Clients;
 use super::topic_creation::TopicCreation;
 use crate::{Config, ConfigError, Kind, Setting};
 
+const OFFSET_TOPIC: &str = "offsets.storage.topic";
+
 pub(super) struct SourceOptions {
     pub(super) commit_interval: Duration,
     pub(super) topic_creation: TopicCreation,
+    /// A topic whose offsets take precedence over those in the worker's store.
+    pub(super) offset_topic: Option<String>,
 }
 
 impl SourceOptions {
@@ -36,13 +40,13 @@ impl SourceOptions {
             Kind::List,
             "The groups of topics with their own topic.creation settings.",
         ),
-        Setting::superseded("offsets.storage.topic", "the offsets are stored where the worker's settings say"),
+        Setting::optional(OFFSET_TOPIC, Kind::String, "In distributed mode, an offset topic of the connector's own."),
         Setting::superseded("errors.deadletterqueue.topic.name", "only sinks have a dead-letter topic"),
     ];
 
     pub(super) fn new(config: &Config, worker: &WorkerConfig, clients: &Clients) -> Result<Self, ConfigError> {
         const INTERVAL: &str = "transaction.boundary.interval.ms";
-        let is_transactional = worker.offset_topic.is_some();
+        let is_transactional = worker.is_exactly_once;
         if config.choice("exactly.once.support", &[("requested", false), ("required", true)])? && !is_transactional {
             return Err(
                 config.invalid("exactly.once.support", "the worker must set exactly.once.source.support=enabled")
@@ -65,6 +69,19 @@ impl SourceOptions {
             ignored.values().keys().for_each(|name| ignored.warn(name, "the worker sets topic.creation.enable=false"));
             TopicCreation::default()
         };
-        Ok(Self { commit_interval, topic_creation })
+        let (own_topic, workers_topic) = (config.get(OFFSET_TOPIC), &*worker.offset_topic.name);
+        let offset_topic = if worker.group.is_some() {
+            own_topic.filter(|topic| *topic != workers_topic)
+        } else {
+            own_topic.inspect(|_| config.warn(OFFSET_TOPIC, "the offsets are stored where the worker's settings say"));
+            is_transactional.then_some(workers_topic)
+        };
+        if let Some(group) = &worker.group
+            && offset_topic
+                .is_some_and(|topic| [&group.config_topic, &group.status_topic].iter().any(|it| it.name == topic))
+        {
+            return Err(config.invalid(OFFSET_TOPIC, "the workers keep their configs or statuses in that topic"));
+        }
+        Ok(Self { commit_interval, topic_creation, offset_topic: offset_topic.map(str::to_owned) })
     }
 }

@@ -1,77 +1,90 @@
 //! Where a source's records and offsets go.
 //!
-//! At least once, offsets go to the offset file after the records are acknowledged. Exactly once (KIP-618), they go to
-//! the offset topic in the records' transaction, and the file follows so that a worker can return to the other mode.
+//! At least once, offsets are written after the records are acknowledged. Exactly once (KIP-618), they go to an offset
+//! topic in the records' transaction. If that is not the worker's own store, the store follows, so that the connector
+//! can return to it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
-use vltava_client::consumer::IsolationLevel;
+use anyhow::Context as _;
+use tokio::time::Instant;
 use vltava_client::producer::{TransactionError, TransactionFailure};
-use vltava_client::{Consumer, ProduceError, ProducerRecord, Start, TopicPartition, TransactionalProducer, admin};
-use vltava_types::Offset;
+use vltava_client::{ProduceError, ProducerRecord, TransactionalProducer};
 
-use super::Shared;
 use super::clients::{CheckedProducer, Clients, FirstFailure, LateRefusal, is_refusal};
+use super::context::Context;
+use super::offset_topic::{OffsetEncoder, OffsetImage};
+use super::source_options::SourceOptions;
 use super::status::Status;
+use super::store::Store;
+use super::{Shared, follower};
 use crate::Offsets;
-
-const POLL_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// Another connector's open transaction delays a read of the offset topic, by default for up to a minute.
-const READ_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// A new topic can lack a leader for a moment.
-const END_OFFSET_ATTEMPTS: u32 = 100;
 
 pub(super) struct Output<'a> {
     worker: &'a Shared,
     connector: &'a str,
     status: &'a Arc<Status>,
-    mode: Mode<'a>,
+    mode: Mode,
+    encoder: OffsetEncoder,
+    /// `None` if the offsets go only to the offset file.
+    topic: Option<String>,
+    /// The commits that the worker's store lacks. `None` if `topic` is that store.
+    unsaved: Option<Offsets>,
+    saved_at: Instant,
 }
 
-enum Mode<'a> {
-    AtLeastOnce(CheckedProducer),
+enum Mode {
+    /// With a second producer if the offsets are written with the worker's credentials.
+    AtLeastOnce(CheckedProducer, Option<CheckedProducer>),
     ExactlyOnce {
         producer: Box<TransactionalProducer>,
         failure: FirstFailure,
-        topic: &'a str,
         uncommitted_records: usize,
-        saved_at: Instant,
     },
 }
 
 impl<'a> Output<'a> {
-    /// Fences earlier transactions of the connector, and only then reads its committed offsets.
+    /// A worker that has lost the task may fence its successor, which then restarts, but it writes nothing.
+    pub(super) async fn for_task(context: &Context<'a>, options: &SourceOptions) -> anyhow::Result<(Self, Offsets)> {
+        context.confirm().await?;
+        let opened = Self::open(context.worker, context.name, &context.clients, context.status, options).await?;
+        context.confirm().await?;
+        Ok(opened)
+    }
+
+    /// Fences earlier producers of the connector, and only then reads its committed offsets.
     pub(super) async fn open(
         worker: &'a Shared,
         connector: &'a str,
         clients: &Clients,
         status: &'a Arc<Status>,
+        options: &SourceOptions,
     ) -> anyhow::Result<(Self, Offsets)> {
-        let mode = match &worker.config.offset_topic {
-            None => Mode::AtLeastOnce(clients.checked_producer()),
-            Some(topic) => {
-                let id = format!("{}-{connector}-0", worker.config.values.text("group.id")?);
+        let mut topic = options.offset_topic.clone();
+        let mode = match &worker.store {
+            _ if worker.config.is_exactly_once => {
+                let id = worker.config.transactional_id(connector, 0);
                 let producer = Box::new(clients.transactional_producer(id).await?);
-                Mode::ExactlyOnce {
-                    producer,
-                    failure: FirstFailure::default(),
-                    topic: &topic.name,
-                    uncommitted_records: 0,
-                    saved_at: Instant::now(),
-                }
+                Mode::ExactlyOnce { producer, failure: FirstFailure::default(), uncommitted_records: 0 }
+            }
+            Store::File(_) => Mode::AtLeastOnce(clients.checked_producer(), None),
+            Store::Topics(topics) => {
+                let epoch = topics.claim_epoch(connector).await?;
+                let offset_producer = topic.is_none().then(|| topics.clients.fencing_producer(&epoch));
+                Mode::AtLeastOnce(clients.fencing_producer(&epoch), offset_producer)
             }
         };
-        let offsets = committed_offsets(worker, connector, clients).await?;
-        worker.offsets.apply(connector, worker.offsets.get(connector).deletions());
-        worker.offsets.apply(connector, offsets.clone());
-        Ok((Self { worker, connector, status, mode }, offsets))
+        let (offsets, encoder) = committed_offsets(worker, connector, clients, topic.as_deref()).await?;
+        let mut unsaved = Some(Offsets::default());
+        match &worker.store {
+            Store::File(file) => {
+                file.apply(connector, file.get(connector).deletions());
+                file.apply(connector, offsets.clone());
+            }
+            Store::Topics(topics) if topic.is_none() => (topic, unsaved) = (Some(topics.offsets.topic.clone()), None),
+            Store::Topics(_) => {}
+        }
+        Ok((Self { worker, connector, status, mode, encoder, topic, unsaved, saved_at: Instant::now() }, offsets))
     }
 
     pub(super) const fn is_transactional(&self) -> bool {
@@ -89,7 +102,7 @@ impl<'a> Output<'a> {
     ) -> anyhow::Result<()> {
         let count = records.len();
         match &mut self.mode {
-            Mode::AtLeastOnce(producer) => {
+            Mode::AtLeastOnce(producer, _) => {
                 let Some(last) = records.next_back() else { return Ok(()) };
                 for record in records {
                     producer.send(record, || ()).await?;
@@ -112,7 +125,7 @@ impl<'a> Output<'a> {
     /// which the open transaction is aborted.
     pub(super) async fn send_alone(&mut self, record: ProducerRecord) -> anyhow::Result<Result<(), ProduceError>> {
         match &mut self.mode {
-            Mode::AtLeastOnce(producer) => {
+            Mode::AtLeastOnce(producer, _) => {
                 Ok(producer.send_alone(record).await?.inspect(|()| self.status.on_progress(1)))
             }
             Mode::ExactlyOnce { producer, failure, uncommitted_records, .. } => {
@@ -138,38 +151,51 @@ impl<'a> Output<'a> {
 
     /// Commits the records so far together with these offsets.
     pub(super) async fn commit(&mut self, offsets: Offsets) -> anyhow::Result<()> {
-        let file = &self.worker.offsets;
+        let records = self.topic.as_ref().map(|topic| self.encoder.records(topic, &offsets)).unwrap_or_default();
         match &mut self.mode {
-            Mode::AtLeastOnce(producer) => {
+            Mode::AtLeastOnce(producer, offset_producer) => {
                 producer.flush().await?;
-                file.apply(self.connector, offsets);
-                file.save().await
+                let producer = offset_producer.as_ref().unwrap_or(producer);
+                for record in records {
+                    producer.send(record, || ()).await?;
+                }
+                producer.flush().await?;
             }
-            Mode::ExactlyOnce { producer, failure, topic, uncommitted_records, saved_at } => {
-                for (partition, offset) in offsets.iter() {
-                    let key = Some(json!([self.connector, partition]).to_string().into());
-                    let value = (!offset.is_null()).then(|| offset.to_string().into());
-                    let record = ProducerRecord { topic: (*topic).to_owned(), key, value, ..ProducerRecord::default() };
+            Mode::ExactlyOnce { producer, failure, uncommitted_records } => {
+                for record in records {
                     explain(producer.send(record).await, failure)?;
                 }
                 explain(producer.commit().await, failure)?;
                 self.status.on_progress(std::mem::take(uncommitted_records));
-                file.apply(self.connector, offsets);
-                if saved_at.elapsed() >= self.worker.config.flush_interval {
-                    *saved_at = Instant::now();
-                    file.save().await?;
-                }
-                Ok(())
             }
         }
+        // Compaction removes a tombstone, and the store's offset would then apply again.
+        let has_deletion = offsets.iter().any(|(_, offset)| offset.is_null());
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.extend(offsets);
+        }
+        if self.topic.is_none() || has_deletion || self.saved_at.elapsed() >= self.worker.config.flush_interval {
+            self.save().await?;
+        }
+        Ok(())
     }
 
     /// Aborts what is not committed.
-    pub(super) async fn close(self) -> anyhow::Result<()> {
+    pub(super) async fn close(mut self) -> anyhow::Result<()> {
+        if self.topic.is_some() {
+            self.save().await?;
+        }
         if let Mode::ExactlyOnce { mut producer, .. } = self.mode {
-            self.worker.offsets.save().await?;
             producer.abort().await?;
         }
+        Ok(())
+    }
+
+    async fn save(&mut self) -> anyhow::Result<()> {
+        self.saved_at = Instant::now();
+        let Some(unsaved) = &mut self.unsaved else { return Ok(()) };
+        self.worker.store.write(self.connector, &self.encoder, unsaved.clone()).await?;
+        *unsaved = Offsets::default();
         Ok(())
     }
 }
@@ -182,54 +208,20 @@ fn explain(outcome: Result<(), TransactionError>, failure: &FirstFailure) -> any
     })
 }
 
-/// The offset topic takes precedence over the file.
-pub(super) async fn committed_offsets(worker: &Shared, connector: &str, clients: &Clients) -> anyhow::Result<Offsets> {
-    let mut offsets = worker.offsets.get(connector);
-    if let Some(topic) = &worker.config.offset_topic {
-        let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
-        clients.ensure_topic(&topic.name, topic.partitions, topic.replication_factor, &configs).await?;
-        let changes = read_topic(clients, &topic.name, connector).await;
-        offsets.apply(changes.with_context(|| format!("cannot read the offset topic {}", topic.name))?);
+/// `topic` takes precedence over the worker's store.
+pub(super) async fn committed_offsets(
+    worker: &Shared,
+    connector: &str,
+    clients: &Clients,
+    topic: Option<&str>,
+) -> anyhow::Result<(Offsets, OffsetEncoder)> {
+    let (mut offsets, mut encoder) = worker.store.read(connector).await?;
+    if let Some(topic) = topic {
+        let like = &worker.config.offset_topic;
+        clients.ensure_topic(topic, like.partitions, like.replication_factor, &like.configs).await?;
+        let loaded = follower::load::<OffsetImage>(clients, topic).await;
+        let read = loaded.and_then(|(image, _)| image.read(&mut encoder, &mut offsets));
+        read.with_context(|| format!("cannot read the offset topic {topic}"))?;
     }
-    Ok(offsets)
-}
-
-/// Reads up to the high watermark. The last stable offset could hide a commit behind another connector's transaction.
-async fn read_topic(clients: &Clients, topic: &str, connector: &str) -> anyhow::Result<Offsets> {
-    let ends = end_offsets(clients.reader(IsolationLevel::ReadUncommitted), topic).await?;
-    let mut consumer = clients.reader(IsolationLevel::ReadCommitted);
-    consumer.assign(ends.keys().map(|partition| (partition.clone(), Start::Earliest)).collect::<Vec<_>>());
-    let (mut changes, mut read_at) = (Offsets::default(), Instant::now());
-    loop {
-        let positions = consumer.positions();
-        if ends.iter().all(|(partition, end)| positions.get(partition).is_some_and(|position| position >= end)) {
-            return Ok(changes);
-        }
-        for record in consumer.poll(POLL_TIMEOUT).await? {
-            read_at = Instant::now();
-            let invalid =
-                || format!("partition {} offset {} is not a source offset", record.partition, record.offset.0);
-            let (name, partition): (String, Value) =
-                vltava_json::from_slice(record.key.as_deref().unwrap_or_default()).with_context(invalid)?;
-            if name == connector {
-                let offset =
-                    vltava_json::from_slice(record.value.as_deref().unwrap_or(b"null")).with_context(invalid)?;
-                changes.insert(partition, offset);
-            }
-        }
-        ensure!(read_at.elapsed() < READ_TIMEOUT, "its end was not reached in time; a transaction may be open");
-    }
-}
-
-async fn end_offsets(mut consumer: Consumer, topic: &str) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    let mut problem = anyhow::anyhow!("it has no partitions");
-    for _ in 0..END_OFFSET_ATTEMPTS {
-        match consumer.offsets(topic, admin::LATEST).await {
-            Ok(ends) if !ends.is_empty() => return Ok(ends),
-            Ok(_) => {}
-            Err(error) => problem = error.into(),
-        }
-        sleep(POLL_TIMEOUT).await;
-    }
-    Err(problem)
+    Ok((offsets, encoder))
 }

@@ -69,7 +69,7 @@ pub(super) async fn run(
     refusals: &mut Refusals,
 ) -> anyhow::Result<()> {
     let (output, offsets) = tokio::select! {
-        opened = Output::open(context.worker, context.name, &context.clients, context.status) => opened?,
+        opened = Output::for_task(context, &options) => opened?,
         () = context.stopped() => return Ok(()),
     };
     source.resume(&offsets)?;

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use vltava_host::clock;
 
 /// Further topics are used, but not listed.
-const MAX_TRACKED_TOPICS: usize = 10_000;
+pub(super) const MAX_TRACKED_TOPICS: usize = 10_000;
 
 /// Lives as long as the connector, across restarts of its task.
 #[derive(Default)]
 pub(super) struct Status(Mutex<Report>);
 
 /// Times are in milliseconds since 1970.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
     /// Why the task is not running, if it failed.
     pub(crate) failure: Option<String>,
@@ -32,6 +34,7 @@ pub(crate) struct Report {
     pub(crate) last_gap: Option<(i64, String)>,
     /// About the connector's settings.
     pub(crate) warnings: Vec<String>,
+    #[serde(skip)]
     pub(crate) topics: BTreeSet<Arc<str>>,
 }
 
@@ -42,6 +45,13 @@ impl Status {
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
         change(&mut self.0.lock());
+    }
+
+    pub(super) fn set_warnings(&self, connector: &str, warnings: Vec<String>) {
+        for warning in &warnings {
+            tracing::warn!(connector, "{warning}");
+        }
+        self.update(|report| report.warnings = warnings);
     }
 
     pub(super) fn clear_failure(&self) {

@@ -82,7 +82,7 @@ async fn run(
     refusals: &mut Refusals,
 ) -> anyhow::Result<()> {
     let Pipeline { end, stages, clients, secrets, .. } = definition.build(worker)?;
-    let context = Context { worker, name: definition.name(), status, clients, secrets, stop };
+    let context = Context { worker, definition, name: definition.name(), status, clients, secrets, stop };
     let outcome = match end {
         End::Source(source, options) => source_task::run(&context, source, stages, options, refusals).await,
         End::Sink(sink, options) => sink_task::run(&context, sink, stages, options).await,

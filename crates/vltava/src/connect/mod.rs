@@ -1,6 +1,8 @@
-//! Connect's commands: the standalone worker, and a client of its REST API.
+//! Connect's commands: the two kinds of worker, and a client of their REST API.
 
+pub mod distributed;
 mod manage;
+mod process;
 mod rest_client;
 mod standalone;
 
@@ -22,8 +24,11 @@ pub enum Command {
     /// Run a Connect worker with file and PostgreSQL connectors.
     #[command(name = "connect-standalone")]
     Standalone(standalone::Arguments),
-    #[command(name = "connect-distributed", alias = "connect-mirror-maker", hide = true)]
-    Distributed {
+    /// Run one worker of a Connect group, which keeps its connectors and offsets in topics.
+    #[command(name = "connect-distributed")]
+    Distributed(distributed::Arguments),
+    #[command(name = "connect-mirror-maker", hide = true)]
+    MirrorMaker {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -33,8 +38,12 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Manage(arguments) => manage::run(arguments),
         Command::Standalone(arguments) => standalone::run(&arguments),
-        Command::Distributed { .. } => {
-            bail!("only connect-standalone is built in. {} {JAVA_WORKERS}", Plugins::built_in().describe())
+        Command::Distributed(arguments) => distributed::run(&arguments),
+        Command::MirrorMaker { .. } => {
+            bail!(
+                "MirrorMaker 2 is not built in; use `vltava mirror`. {} {JAVA_WORKERS}",
+                Plugins::built_in().describe()
+            )
         }
     }
 }

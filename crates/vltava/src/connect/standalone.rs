@@ -1,14 +1,11 @@
 //! `vltava connect-standalone`: runs a Connect worker until a signal shuts it down.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use vltava_connect::rest::{Server, SetLogFilter};
-use vltava_connect::{NewConnector, Origin, Plugins, Worker, WorkerConfig};
+use vltava_connect::{Origin, Plugins, Worker, WorkerConfig};
 
 use crate::settings::read_properties;
-use crate::signals::Signals;
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -42,32 +39,5 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
         vltava_cli::kafka::launch(&command, Some("connectStandalone.out"))?;
         return Ok(());
     }
-    vltava_host::fs::raise_max_open_files();
-    let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("connect").enable_all().build()?;
-    let outcome = runtime.block_on(serve(Arc::new(worker), connectors, set_log_filter));
-    runtime.shutdown_background();
-    outcome
-}
-
-async fn serve(worker: Arc<Worker>, connectors: Vec<NewConnector>, set_log_filter: SetLogFilter) -> anyhow::Result<()> {
-    let mut signals = Signals::new()?;
-    let running = async {
-        let server = Server::bind(Arc::clone(&worker)).await?.with_log_filter(set_log_filter);
-        let cluster_id = worker.cluster_id().await?;
-        for connector in connectors {
-            worker.create(connector, Origin::File).await?;
-        }
-        Ok(server.serve(cluster_id).await?)
-    };
-    let outcome = tokio::select! {
-        outcome = running => outcome,
-        signal = signals.next() => {
-            tracing::info!(signal, "shutting down; a second signal ends the process at once");
-            Ok(())
-        }
-    };
-    tokio::select! {
-        () = worker.stop() => outcome,
-        signal = signals.next() => anyhow::bail!("ended by a second {signal} before all offsets were committed"),
-    }
+    super::process::run(std::future::ready(Ok(worker)), connectors, set_log_filter)
 }

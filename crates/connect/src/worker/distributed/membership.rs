@@ -1,0 +1,358 @@
+//! A worker's membership of its classic group: joining, heartbeats and the lease on its tasks.
+//!
+//! The group has Kafka's protocol type, but a protocol of its own. The coordinator therefore never lets Java workers and
+//! ours be members together, where a task could land on a worker that lacks its plugin.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vltava_client::{AdminError, ApiError, ClientError, Connection, Options};
+use vltava_protocol::make;
+use vltava_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use vltava_protocol::messages::leave_group_request::MemberIdentity;
+use vltava_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use vltava_protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+};
+use vltava_types::ErrorCode;
+
+use super::Topics;
+use super::assignment::{self, Assignment, Place, Round, Subscription};
+use super::config_image::ConfigImage;
+use super::runners::Runners;
+
+const PROTOCOL_TYPE: &str = "connect";
+/// Its metadata and assignments are JSON.
+const PROTOCOL: &str = "vltava";
+
+const JOIN_GROUP_VERSION: i16 = 5;
+const SYNC_GROUP_VERSION: i16 = 3;
+const HEARTBEAT_VERSION: i16 = 3;
+const LEAVE_GROUP_VERSION: i16 = 3;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+
+/// An assignment, as one member has received it.
+pub(super) struct Generation {
+    pub(super) member_id: String,
+    pub(super) assignment: Assignment,
+    /// The connectors that the member ran when it joined.
+    reported: BTreeSet<String>,
+    /// When the lost connectors stop waiting.
+    delay_end: Instant,
+}
+
+pub(super) struct Member {
+    topics: Arc<Topics>,
+    runners: Arc<Runners>,
+    worker_id: String,
+    /// Empty until the coordinator has given one.
+    member_id: Mutex<String>,
+    last: Mutex<Option<Arc<Generation>>>,
+    /// Until then, the coordinator cannot have given this worker's tasks to another.
+    lease: watch::Sender<Instant>,
+}
+
+impl Generation {
+    pub(super) fn owns(&self, connector: &str) -> bool {
+        self.assignment.owner(connector) == Some(&self.member_id)
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.assignment.leader == self.member_id
+    }
+
+    /// The worker id of a connector's owner.
+    pub(super) fn worker_of(&self, connector: &str) -> Option<&str> {
+        self.assignment.members.get(self.assignment.owner(connector)?).map(String::as_str)
+    }
+
+    /// Whether the assignment was made for other connectors than the image has.
+    fn is_outdated(&self, image: &ConfigImage) -> bool {
+        (self.is_leader() || self.assignment.config_offset <= image.end_offset)
+            && !image.connectors.keys().eq(self.assignment.connectors.keys())
+    }
+}
+
+impl Member {
+    pub(super) fn new(topics: Arc<Topics>, runners: Arc<Runners>, worker_id: String) -> Self {
+        let lease = watch::Sender::new(Instant::now());
+        Self { topics, runners, worker_id, member_id: Mutex::default(), last: Mutex::default(), lease }
+    }
+
+    /// Returns only an error that a retry cannot fix.
+    pub(super) async fn run(&self) -> anyhow::Error {
+        tokio::select! {
+            error = self.stay() => error,
+            never = self.expire_leases() => never,
+        }
+    }
+
+    /// If it fails, the session expires.
+    pub(super) async fn leave(&self) -> anyhow::Result<()> {
+        let member_id = self.member_id.lock().clone();
+        let request = make!(LeaveGroupRequest {
+            group_id: self.topics.group_id.as_str().into(),
+            members: vec![make!(MemberIdentity { member_id: member_id.as_str().into() })],
+        });
+        if !member_id.is_empty() {
+            self.connect(&self.find_coordinator().await?).await?.call(LEAVE_GROUP_VERSION, &request).await?;
+        }
+        Ok(())
+    }
+
+    async fn stay(&self) -> anyhow::Error {
+        let (group_id, session_timeout) = (&self.topics.group_id, self.topics.group.session_timeout);
+        let (mut must_join, mut refused_since, mut reported) = (true, None, String::new());
+        loop {
+            let error = self.serve_coordinator(&mut must_join).await;
+            let api_error = error.downcast_ref::<ApiError>().or_else(|| match error.downcast_ref() {
+                Some(AdminError::Api(error)) => Some(error),
+                _ => None,
+            });
+            let problem = match api_error.map(|error| error.code) {
+                Some(ErrorCode::UnknownMemberId) => {
+                    self.member_id.lock().clear();
+                    self.topics.generation.send_replace(None);
+                    must_join = true;
+                    "the coordinator has removed this worker, whose tasks stop until it has joined again".to_owned()
+                }
+                // The session of a Java worker that was killed lasts a little longer.
+                Some(ErrorCode::InconsistentGroupProtocol) => {
+                    let problem = format!(
+                        "group {group_id} has Java workers or consumers, and Vltava's workers cannot share a group with \
+                         them; stop them all first, or set another group.id and other storage topics"
+                    );
+                    if refused_since.get_or_insert_with(Instant::now).elapsed() > session_timeout * 2 {
+                        return anyhow!(problem);
+                    }
+                    problem
+                }
+                Some(
+                    ErrorCode::GroupAuthorizationFailed | ErrorCode::InvalidGroupId | ErrorCode::InvalidSessionTimeout,
+                ) if self.last.lock().is_none() => return error.context(format!("cannot join group {group_id}")),
+                _ => format!("{error:#}"),
+            };
+            if api_error.is_none_or(|error| error.code != ErrorCode::InconsistentGroupProtocol) {
+                refused_since = None;
+            }
+            if problem != reported && !api_error.is_some_and(ApiError::is_transient) {
+                tracing::warn!(group = group_id, "waiting for the group's coordinator: {problem}");
+                reported = problem;
+            }
+            sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Joins and sends heartbeats until a request fails.
+    async fn serve_coordinator(&self, must_join: &mut bool) -> anyhow::Error {
+        let served = async {
+            let address = self.find_coordinator().await?;
+            let mut heartbeats = self.connect(&address).await?;
+            loop {
+                if *must_join {
+                    let mut connection = self.connect(&address).await?;
+                    let mut other = self.connect(&address).await?;
+                    tokio::select! {
+                        joined = self.join(&mut connection) => *must_join = !joined?,
+                        error = self.keep_lease(&mut other) => return Err(error),
+                    }
+                } else {
+                    let generation = self.last.lock().clone().expect("the member has joined");
+                    *must_join = self.is_rebalance_due(&mut heartbeats, &generation).await?;
+                }
+            }
+        };
+        let outcome: anyhow::Result<std::convert::Infallible> = served.await;
+        outcome.expect_err("the loop ends only with an error")
+    }
+
+    /// Sends a heartbeat, and then waits for the next one or for a reason to join again.
+    async fn is_rebalance_due(
+        &self,
+        connection: &mut Connection,
+        generation: &Arc<Generation>,
+    ) -> anyhow::Result<bool> {
+        if !self.heartbeat(connection, generation.assignment.generation).await? {
+            return Ok(true);
+        }
+        // The lease may have expired although the membership has not.
+        self.topics.generation.send_if_modified(|current| current.replace(Arc::clone(generation)).is_none());
+        let Generation { assignment, delay_end, .. } = &**generation;
+        let is_revoked = |connector: &String| assignment.connectors.get(connector) == Some(&Place::Revoked);
+        let has_revocations = generation.reported.iter().any(is_revoked);
+        let (mut configs, mut runners) = (self.topics.configs.changes(), self.runners.changes());
+        Ok(tokio::select! {
+            () = sleep(self.topics.group.heartbeat_interval) => false,
+            _ = configs.wait_for(|tail| generation.is_outdated(&tail.image)).map(drop) => true,
+            _ = runners.wait_for(|running| !running.keys().any(is_revoked)).map(drop), if has_revocations => true,
+            () = sleep_until(*delay_end), if generation.is_leader() && assignment.has_lost_connectors() => true,
+        })
+    }
+
+    /// A join waits for the other members. Meanwhile, heartbeats show that the coordinator is alive.
+    async fn keep_lease(&self, connection: &mut Connection) -> anyhow::Error {
+        loop {
+            sleep(self.topics.group.heartbeat_interval).await;
+            let generation = self.last.lock().as_ref().map_or(-1, |last| last.assignment.generation);
+            match self.heartbeat(connection, generation).await {
+                // The coordinator does not know a member before its first join has completed.
+                Err(error) if error.downcast_ref::<ApiError>().is_none_or(ApiError::is_transient) => return error,
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Renews the lease. Returns whether the generation is current.
+    async fn heartbeat(&self, connection: &mut Connection, generation_id: i32) -> anyhow::Result<bool> {
+        let request = make!(HeartbeatRequest {
+            group_id: self.topics.group_id.as_str().into(),
+            generation_id,
+            member_id: self.member_id.lock().as_str().into(),
+        });
+        let (sent_at, session_timeout) = (Instant::now(), self.topics.group.session_timeout);
+        let response = timeout(session_timeout / 2, connection.call(HEARTBEAT_VERSION, &request)).await;
+        let is_current = is_stable(response.map_err(|_| ClientError::TimedOut)??.error_code)?;
+        self.lease.send_replace(sent_at + session_timeout);
+        Ok(is_current)
+    }
+
+    /// Returns whether the member has an assignment. If not, another rebalance has begun.
+    async fn join(&self, connection: &mut Connection) -> anyhow::Result<bool> {
+        let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
+        let subscription = self.subscription();
+        let metadata = serde_json::to_vec(&subscription)?.into();
+        let request = make!(JoinGroupRequest {
+            group_id: self.topics.group_id.as_str().into(),
+            session_timeout_ms: millis(self.topics.group.session_timeout),
+            rebalance_timeout_ms: millis(self.topics.group.rebalance_timeout),
+            member_id: self.member_id.lock().as_str().into(),
+            protocol_type: PROTOCOL_TYPE.into(),
+            protocols: vec![make!(JoinGroupRequestProtocol { name: PROTOCOL.into(), metadata })],
+        });
+        let joined = connection.call(JOIN_GROUP_VERSION, &request).await?;
+        if joined.error_code == ErrorCode::MemberIdRequired.code() {
+            *self.member_id.lock() = joined.member_id.to_string();
+            return Ok(false);
+        }
+        if !is_stable(joined.error_code)? {
+            return Ok(false);
+        }
+        let member_id = joined.member_id.to_string();
+        self.member_id.lock().clone_from(&member_id);
+        let request = make!(SyncGroupRequest {
+            group_id: request.group_id,
+            generation_id: joined.generation_id,
+            member_id: joined.member_id.clone(),
+            assignments: if joined.leader == joined.member_id { self.assign(&joined).await? } else { Vec::new() },
+        });
+        let synced = connection.call(SYNC_GROUP_VERSION, &request).await?;
+        if !is_stable(synced.error_code)? {
+            return Ok(false);
+        }
+        let assignment: Assignment = vltava_json::from_slice(&synced.assignment).context("invalid assignment")?;
+        let owned = assignment.connectors.keys().filter(|name| assignment.owner(name) == Some(&member_id)).count();
+        tracing::info!(
+            generation = assignment.generation,
+            workers = assignment.members.len(),
+            is_leader = assignment.leader == member_id,
+            "joined group {}, and runs {owned} of its {} connectors",
+            self.topics.group_id,
+            assignment.connectors.len()
+        );
+        if assignment.has_lost_connectors() {
+            tracing::warn!(
+                "the connectors of a lost worker wait {} ms for its return (scheduled.rebalance.max.delay.ms)",
+                assignment.delay_ms
+            );
+        }
+        let delay_end = Instant::now() + Duration::from_millis(assignment.delay_ms);
+        let generation = Arc::new(Generation { member_id, assignment, reported: subscription.running, delay_end });
+        *self.last.lock() = Some(Arc::clone(&generation));
+        self.lease.send_replace(Instant::now() + self.topics.group.session_timeout);
+        self.topics.generation.send_replace(Some(generation));
+        Ok(true)
+    }
+
+    fn subscription(&self) -> Subscription {
+        let previous = self.last.lock().as_ref().map(|last| {
+            let delay_ms = last.delay_end.saturating_duration_since(Instant::now()).as_millis() as u64;
+            Assignment { delay_ms, ..last.assignment.clone() }
+        });
+        let config_offset = self.topics.configs.with(|image| image.end_offset);
+        let running = self.runners.changes().borrow().keys().cloned().collect();
+        Subscription { worker_id: self.worker_id.clone(), config_offset, running, previous }
+    }
+
+    async fn assign(&self, joined: &JoinGroupResponse) -> anyhow::Result<Vec<SyncGroupRequestAssignment>> {
+        let mut members = BTreeMap::new();
+        for member in &joined.members {
+            let Ok(subscription) = vltava_json::from_slice(&member.metadata) else {
+                bail!("member {} is not a worker that this one can lead", member.member_id.as_str());
+            };
+            members.insert(member.member_id.to_string(), subscription);
+        }
+        // If the leader is still behind afterwards, it starts another rebalance once it has caught up.
+        let _ = timeout(self.topics.group.sync_timeout, self.topics.configs.read_to_end()).await;
+        let (connectors, config_offset): (BTreeSet<_>, _) =
+            self.topics.configs.with(|image| (image.connectors.keys().cloned().collect(), image.end_offset));
+        let assignment = assignment::assign(Round {
+            generation: joined.generation_id,
+            leader: joined.leader.to_string(),
+            members,
+            connectors,
+            config_offset,
+            max_delay_ms: self.topics.group.max_rebalance_delay.as_millis() as u64,
+        });
+        let bytes = Bytes::from(serde_json::to_vec(&assignment)?);
+        let of_member = |id: &String| {
+            make!(SyncGroupRequestAssignment { member_id: id.as_str().into(), assignment: bytes.clone() })
+        };
+        Ok(assignment.members.keys().map(of_member).collect())
+    }
+
+    async fn expire_leases(&self) -> anyhow::Error {
+        let mut lease = self.lease.subscribe();
+        loop {
+            let end = *lease.borrow_and_update();
+            if tokio::time::timeout_at(end, lease.changed()).await.is_ok() {
+                continue;
+            }
+            if self.topics.generation.send_replace(None).is_some() {
+                tracing::warn!("the coordinator has not answered for session.timeout.ms, so this worker's tasks stop");
+            }
+            let _renewed = lease.changed().await;
+        }
+    }
+
+    async fn find_coordinator(&self) -> anyhow::Result<String> {
+        let found = async { Ok(self.topics.clients.any_admin().await?.coordinator(&self.topics.group_id).await?) };
+        let found: anyhow::Result<_> =
+            timeout(self.topics.group.session_timeout, found).await.context("no broker names it")?;
+        found.map(|broker| vltava_types::HostPort { host: broker.host, port: broker.port as u16 }.to_string())
+    }
+
+    async fn connect(&self, address: &str) -> anyhow::Result<Connection> {
+        let (clients, group) = (&self.topics.clients, &self.topics.group);
+        let options =
+            Options { timeout: group.rebalance_timeout + group.session_timeout, ..clients.consumer.connection.clone() };
+        let connecting = Connection::connect_with_security(address, options, &clients.consumer_security);
+        Ok(timeout(group.session_timeout / 2, connecting).await.map_err(|_| ClientError::TimedOut)??)
+    }
+}
+
+/// False if the member must join again.
+fn is_stable(error_code: i16) -> Result<bool, ApiError> {
+    match ApiError::check(error_code, None) {
+        Ok(()) => Ok(true),
+        Err(ApiError { code: ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration, .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
