@@ -5,7 +5,7 @@ import re
 import pytest
 from database import Database
 
-from harness.connect import Worker
+from harness.connect import DistributedWorker, Worker
 from harness.processes import Cluster
 
 
@@ -52,7 +52,7 @@ def make_worker(cluster, tmp_path):
     workers = []
 
     def make(settings=None, kind=Worker, **options):
-        if kind is Worker:
+        if kind in (Worker, DistributedWorker):
             settings = {
                 "vltava.rest.file.directory": tmp_path,
                 "vltava.restart.backoff.ms": 200,

@@ -63,7 +63,7 @@ def test_what_cannot_run_is_refused_with_advice(home):
     )
     for message in [
         refusal("bin/connect-standalone.sh", TUTORIAL[0], "s3.properties"),
-        refusal("bin/connect-distributed.sh", "-daemon", "config/connect-distributed.properties"),
+        refusal("bin/connect-mirror-maker.sh", "-daemon", "mm2.properties"),
     ]:
         assert "FileStreamSource, FileStreamSink, JdbcSource, JdbcSink" in message
         assert "Apache Kafka's own Connect workers" in message

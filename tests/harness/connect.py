@@ -1,7 +1,8 @@
-"""Connect workers as processes: Vltava's standalone worker, and Apache Kafka's."""
+"""Connect workers as processes: Vltava's standalone and distributed workers, and Apache Kafka's."""
 
 import json
 import os
+import signal
 import subprocess
 import urllib.error
 import urllib.request
@@ -113,6 +114,32 @@ class Worker:
         return (self.directory / "worker.log").read_text(errors="replace")
 
 
+def group_settings(group: str) -> dict[str, object]:
+    """What the workers of a group have in common, Java's too."""
+    topics = {f"{kind}.storage.topic": f"{group}-{kind}" for kind in ("config", "offset", "status")}
+    return {"group.id": group, **topics, "offset.storage.partitions": 2, "status.storage.partitions": 2}
+
+
+class DistributedWorker(Worker):
+    """`vltava connect-distributed`. `settings` must include those of `group_settings`."""
+
+    def __init__(self, directory: Path, bootstrap: str, settings: Settings | None = None) -> None:
+        super().__init__(directory, bootstrap, settings)
+        del self.settings["offset.storage.file.filename"]
+        self.id = self.url.removeprefix("http://")
+
+    def command(self, files: list[str]) -> list[str]:
+        return ["setpriv", "--pdeathsig", "KILL", str(binary()), "connect-distributed", *files]
+
+    def pause(self) -> None:
+        assert self.process is not None
+        self.process.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        assert self.process is not None
+        self.process.send_signal(signal.SIGCONT)
+
+
 class JavaWorker(Worker):
     """Apache Kafka's worker. `mode` is Standalone or Distributed."""
 
@@ -123,6 +150,7 @@ class JavaWorker(Worker):
         mode: str,
         settings: Settings | None = None,
         jvm_options: Sequence[str] = QUICK_START_JVM,
+        jars: str | None = None,
     ) -> None:
         super().__init__(directory, bootstrap, {"plugin.discovery": "service_load", **(settings or {})})
         if mode == "Distributed":
@@ -130,10 +158,12 @@ class JavaWorker(Worker):
             del self.settings["offset.storage.file.filename"]
         self.mode = mode
         self.jvm_options = jvm_options
+        self.jars = jars
 
     def command(self, files: list[str]) -> list[str]:
         return java_command(
             f"org.apache.kafka.connect.cli.Connect{self.mode}",
             *files,
             jvm_options=[*self.jvm_options, "-Dfile.encoding=UTF-8"],
+            jars=self.jars,
         )

@@ -20,6 +20,9 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
 const STALLED: &str = "its end was not reached in time; a transaction may be open";
 
+/// After this time, all brokers are asked.
+const SILENT_BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A broker can take a moment to learn of a new topic.
 const END_OFFSET_ATTEMPTS: u32 = 100;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -149,7 +152,15 @@ pub(super) async fn load<I: Image>(clients: &Clients, topic: &str) -> anyhow::Re
 /// The high watermarks. Empty if the broker does not know the topic.
 pub(super) async fn end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Result<Ends> {
     admin.restart_time_limit();
-    let described = admin.topics(Some(&[topic.to_owned()])).await?;
+    // This request also updates the brokers' addresses.
+    let described = match timeout(SILENT_BROKER_TIMEOUT, admin.client().metadata(Some(&[topic]), false)).await {
+        Ok(Ok(described)) => described.topics,
+        Ok(Err(_)) | Err(_) => {
+            admin.client().ask_another();
+            admin.reach_any(admin.time_left()).await?;
+            admin.topics(Some(&[topic.to_owned()])).await?
+        }
+    };
     let partitions = described.iter().flat_map(|topic| &topic.partitions);
     let wanted = partitions.map(|partition| ((topic.to_owned(), partition.partition_index), admin::LATEST)).collect();
     let mut ends = Ends::new();
