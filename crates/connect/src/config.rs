@@ -25,6 +25,8 @@ pub struct Config {
     /// What [`Config::section`] removed from the names. Errors restore it.
     prefix: String,
     files: FileAccess,
+    /// The names whose values [`Config::with_defaults`] has filled in.
+    defaulted: Vec<&'static str>,
     /// Shared with the sections.
     warnings: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -245,6 +247,16 @@ impl Config {
         Self { warnings: Arc::clone(&other.warnings), ..self }
     }
 
+    /// Other settings with the same files and warnings.
+    pub(crate) fn with_values(&self, values: Properties) -> Self {
+        Self { values, ..self.clone() }
+    }
+
+    /// Whether the value is the setting's default because none was given.
+    pub(crate) fn is_defaulted(&self, name: &str) -> bool {
+        self.defaulted.contains(&name)
+    }
+
     pub(crate) const fn values(&self) -> &Properties {
         &self.values
     }
@@ -254,7 +266,13 @@ impl Config {
         let values =
             self.values.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone())));
         let (files, warnings) = (self.files.clone(), Arc::clone(&self.warnings));
-        Self { values: values.collect(), prefix: format!("{}{prefix}", self.prefix), files, warnings }
+        Self {
+            values: values.collect(),
+            prefix: format!("{}{prefix}", self.prefix),
+            files,
+            defaulted: Vec::new(),
+            warnings,
+        }
     }
 
     /// Fills in defaults, and fails if a required setting is absent.
@@ -264,6 +282,7 @@ impl Config {
                 Presence::Required => _ = self.text(setting.name)?,
                 Presence::Default(default) if self.get(setting.name).is_none() => {
                     self.values.insert(setting.name.to_owned(), default.to_owned());
+                    self.defaulted.push(setting.name);
                 }
                 Presence::Unsupported(harmless)
                     if self.get(setting.name).is_some_and(|value| !value.eq_ignore_ascii_case(harmless)) =>

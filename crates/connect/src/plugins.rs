@@ -36,6 +36,7 @@ impl Plugins {
             .with_sink::<file::FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
             .with_source::<postgres::PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
             .with_sink::<postgres::PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
+            .with_sink::<postgres::DebeziumSink>("io.debezium.connector.jdbc.JdbcSinkConnector")
     }
 
     #[must_use]
@@ -55,7 +56,11 @@ impl Plugins {
     /// A sentence that lists the classes.
     #[must_use]
     pub fn describe(&self) -> String {
-        let names: Vec<_> = self.iter().map(|plugin| short_name(plugin.class)).collect();
+        let mut names = Vec::new();
+        for Plugin { class, .. } in self.iter() {
+            // A short name finds the first class that has it.
+            names.push(if names.contains(&short_name(class)) { class } else { short_name(class) });
+        }
         format!("The available connectors are {}.", names.join(", "))
     }
 

@@ -25,7 +25,8 @@ const DESCRIBE: &str = "WITH RECURSIVE step(name, path, declared, type, modifier
             WHERE typtype = 'c' AND attrelid = typrelid AND attnum > 0 AND NOT attisdropped) part) \
     SELECT DISTINCT ON (name, path) name, declared, type, \
         CASE type WHEN 'money'::regtype::oid THEN scale(0::money::numeric) ELSE modifier END, arrays, \
-        cardinality(path), (SELECT typname::text FROM pg_type WHERE oid = step.type AND typtype NOT IN ('c', 'e')) \
+        cardinality(path), (SELECT typname::text FROM pg_type WHERE oid = step.type AND typtype NOT IN ('c', 'e')), \
+        (SELECT attnotnull FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name) \
     FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true ORDER BY name, path, depth DESC";
 
 const MAX_FRACTION_DIGITS: u32 = 6;
@@ -48,6 +49,10 @@ pub(super) struct Column {
     pub(super) array_levels: i32,
     /// The type of the column, of its elements or of its bounds.
     pub(super) scalar: Scalar,
+    /// The catalog's name of the type of the column or of its elements. Empty for an enum or a composite.
+    pub(super) type_name: String,
+    /// Whether the table's column is `NOT NULL`.
+    pub(super) is_required: bool,
     /// In order, if that type is a composite.
     pub(super) members: Vec<Self>,
 }
@@ -115,9 +120,13 @@ impl Catalog {
         let (mut columns, mut unchecked_types) = (HashMap::<String, Column>::new(), BTreeSet::new());
         for row in &rows {
             let Some(name) = row.try_get::<_, Option<&str>>(0)? else { continue };
-            let column = Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?);
-            if column.scalar == Scalar::UserDefined {
-                unchecked_types.extend(row.try_get::<_, Option<String>>(6)?);
+            let column = Column {
+                type_name: row.try_get::<_, Option<String>>(6)?.unwrap_or_default(),
+                is_required: row.try_get::<_, Option<bool>>(7)?.unwrap_or(false),
+                ..Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?)
+            };
+            if column.scalar == Scalar::UserDefined && !column.type_name.is_empty() {
+                unchecked_types.insert(column.type_name.clone());
             }
             let (name, nesting) = (quote(name)?, row.try_get::<_, i32>(5)?);
             if nesting == 0 {
@@ -170,7 +179,22 @@ impl Column {
             Sql::INTERVAL => Scalar::Interval { modifier },
             _ => Scalar::BuiltIn,
         });
-        Self { declared_type, shape, array_levels, scalar, members: Vec::new() }
+        Self {
+            declared_type,
+            shape,
+            array_levels,
+            scalar,
+            type_name: String::new(),
+            is_required: false,
+            members: Vec::new(),
+        }
+    }
+
+    /// Whether a value can be too large to stay within its row.
+    pub(super) fn may_be_large(&self) -> bool {
+        use Scalar::{BuiltIn, Bytes, Json, Numeric, Text, UserDefined};
+        let is_unbounded = matches!(self.scalar, Text { .. } | Bytes | Json | Numeric { .. } | BuiltIn | UserDefined);
+        is_unbounded || self.shape != Shape::Single
     }
 }
 

@@ -2,22 +2,32 @@
 //!
 //! The source lists its `tables`, finds the `horizon` up to which each is complete, and reads it through a `cursor`.
 //! The sink plans a `statement` for each record, and checks its `parameters` against the columns of the `destination`.
+//! For change events, it also converts `logical` types, leaves out each `placeholder`, and saves `moved_rows`.
 
 mod blind_spots;
 mod calendar;
 mod columns;
 mod connection;
 mod cursor;
+mod debezium_sink;
+mod definition;
 mod destination;
 mod driver;
+mod flavor;
+mod geometry;
 mod horizon;
 mod identity;
 mod literal;
+mod logical;
+mod losses;
+mod moved_rows;
 mod names;
 mod parameters;
+mod placeholder;
 mod probe;
 mod samples;
 mod select;
+mod selection;
 mod settings;
 mod sink;
 mod source;
@@ -27,5 +37,6 @@ mod tables;
 mod tls;
 mod zones;
 
+pub(crate) use debezium_sink::DebeziumSink;
 pub(crate) use sink::PostgresSink;
 pub(crate) use source::PostgresSource;

@@ -15,8 +15,8 @@ use tokio_postgres::types::{Format, IsNull, ToSql, Type as Sql, to_sql_checked};
 use super::calendar::{Moment, TimeOfDay};
 use super::destination::{Column, Scalar, Shape};
 use super::driver::TimeZone;
-use super::literal;
 use super::statement::Cell;
+use super::{literal, logical};
 use crate::converter::json;
 use crate::number::Number;
 use crate::time::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
@@ -57,7 +57,7 @@ enum Encoding {
     Utf8,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Parameter {
     text: Option<String>,
     /// An instant for a column without a zone. The statement must have the server convert it to the session's zone.
@@ -94,7 +94,11 @@ impl Rules {
                 let configured = Meaning::Instant.counted_in(self.nanos_per_epoch_unit);
                 self.count(count, TimeType::of(cell.schema).unwrap_or(configured), scalar)
             }
-            None => self.value(&cell.value, cell.schema, shape, scalar),
+            None => {
+                let converted = logical::convert(&cell.value, cell.schema, &column.type_name)?;
+                let converted = converted.or_else(|| unknown_type_text(cell, column));
+                self.value(converted.as_ref().unwrap_or(&cell.value), cell.schema, shape, scalar)
+            }
         }?;
         match &parameter.text {
             Some(text) if !column.members.is_empty() && !self.coerces => {
@@ -347,6 +351,10 @@ impl Rules {
 }
 
 impl Parameter {
+    pub(super) fn text(&self) -> Option<&str> {
+        self.text.as_deref()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.text.as_ref().map_or(0, String::len)
     }
@@ -379,6 +387,25 @@ impl ToSql for Parameter {
     }
 
     to_sql_checked!();
+}
+
+/// With `include.unknown.datatypes`, a captured value of a type that Debezium lacks is PostgreSQL's text, as bytes.
+fn unknown_type_text(cell: &Cell<'_>, column: &Column) -> Option<Value> {
+    let takes_bytes = matches!(column.scalar, Scalar::Bytes | Scalar::Text { .. } | Scalar::ShortText { .. });
+    if !cell.is_captured || (takes_bytes && (column.shape == Shape::Single || column.scalar == Scalar::Bytes)) {
+        return None;
+    }
+    let text = |value: &Value| match value {
+        Value::Null => Some(Value::Null),
+        Value::Bytes(bytes) => Some(Value::String(str::from_utf8(bytes).ok()?.to_owned())),
+        _ => None,
+    };
+    match &*cell.value {
+        Value::Array(items) if column.shape != Shape::Single => {
+            items.iter().map(text).collect::<Option<_>>().map(Value::Array)
+        }
+        value => text(value),
+    }
 }
 
 /// Whether a column that keeps this many digits of a second holds the time.
@@ -415,7 +442,7 @@ fn map_arrays(text: &str, levels: i32, convert: literal::Convert<'_>) -> anyhow:
     if levels == 0 { convert(text) } else { literal::map_array(text, &|text| map_arrays(text, levels - 1, convert)) }
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = String::with_capacity(2 + 2 * bytes.len());
     text.push_str("\\x");

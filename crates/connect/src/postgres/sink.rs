@@ -4,9 +4,10 @@
 //! that it began with. So each transaction describes its tables again, after its writes have locked them, and starts
 //! over if one has changed. A rejection, too, counts only if the description was current.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use futures::future::{MaybeDone, maybe_done};
@@ -15,11 +16,22 @@ use tokio_postgres::{Client, Statement};
 
 use super::calendar::Moment;
 use super::connection::Database;
-use super::destination::{Catalog, Destination};
+use super::destination::{Catalog, Column, Destination};
+use super::flavor::{CONFLUENT, Flavor};
+use super::losses::{Loss, Losses};
+use super::moved_rows::{self, MovedRows, OldRow};
 use super::parameters::{self, Parameter, Rules};
-use super::statement::{DOTTED_TOPIC_ADVICE, Plan, Planner};
-use super::{driver, settings, zones};
+use super::statement::{self, Action, Cell, Plan, Planner};
+use super::{driver, placeholder, settings, zones};
+use crate::change_event::{self, NEW_KEY, OLD_KEY};
 use crate::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
+
+pub(super) const HIDE_MESSAGES: Setting = Setting::with_default(
+    "trim.sensitive.log",
+    Kind::Boolean,
+    "false",
+    "Whether errors leave out the database's message, which can quote a value.",
+);
 
 const MAX_PREPARED_STATEMENTS: usize = 256;
 const MAX_DESCRIBED_TABLES: usize = 1024;
@@ -36,15 +48,7 @@ pub(crate) struct PostgresSink {
     batch_size: usize,
     /// How many records followed the one that the last put rejected. The worker puts these next.
     remaining: usize,
-    /// Since the last report: how many records, and the position of the first.
-    losses: BTreeMap<Loss, (usize, String)>,
-}
-
-/// What a record can lose although its statement succeeds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Loss {
-    MissedUpdate,
-    AmbiguousTime,
+    losses: Losses,
 }
 
 struct Options {
@@ -54,6 +58,7 @@ struct Options {
     adds_columns: bool,
     /// The database's messages can quote values.
     hides_messages: bool,
+    moved_rows_retention: Duration,
 }
 
 struct Session {
@@ -61,9 +66,9 @@ struct Session {
     catalog: Catalog,
     /// By quoted name.
     tables: HashMap<String, Destination>,
-    /// The topics of the current batch, and their tables.
+    /// The routes of the current batch, which are usually topics, and their tables.
     used: HashMap<Arc<str>, Arc<str>>,
-    /// The topics whose tables were described after the current records arrived. Their rejections need no check.
+    /// The routes whose tables were described after the current records arrived. Their rejections need no check.
     verified: HashSet<Arc<str>>,
     /// By their SQL.
     statements: HashMap<String, Statement>,
@@ -74,6 +79,7 @@ struct Session {
     /// The unchecked types that a warning has named.
     reported_types: HashSet<String>,
     gaps: Vec<String>,
+    moved_rows: MovedRows,
 }
 
 struct Write {
@@ -81,18 +87,23 @@ struct Write {
     index: usize,
     statement: Statement,
     parameters: Vec<Parameter>,
-    is_update: bool,
+    /// What it means if the statement finds no row.
+    if_missed: Option<Loss>,
     /// The times that the server converts by `db.timezone`, with their columns.
     converted_times: Vec<(String, Moment)>,
 }
 
 enum Step {
-    Write(Write),
-    /// A delete from a table that is still to be created.
-    Nothing,
+    /// A skipped record has no writes.
+    Write(Vec<Write>, Option<Loss>),
     /// The table must change first.
     Alter(String),
+    /// The record reads what the earlier ones write, so they must be committed first.
+    Wait,
 }
+
+/// A statement that is not prepared yet, with the fields of [`Write`].
+type Draft = (String, Vec<Parameter>, Option<Loss>);
 
 /// The result of a transaction. After a change to a table it has done nothing, and the same records are tried again.
 #[derive(Default)]
@@ -100,6 +111,28 @@ struct Done {
     count: usize,
     /// With the indexes of their records.
     losses: Vec<(usize, Loss)>,
+}
+
+impl PostgresSink {
+    pub(super) fn with_flavor(config: &Config, flavor: &'static Flavor) -> Result<Self, ConfigError> {
+        let batch_size = config.number("batch.size", 1)?;
+        Ok(Self {
+            database: Database::new(config)?,
+            options: Options {
+                planner: Planner::new(config, flavor)?,
+                rules: Rules::new(config)?,
+                creates_tables: config.flag("auto.create")?,
+                adds_columns: config.flag("auto.evolve")?,
+                hides_messages: config.flag(HIDE_MESSAGES.name)?,
+                moved_rows_retention: config.millis(moved_rows::RETENTION.name, 0)?,
+            },
+            session: None,
+            max_batch_size: batch_size,
+            batch_size,
+            remaining: 0,
+            losses: Losses::default(),
+        })
+    }
 }
 
 impl Sink for PostgresSink {
@@ -113,12 +146,16 @@ impl Sink for PostgresSink {
             "${topic}",
             "The table, as name, schema.name or database.schema.name. Dots in double quotes are part of a name.",
         ),
-        Setting::with_default("insert.mode", Kind::String, "insert", "insert, upsert or update."),
+        statement::INSERT_MODE,
         Setting::with_default("pk.mode", Kind::String, "none", "none, kafka, record_key or record_value."),
         Setting::optional("pk.fields", Kind::List, "The columns of the primary key."),
         Setting::optional("fields.whitelist", Kind::List, "The fields of the value to write. By default, all."),
         Setting::optional("string.output.value.column.name", Kind::String, "The column for values that are strings."),
         Setting::with_default("delete.enabled", Kind::Boolean, "false", "Whether a null value deletes its key's row."),
+        statement::TRUNCATE,
+        statement::UNWRAP,
+        placeholder::SETTING,
+        moved_rows::RETENTION,
         Setting::with_default("auto.create", Kind::Boolean, "false", "Whether to create missing tables."),
         Setting::with_default("auto.evolve", Kind::Boolean, "false", "Whether to add missing columns."),
         Setting::with_default("batch.size", Kind::Long, "3000", "The most records in one transaction."),
@@ -126,12 +163,7 @@ impl Sink for PostgresSink {
         parameters::EPOCH_UNIT,
         parameters::COERCION,
         parameters::BYTEA_ENCODING,
-        Setting::with_default(
-            "trim.sensitive.log",
-            Kind::Boolean,
-            "false",
-            "Whether errors leave out the database's message, which can quote a value.",
-        ),
+        HIDE_MESSAGES,
         settings::DIALECT,
         settings::TIME_ZONE,
         settings::QUOTING,
@@ -148,22 +180,7 @@ impl Sink for PostgresSink {
     ];
 
     fn new(config: &Config) -> Result<Self, ConfigError> {
-        let batch_size = config.number("batch.size", 1)?;
-        Ok(Self {
-            database: Database::new(config)?,
-            options: Options {
-                planner: Planner::new(config)?,
-                rules: Rules::new(config)?,
-                creates_tables: config.flag("auto.create")?,
-                adds_columns: config.flag("auto.evolve")?,
-                hides_messages: config.flag("trim.sensitive.log")?,
-            },
-            session: None,
-            max_batch_size: batch_size,
-            batch_size,
-            remaining: 0,
-            losses: BTreeMap::new(),
-        })
+        Self::with_flavor(config, &CONFLUENT)
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
@@ -182,6 +199,7 @@ impl Sink for PostgresSink {
             unreported_fields,
             reported_types: HashSet::new(),
             gaps,
+            moved_rows: MovedRows::new(self.options.moved_rows_retention),
         });
         Ok(())
     }
@@ -191,13 +209,17 @@ impl Sink for PostgresSink {
         if std::mem::take(&mut self.remaining) != records.len() {
             session.verified.clear();
         }
+        session.moved_rows.expire(&session.client).await;
         let mut written = 0;
         while written < records.len() {
             let batch = &records[written..][..self.batch_size.min(records.len() - written)];
             match session.write(&self.options, batch).await {
                 Ok(Done { count, losses }) => {
                     for (index, loss) in losses {
-                        self.losses.entry(loss).or_insert_with(|| (0, position(&batch[index]))).0 += 1;
+                        self.losses.add(loss, &batch[index]);
+                    }
+                    if self.options.planner.truncates {
+                        batch[..count].iter().for_each(|record| self.losses.check_truncation(record));
                     }
                     written += count;
                     self.batch_size = self.max_batch_size.min(self.batch_size.saturating_mul(2));
@@ -215,17 +237,8 @@ impl Sink for PostgresSink {
     }
 
     fn take_gaps(&mut self) -> Vec<String> {
-        let describe = |(loss, (count, first))| match loss {
-            Loss::MissedUpdate => format!(
-                "insert.mode=update found no row for {count} records, the first at {first}; upsert would add them"
-            ),
-            Loss::AmbiguousTime => format!(
-                "{count} records, the first at {first}, have an instant whose local time occurs twice in db.timezone; \
-                 a timestamptz column would tell the two apart"
-            ),
-        };
         let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
-        std::mem::take(&mut self.losses).into_iter().map(describe).chain(others).collect()
+        self.losses.take().chain(others).collect()
     }
 }
 
@@ -259,14 +272,16 @@ impl Session {
 
     async fn try_write(&mut self, options: &Options, records: &[Record]) -> Result<Done, SinkError> {
         let (mut writes, mut count, mut bytes) = (Vec::with_capacity(records.len()), 0, 0);
+        let mut losses = Vec::new();
         while count < records.len() && bytes < MAX_TRANSACTION_BYTES {
-            match self.step(options, &records[count], count).await {
-                Ok(Step::Write(write)) => {
-                    bytes += write.parameters.iter().map(Parameter::len).sum::<usize>();
-                    writes.push(write);
+            match self.step(options, records, count).await {
+                Ok(Step::Write(more, loss)) => {
+                    bytes += more.iter().flat_map(|write| &write.parameters).map(Parameter::len).sum::<usize>();
+                    writes.extend(more);
+                    losses.extend(loss.map(|loss| (count, loss)));
                 }
-                Ok(Step::Nothing) => {}
                 // This record begins the next transaction.
+                Ok(Step::Wait) => break,
                 Ok(Step::Alter(_)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
                 Ok(Step::Alter(change)) => {
                     tracing::info!(statement = ?change, "changing the database's schema");
@@ -281,13 +296,13 @@ impl Session {
             }
             count += 1;
         }
-        let mut losses = self.check_times(&writes).await?;
+        losses.extend(self.check_times(&writes).await?);
         let Some(missed) = self.execute(options, &writes).await? else {
             self.forget();
             return Ok(Done::default());
         };
         self.last_change = None;
-        losses.extend(missed.into_iter().map(|index| (index, Loss::MissedUpdate)));
+        losses.extend(missed);
         Ok(Done { count, losses })
     }
 
@@ -312,46 +327,79 @@ impl Session {
         Ok(losses)
     }
 
-    async fn step(&mut self, options: &Options, record: &Record, index: usize) -> Result<Step, SinkError> {
+    async fn step(&mut self, options: &Options, records: &[Record], index: usize) -> Result<Step, SinkError> {
+        let (record, planner) = (&records[index], &options.planner);
         let rejected = |cause| SinkError::Rejected { index, cause };
-        let table = self.table(options, &record.topic).await?;
-        let plan = options.planner.plan(record, &table).map_err(rejected)?;
-        let Some(Destination { columns, .. }) = self.tables.get(&*table) else {
-            return match (options.creates_tables, plan.is_delete) {
-                (true, true) => Ok(Step::Nothing),
-                (true, false) => Ok(Step::Alter(plan.create_table())),
-                (false, _) => Err(missing_table(&table, &record.topic).into()),
+        let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
+        let table = self.table(options, &route).await?;
+        let columns = self.tables.get(&*table).map(|destination| &destination.columns);
+        let has_column = |name: &str| columns.is_some_and(|columns| columns.contains_key(name));
+        let mut plan = planner.plan(record, &table, has_column).map_err(rejected)?;
+        if plan.is_skipped {
+            return Ok(Step::Write(Vec::new(), (plan.action == Action::Truncate).then_some(Loss::SkippedTruncation)));
+        }
+        let Some(columns) = columns else {
+            return match (options.creates_tables, plan.has_row()) {
+                (true, false) => Ok(Step::Write(Vec::new(), None)),
+                (true, true) => Ok(Step::Alter(plan.create_table())),
+                (false, _) => {
+                    let (setting, advice) = (planner.flavor.to_create, options.advice(&route));
+                    Err(anyhow!("table {table} does not exist; create it, or set {setting}{advice}").into())
+                }
             };
         };
         self.unreported_fields.retain(|name| {
-            let gap = options.planner.misspelling(name, record, |column| columns.contains_key(column));
+            let gap = planner.misspelling(name, &record.topic, &plan, has_column);
             gap.map(|gap| self.gaps.push(gap)).is_none()
         });
-        let (mut parameters, mut converted_times) = (Vec::with_capacity(plan.cells.len()), Vec::new());
-        for cell in &plan.cells {
-            let name = &cell.column;
-            let column = match columns.get(name) {
-                Some(column) => column,
-                None if options.adds_columns && !plan.is_delete => {
-                    return Ok(Step::Alter(plan.add_columns(|name| !columns.contains_key(name))));
-                }
-                None => {
-                    return Err(rejected(anyhow!(
-                        "table {table} has no column {name}; add it, or set auto.evolve=true"
-                    )));
-                }
-            };
-            let parameter = options.rules.parameter(cell, column).with_context(|| format!("column {name}"));
-            let parameter = parameter.map_err(rejected)?;
-            let times = options.rules.converted_times(&parameter, column).map_err(rejected)?;
-            converted_times.extend(times.into_iter().map(|time| (name.clone(), time)));
-            parameters.push(parameter);
+        if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
+            if options.adds_columns && plan.has_row() {
+                return Ok(Step::Alter(plan.add_columns(|name| !has_column(name))));
+            }
+            let setting = planner.flavor.to_evolve;
+            return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));
         }
-        let statement = self.statement(&plan, &parameters).await.map_err(|error| options.classify(error, index))?;
-        Ok(Step::Write(Write { index, statement, parameters, is_update: plan.is_update(), converted_times }))
+        let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
+        let mut converted_times = Vec::new();
+        for (Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
+            let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
+            converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
+        }
+
+        let (mut drafts, mut loss) = (Vec::new(), None);
+        if plan.action == Action::Delete && self.moved_rows.is_enabled() && change_event::has_header(record, NEW_KEY) {
+            if let Some(row) = options.row_to_save(&plan, &parameters, columns, &records[index..]) {
+                let (sql, parameters) = self.moved_rows.save(&self.client, row, record).await?;
+                drafts.push((sql, parameters, None));
+            }
+        } else if plan.cells.iter().any(|cell| cell.is_unchanged) && change_event::has_header(record, OLD_KEY) {
+            if index > 0 {
+                return Ok(Step::Wait);
+            }
+            let found = match options.old_row(record, &plan, columns) {
+                Some(row) => {
+                    self.moved_rows.find(&self.client, &row, record).await.context("cannot read a moved row")?
+                }
+                None => None,
+            };
+            loss = found.as_ref().is_none_or(|found| !found.is_certain).then_some(Loss::UncertainValue);
+            let unchanged = plan.cells.iter_mut().zip(&mut parameters).filter(|(cell, _)| cell.is_unchanged);
+            for ((cell, parameter), value) in unchanged.zip(found.into_iter().flat_map(|found| found.values)) {
+                (cell.is_unchanged, *parameter) = (false, value.map(Parameter::from).unwrap_or_default());
+            }
+        }
+        drafts.extend(draft(plan, parameters, columns));
+
+        let mut writes = Vec::with_capacity(drafts.len());
+        for (sql, parameters, if_missed) in drafts {
+            let statement = self.statement(sql).await.map_err(|error| options.classify(error, index))?;
+            let converted_times = std::mem::take(&mut converted_times);
+            writes.push(Write { index, statement, parameters, if_missed, converted_times });
+        }
+        Ok(Step::Write(writes, loss))
     }
 
-    /// Names the table of a topic, and describes it if it is not known.
+    /// Names the table of a topic or another route, and describes it if it is not known.
     async fn table(&mut self, options: &Options, topic: &Arc<str>) -> anyhow::Result<Arc<str>> {
         if let Some(table) = self.used.get(topic) {
             return Ok(Arc::clone(table));
@@ -363,7 +411,7 @@ impl Session {
         };
         if !self.tables.contains_key(&table) {
             let described = self.catalog.describe(&self.client, &table).await;
-            let described = described.with_context(|| format!("cannot find table {table}{}", advice(topic)))?;
+            let described = described.with_context(|| format!("cannot find table {table}{}", options.advice(topic)))?;
             for name in described.iter().flat_map(|destination| &destination.unchecked_types) {
                 if self.reported_types.insert(name.clone()) {
                     tracing::warn!("the sink cannot check whether the type {name:?} in table {table} rounds a value");
@@ -390,12 +438,7 @@ impl Session {
         matches!(self.catalog.describe(&self.client, table).await, Ok(Some(_)))
     }
 
-    async fn statement(
-        &mut self,
-        plan: &Plan<'_>,
-        parameters: &[Parameter],
-    ) -> Result<Statement, tokio_postgres::Error> {
-        let sql = plan.sql(|index| parameters[index].needs_zone);
+    async fn statement(&mut self, sql: String) -> Result<Statement, tokio_postgres::Error> {
         if let Some(statement) = self.statements.get(&sql) {
             return Ok(statement.clone());
         }
@@ -407,8 +450,8 @@ impl Session {
         Ok(statement)
     }
 
-    /// Commits the writes and returns the updates that found no row, or rolls back because a table has changed.
-    async fn execute(&mut self, options: &Options, writes: &[Write]) -> Result<Option<Vec<usize>>, SinkError> {
+    /// Commits the writes and returns the losses of those that found no row, or rolls back because a table has changed.
+    async fn execute(&mut self, options: &Options, writes: &[Write]) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
         let transaction = self.client.transaction().await.context("cannot begin a transaction")?;
         // A violation at the commit could not be traced to its record.
         let constraints = send(transaction.batch_execute("SET CONSTRAINTS ALL IMMEDIATE")).await;
@@ -421,8 +464,8 @@ impl Session {
         let mut missed = Vec::new();
         for (write, execution) in writes.iter().zip(executions) {
             let rows = receive(execution).await;
-            if rows.map_err(|error| options.classify(error, write.index))? == 0 && write.is_update {
-                missed.push(write.index);
+            if rows.map_err(|error| options.classify(error, write.index))? == 0 {
+                missed.extend(write.if_missed.map(|loss| (write.index, loss)));
             }
         }
         if !receive(check).await? {
@@ -439,6 +482,58 @@ impl Session {
 }
 
 impl Options {
+    /// A placeholder gives null, which is not written.
+    fn parameters(&self, cells: &[Cell<'_>], columns: &HashMap<String, Column>) -> anyhow::Result<Vec<Parameter>> {
+        let parameter = |cell: &Cell<'_>| match columns.get(&cell.column).context("the table lacks it")? {
+            _ if cell.is_unchanged => Ok(Parameter::default()),
+            column => self.rules.parameter(cell, column),
+        };
+        cells.iter().map(|cell| parameter(cell).with_context(|| format!("column {}", cell.column))).collect()
+    }
+
+    /// The row that the first of `records` deletes because its key has changed, unless no create can need its values.
+    fn row_to_save<'a>(
+        &self,
+        delete: &Plan<'a>,
+        key: &[Parameter],
+        columns: &'a HashMap<String, Column>,
+        records: &[Record],
+    ) -> Option<OldRow<'a>> {
+        let is_complete_create = |next: &Record| {
+            let Ok(plan) = self.planner.plan(next, delete.table, |name| columns.contains_key(name)) else {
+                return false;
+            };
+            let has_key = |row: OldRow<'_>| row.key.iter().map(Parameter::text).eq(key.iter().map(Parameter::text));
+            !plan.cells.iter().any(|cell| cell.is_unchanged) && self.old_row(next, &plan, columns).is_some_and(has_key)
+        };
+        // A tombstone may come between the two.
+        if records.iter().skip(1).take(2).filter(|next| next.topic == records[0].topic).any(is_complete_create) {
+            return None;
+        }
+        let is_key = |name: &str| delete.keys().iter().any(|cell| cell.column == name);
+        let large = columns.iter().filter(|(name, column)| column.may_be_large() && !is_key(name));
+        let mut columns: Vec<_> = large.map(|(name, _)| name.as_str()).collect();
+        columns.sort_unstable();
+        let condition = delete.condition(|index| key[index].needs_zone);
+        (!columns.is_empty()).then(|| OldRow { table: delete.table, condition, key: key.to_vec(), columns })
+    }
+
+    /// Where the values are for the placeholders of a record that creates a row because its key has changed.
+    fn old_row<'a>(
+        &self,
+        record: &Record,
+        plan: &'a Plan<'_>,
+        columns: &HashMap<String, Column>,
+    ) -> Option<OldRow<'a>> {
+        let key = self.parameters(&self.planner.old_key(record, plan)?, columns).ok()?;
+        let columns = plan.cells.iter().filter(|cell| cell.is_unchanged).map(|cell| cell.column.as_str()).collect();
+        Some(OldRow { table: plan.table, condition: plan.condition(|index| key[index].needs_zone), key, columns })
+    }
+
+    fn advice(&self, topic: &str) -> &'static str {
+        if topic.contains('.') { self.planner.flavor.dots_advice() } else { "" }
+    }
+
     /// Distinguishes errors that the record caused from failures of the database.
     fn classify(&self, error: tokio_postgres::Error, index: usize) -> SinkError {
         // Data exceptions, integrity violations, a view's check option, limits such as the size of an index entry, and
@@ -457,7 +552,9 @@ impl Options {
             || refusal.routine() == Some("exec_stmt_raise");
         let is_record_error = match *refusal.code() {
             _ if is_from_value && !SERVER_CLASSES.iter().any(|class| code.starts_with(class)) => true,
-            SqlState::INVALID_SCHEMA_NAME => return cause(&format!("; create the schema{DOTTED_TOPIC_ADVICE}")).into(),
+            SqlState::INVALID_SCHEMA_NAME => {
+                return cause(&format!("; create the schema{}", self.planner.flavor.dots_advice())).into();
+            }
             SqlState::UNDEFINED_COLUMN | SqlState::DUPLICATE_COLUMN | SqlState::GENERATED_ALWAYS => true,
             // A row security policy refuses one row; a missing grant refuses all.
             SqlState::INSUFFICIENT_PRIVILEGE => refusal.routine() == Some("ExecWithCheckOptions"),
@@ -467,6 +564,23 @@ impl Options {
         };
         if is_record_error { SinkError::Rejected { index, cause: cause("") } } else { cause("").into() }
     }
+}
+
+/// The statements of a plan, without the columns that keep their values.
+fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>, columns: &HashMap<String, Column>) -> Vec<Draft> {
+    let if_missed = (plan.action == Action::Update).then_some(Loss::MissedUpdate);
+    if !plan.cells.iter().any(|cell| cell.is_unchanged) {
+        return vec![(plan.sql(plan.action, |index| parameters[index].needs_zone), parameters, if_missed)];
+    }
+    // An upsert checks `NOT NULL` even if the row exists. Without the row, an insert keeps the other values if it can.
+    let may_insert = plan.action == Action::Upsert
+        && plan.cells.iter().all(|cell| !cell.is_unchanged || !columns[&cell.column].is_required);
+    let written = std::mem::take(&mut plan.cells).into_iter().zip(parameters).filter(|(cell, _)| !cell.is_unchanged);
+    let parameters: Vec<Parameter>;
+    (plan.cells, parameters) = written.unzip();
+    let sql = |action| plan.sql(action, |index| parameters[index].needs_zone);
+    let insert = may_insert.then(|| (sql(Action::InsertIfAbsent), parameters.clone(), None));
+    [(sql(Action::Update), parameters, if_missed.or(Some(Loss::MissingValue)))].into_iter().chain(insert).collect()
 }
 
 /// The first poll of a request sends it, so the server receives requests in the order of these calls.
@@ -494,17 +608,4 @@ async fn is_current(
     let described = futures::future::try_join_all(names.iter().map(|table| catalog.describe(client, table))).await;
     let described = described.context("cannot read the database's catalog")?;
     Ok(names.iter().zip(&described).all(|(table, described)| tables.get(*table) == described.as_ref()))
-}
-
-fn missing_table(table: &str, topic: &str) -> anyhow::Error {
-    anyhow!("table {table} does not exist; create it, or set auto.create=true{}", advice(topic))
-}
-
-fn advice(topic: &str) -> &'static str {
-    if topic.contains('.') { DOTTED_TOPIC_ADVICE } else { "" }
-}
-
-fn position(record: &Record) -> String {
-    let (partition, offset) = (record.partition.unwrap_or(-1), record.offset.map_or(-1, |offset| offset.0));
-    format!("topic {}, partition {partition}, offset {offset}", record.topic)
 }

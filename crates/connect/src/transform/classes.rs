@@ -1,6 +1,7 @@
-//! Kafka's bundled transforms by name.
+//! Kafka's bundled transforms and Debezium's, by name.
 
 use super::cast::Cast;
+use super::debezium::{EventRouter, ExtractNewRecordState, LogicalTopicRouter};
 use super::fields::{ExtractField, HoistField, ReplaceField, ValueToKey};
 use super::flatten::Flatten;
 use super::headers::{DropHeaders, HeaderFrom, InsertHeader};
@@ -39,6 +40,15 @@ const FOR_THE_RECORD: [Entry; 6] = [
     ("ValueToKey", ValueToKey::SETTINGS, ValueToKey::build),
 ];
 
+const DEBEZIUM_PACKAGE: &str = "io.debezium.transforms.";
+
+const OF_DEBEZIUM: [Entry; 4] = [
+    ("ByLogicalTableRouter", LogicalTopicRouter::SETTINGS, LogicalTopicRouter::build_by_table),
+    ("ExtractNewRecordState", ExtractNewRecordState::SETTINGS, ExtractNewRecordState::build),
+    ("ToLogicalTopicRouter", LogicalTopicRouter::SETTINGS, LogicalTopicRouter::build),
+    ("outbox.EventRouter", EventRouter::SETTINGS, EventRouter::build),
+];
+
 pub(crate) struct Class {
     pub(crate) name: String,
     pub(crate) settings: &'static [Setting],
@@ -47,22 +57,27 @@ pub(crate) struct Class {
 }
 
 pub(crate) fn all() -> impl Iterator<Item = Class> {
-    let class = |(name, settings, build): Entry, suffix: &str, part| Class {
-        name: format!("{PACKAGE}{name}{suffix}"),
+    let class = |(name, settings, build): Entry, package: &str, suffix: &str, part| Class {
+        name: format!("{package}{name}{suffix}"),
         settings,
         part,
         build,
     };
-    let both = move |entry| [class(entry, "$Key", Part::Key), class(entry, "$Value", Part::Value)];
-    FOR_A_PART.into_iter().flat_map(both).chain(FOR_THE_RECORD.map(|entry| class(entry, "", Part::Value)))
+    let both = move |entry| [class(entry, PACKAGE, "$Key", Part::Key), class(entry, PACKAGE, "$Value", Part::Value)];
+    FOR_A_PART
+        .into_iter()
+        .flat_map(both)
+        .chain(FOR_THE_RECORD.map(|entry| class(entry, PACKAGE, "", Part::Value)))
+        .chain(OF_DEBEZIUM.map(|entry| class(entry, DEBEZIUM_PACKAGE, "", Part::Value)))
 }
 
 /// The package may be left out.
 pub(super) fn find(name: &str) -> Option<Class> {
-    all().find(|class| class.name == name || class.name[PACKAGE.len()..] == *name)
+    all().find(|class| class.name == name || class.name.rsplit('.').next() == Some(name))
 }
 
 pub(super) fn describe() -> String {
     let (parts, records) = (FOR_A_PART.map(|entry| entry.0), FOR_THE_RECORD.map(|entry| entry.0));
-    format!("{} (each with $Key or $Value), {}", parts.join(", "), records.join(", "))
+    let debezium = OF_DEBEZIUM.map(|entry| entry.0).join(", ");
+    format!("{} (each with $Key or $Value), {}, and Debezium's {debezium}", parts.join(", "), records.join(", "))
 }

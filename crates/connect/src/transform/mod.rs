@@ -2,6 +2,7 @@
 
 mod cast;
 pub(crate) mod classes;
+mod debezium;
 mod fields;
 mod flatten;
 mod headers;
@@ -17,7 +18,7 @@ mod timestamp_router;
 use anyhow::Context as _;
 
 use crate::converter::{self, Converter};
-use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value};
+use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value, change_event};
 use listed_fields::ListedFields;
 use predicate::Predicate;
 
@@ -54,12 +55,13 @@ struct Step {
 }
 
 trait Transform: Send + Sync {
+    /// Whether the record goes on to [`Transform::apply`]. Otherwise it is dropped.
+    fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
+        Ok(true)
+    }
+
     /// After an error, the record is not used any more.
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()>;
-
-    fn drops_records(&self) -> bool {
-        false
-    }
 }
 
 type Built = Result<Box<dyn Transform>, ConfigError>;
@@ -79,6 +81,8 @@ struct Arguments<'a> {
 struct Target {
     part: Part,
     replaces_null: bool,
+    /// In a captured row, a null is replaced only on request.
+    replaces_captured_null: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -105,11 +109,12 @@ impl Transforms {
             if step.condition.as_ref().is_some_and(|(predicate, selects)| predicate.test(record) != *selects) {
                 continue;
             }
-            if step.transform.drops_records() {
+            let place = || format!("transforms.{}", step.alias);
+            if !step.transform.keeps(record).with_context(place)? {
                 return Ok(false);
             }
             step.listed_fields.check(&step.alias, &step.target.of(record).value);
-            step.transform.apply(record).with_context(|| format!("transforms.{}", step.alias))?;
+            step.transform.apply(record).with_context(place)?;
         }
         Ok(true)
     }
@@ -133,7 +138,8 @@ impl Step {
             None => None,
         };
         let replaces_null = config.get(REPLACE_NULL.name).is_some() && config.flag(REPLACE_NULL.name)?;
-        let target = Target { part: class.part, replaces_null };
+        let replaces_captured_null = replaces_null && !config.is_defaulted(REPLACE_NULL.name);
+        let target = Target { part: class.part, replaces_null, replaces_captured_null };
         let listed_fields = ListedFields::new(&config);
         let transform = (class.build)(&Arguments { config, target, is_source, connector, worker })?;
         Ok(Self { alias, condition, transform, target, listed_fields })
@@ -158,7 +164,9 @@ impl Target {
     /// As [`Target::of`], after `replace.null.with.default` was applied to the fields of a struct.
     fn with_defaults(self, record: &mut Record) -> &mut Data {
         let data = self.of(record);
-        if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value) {
+        if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value)
+            && (self.replaces_captured_null || !change_event::is_row(schema))
+        {
             for field in schema.fields() {
                 if let Some(default) = &field.schema.default
                     && let value @ Value::Null = values.entry(field.name.clone()).or_default()
@@ -184,8 +192,8 @@ impl Transform for Filter {
         Ok(())
     }
 
-    fn drops_records(&self) -> bool {
-        true
+    fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
+        Ok(false)
     }
 }
 

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use vltava_pattern::{Pattern, Replacement};
 
 use super::{Arguments, Built, Transform};
-use crate::{Kind, Record, Setting};
+use crate::{Config, ConfigError, Kind, Record, Setting};
 
-pub(super) struct RegexRouter {
+pub(super) struct RegexRouter(Renaming);
+
+/// Replaces the names that a pattern matches.
+pub(super) struct Renaming {
     regex: Pattern,
     replacement: Replacement,
-    /// The most recent topic, and its new name.
-    last: Option<(Arc<str>, Arc<str>)>,
+    /// The most recent name, and its replacement.
+    last: Option<(Arc<str>, Option<Arc<str>>)>,
 }
 
 impl RegexRouter {
@@ -21,26 +24,40 @@ impl RegexRouter {
     ];
 
     pub(super) fn build(Arguments { config, .. }: &Arguments<'_>) -> Built {
-        let regex = config.java_pattern("regex")?;
-        let replacement = regex.replacement(config.text("replacement")?);
-        match replacement.unknown_group() {
-            Some(group) => Err(config.invalid("replacement", format!("the regex has no group {group}"))),
-            None => Ok(Box::new(Self { regex, replacement, last: None })),
-        }
+        Ok(Box::new(Self(Renaming::new(config, "regex", "replacement")?)))
     }
 }
 
 impl Transform for RegexRouter {
     fn apply(&mut self, record: &mut Record) -> anyhow::Result<()> {
-        let routed = match self.last.take() {
-            Some((topic, routed)) if topic == record.topic => routed,
-            // Kafka tests the whole name, then replaces the first match of the unanchored pattern.
-            _ if self.regex.try_match(&record.topic)? => {
-                self.regex.replace_first(&record.topic, &self.replacement)?.into()
-            }
-            _ => Arc::clone(&record.topic),
-        };
-        self.last = Some((std::mem::replace(&mut record.topic, Arc::clone(&routed)), routed));
+        record.topic = self.0.apply(&record.topic)?;
         Ok(())
+    }
+}
+
+impl Renaming {
+    pub(super) fn new(config: &Config, regex_setting: &str, replacement_setting: &str) -> Result<Self, ConfigError> {
+        let regex = config.java_pattern(regex_setting)?;
+        let replacement = regex.replacement(config.text(replacement_setting)?);
+        match replacement.unknown_group() {
+            Some(group) => Err(config.invalid(replacement_setting, format!("the regex has no group {group}"))),
+            None => Ok(Self { regex, replacement, last: None }),
+        }
+    }
+
+    /// A name that does not match stays.
+    pub(super) fn apply(&mut self, name: &Arc<str>) -> anyhow::Result<Arc<str>> {
+        Ok(self.matched(name)?.unwrap_or_else(|| Arc::clone(name)))
+    }
+
+    pub(super) fn matched(&mut self, name: &Arc<str>) -> anyhow::Result<Option<Arc<str>>> {
+        let replaced = match self.last.take() {
+            Some((last, replaced)) if last == *name => replaced,
+            // Kafka tests the whole name, then replaces the first match of the unanchored pattern.
+            _ if self.regex.try_match(name)? => Some(self.regex.replace_first(name, &self.replacement)?.into()),
+            _ => None,
+        };
+        self.last = Some((Arc::clone(name), replaced.clone()));
+        Ok(replaced)
     }
 }

@@ -38,6 +38,8 @@ const MAX_REPORTED_NAME_BYTES: usize = 200;
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
 
+const PLAIN: Options = Options { numeric_decimals: true, replace_null_with_default: false, keeps_captured_nulls: true };
+
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 
 pub(super) struct JsonConverter {
@@ -58,6 +60,18 @@ pub(super) struct JsonConverter {
 struct Options {
     numeric_decimals: bool,
     replace_null_with_default: bool,
+    /// In a captured row, a null is replaced only on request.
+    keeps_captured_nulls: bool,
+}
+
+impl Options {
+    /// The options for each field of a struct.
+    fn for_fields_of(self, parent: Option<&Schema>) -> impl Fn(&Schema) -> Self {
+        let keeps_nulls = self.keeps_captured_nulls && parent.is_some_and(crate::change_event::is_row);
+        move |field| {
+            if keeps_nulls && field.optional { Self { replace_null_with_default: false, ..self } } else { self }
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -75,6 +89,7 @@ impl JsonConverter {
         let options = Options {
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             replace_null_with_default: config.flag("replace.null.with.default")?,
+            keeps_captured_nulls: config.is_defaulted("replace.null.with.default"),
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -175,9 +190,13 @@ pub(super) fn is_envelope(bytes: &[u8]) -> bool {
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();
-    let options = Options { numeric_decimals: true, replace_null_with_default: false };
-    write::value(&mut out, value, schema, options)?;
+    write::value(&mut out, value, schema, PLAIN)?;
     Ok(out)
+}
+
+/// Reads what [`to_text`] writes.
+pub(crate) fn from_text(text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
+    read::value(text, schema, PLAIN, &|_| {}, 0)
 }
 
 #[cfg(test)]

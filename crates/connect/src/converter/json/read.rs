@@ -93,9 +93,11 @@ pub(super) fn value(
         (Some(b'{'), Some(Type::Struct(fields))) => {
             let members: IndexMap<String, &RawValue> = serde_json::from_str(text)?;
             let mut values = Fields::with_capacity(fields.len());
+            let options = options.for_fields_of(schema);
             for Field { name, schema } in fields {
                 let text = members.get(&**name).copied().unwrap_or(RawValue::NULL);
-                values.insert(Arc::clone(name), member(text, Some(schema)).with_context(|| format!("field {name:?}"))?);
+                let read = value(text.get(), Some(schema), options(schema), on_drop, depth + 1);
+                values.insert(Arc::clone(name), read.with_context(|| format!("field {name:?}"))?);
             }
             for (name, text) in &members {
                 if !values.contains_key(name.as_str()) && text.get() != "null" {

@@ -49,11 +49,15 @@ pub(super) fn value(out: &mut BytesMut, of: &Value, schema: Option<&Schema>, opt
             let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
             list(out, *b"[]", items, |out, item| value(out, item, schema, options))?;
         }
-        (Value::Object(values), Some(Type::Struct(fields))) => list(out, *b"{}", fields, |out, field| {
-            key(out, &field.name);
-            let member = values.get(&field.name).unwrap_or(&Value::Null);
-            value(out, member, Some(&field.schema), options).with_context(|| format!("field {:?}", field.name))
-        })?,
+        (Value::Object(values), Some(Type::Struct(fields))) => {
+            let options = options.for_fields_of(schema);
+            list(out, *b"{}", fields, |out, field| {
+                key(out, &field.name);
+                let member = values.get(&field.name).unwrap_or(&Value::Null);
+                value(out, member, Some(&field.schema), options(&field.schema))
+                    .with_context(|| format!("field {:?}", field.name))
+            })?;
+        }
         (Value::Object(entries), None | Some(Type::Map { .. })) => {
             list(out, *b"{}", entries.iter(), |out, (name, member)| {
                 key(out, name);

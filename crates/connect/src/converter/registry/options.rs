@@ -89,6 +89,8 @@ pub(super) struct Mapping {
     pub(super) format: Format,
     pub(super) keeps_metadata: bool,
     pub(super) replaces_null: bool,
+    /// In a captured row, a null is replaced only on request.
+    pub(super) keeps_captured_nulls: bool,
     pub(super) scrubs_names: bool,
     pub(super) full_names: bool,
     pub(super) optional_nullables: bool,
@@ -172,6 +174,7 @@ impl Mapping {
             format,
             keeps_metadata: config.flag("connect.meta.data")?,
             replaces_null: !config.flag("ignore.default.for.nullables")?,
+            keeps_captured_nulls: config.is_defaulted("ignore.default.for.nullables"),
             scrubs_names: config.flag("scrub.invalid.names")?,
             full_names: config.flag("enhanced.avro.schema.support")?
                 | config.flag("enhanced.protobuf.schema.support")?,

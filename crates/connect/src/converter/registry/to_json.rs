@@ -93,12 +93,15 @@ impl Writer<'_> {
             }
             return Ok(Json::Object(members));
         };
+        let keeps_nulls = self.mapping.keeps_captured_nulls && crate::change_event::is_row(schema);
         for crate::Field { name, schema } in schema.fields() {
             let encoded_name = names::simple(name, self.mapping)?;
-            let json = self
-                .member(&encoded_name)
-                .value(values.get(name).unwrap_or(&Value::Null), Some(schema))
-                .with_context(|| format!("field {name:?}"))?;
+            let json = match values.get(name).unwrap_or(&Value::Null) {
+                Value::Null if keeps_nulls && schema.optional => Json::Null,
+                value => {
+                    self.member(&encoded_name).value(value, Some(schema)).with_context(|| format!("field {name:?}"))?
+                }
+            };
             if self.mapping.format == Format::Protobuf && json == Json::Null {
                 self.check_protobuf_null(&encoded_name, schema)?;
             }

@@ -1,0 +1,71 @@
+//! Recognizes what change capture writes for a value that PostgreSQL has stored out of line (TOAST) and has left out
+//! of its log, because the update did not change it.
+
+use base64::Engine as _;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
+use md5::{Digest as _, Md5};
+
+use super::parameters::hex;
+use crate::{Config, ConfigError, Kind, Setting, Value};
+
+pub(super) const SETTING: Setting = Setting::with_default(
+    "unavailable.value.placeholder",
+    Kind::String,
+    "__debezium_unavailable_value",
+    "What the source writes for an unchanged large value. A column keeps its value then.",
+);
+
+pub(super) struct Placeholder {
+    bytes: Vec<u8>,
+    text: String,
+    /// The text, the bytes in base64, and an `hstore` as JSON.
+    strings: [String; 4],
+    /// The only element of a `uuid[]`.
+    uuid: String,
+}
+
+impl Placeholder {
+    pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let given = config.text(SETTING.name)?;
+        let bytes = match given.strip_prefix("hex:") {
+            Some(digits) => from_hex(digits).ok_or_else(|| config.invalid(SETTING.name, "write pairs of digits"))?,
+            None => given.as_bytes().to_vec(),
+        };
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let hstore = serde_json::json!({ text.as_str(): text }).to_string();
+        let strings = [text.clone(), BASE64_STANDARD.encode(&bytes), BASE64_URL_SAFE.encode(&bytes), hstore];
+        Ok(Self { uuid: name_based_uuid(&bytes), bytes, text, strings })
+    }
+
+    pub(super) fn matches(&self, value: &Value) -> bool {
+        match value {
+            Value::String(text) => self.strings.contains(text),
+            Value::Bytes(bytes) => *bytes == self.bytes,
+            Value::Object(entries) => {
+                entries.len() == 1 && entries.get(self.text.as_str()).is_some_and(|value| self.matches(value))
+            }
+            Value::Array(items) => match &items[..] {
+                [Value::String(text)] if *text == self.uuid => true,
+                [only @ (Value::String(_) | Value::Bytes(_) | Value::Object(_))] => self.matches(only),
+                numbers => {
+                    let is_byte = |(number, byte): (&Value, &u8)| *number == Value::Int(byte.cast_signed().into());
+                    numbers.len() == self.bytes.len() && numbers.iter().zip(&self.bytes).all(is_byte)
+                }
+            },
+            _ => false,
+        }
+    }
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
+    bytes.collect::<Option<Vec<_>>>().filter(|bytes| !bytes.is_empty())
+}
+
+/// Version 3 of RFC 9562 without a namespace, as Java's `UUID.nameUUIDFromBytes`.
+fn name_based_uuid(name: &[u8]) -> String {
+    let mut digest = Md5::digest(name).to_vec();
+    (digest[6], digest[8]) = (digest[6] & 0x0f | 0x30, digest[8] & 0x3f | 0x80);
+    let digits = hex(&digest).split_off("\\x".len());
+    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+}
