@@ -213,7 +213,7 @@ def test_every_bundled_plugin_has_all_its_settings(workers):
         settings = worker.call("GET", f"/connector-plugins/{plugin}/config")[1]
         return {each["name"]: each["default_value"] for each in settings if each["name"] != "converter.type"}
 
-    bundled = {plugin for plugin in plugins(workers["ours"]) if not plugin[0].startswith("io.confluent.")}
+    bundled = {plugin for plugin in plugins(workers["ours"]) if plugin[0].startswith("org.apache.")}
     assert bundled == plugins(workers["java"])
     for plugin in {plugin for plugin, _ in plugins(workers["java"])}:
         java, ours = (defaults(worker, plugin) for worker in workers.values())

@@ -17,13 +17,15 @@ use crate::{Fields, Schema, Type, Value};
 
 const NANOS_PER_MICRO: i64 = 1000;
 
-/// What the JDBC driver has for an infinite timestamp. Debezium takes these as milliseconds or as microseconds.
-const INFINITE_COUNTS: [(i64, &str); 2] =
-    [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
+/// What the JDBC driver has for an infinite timestamp, and the count if that overflows. The releases of Debezium take
+/// the first as milliseconds or as microseconds.
+const INFINITE_COUNTS: [(i64, i64, &str); 2] =
+    [(9_223_372_036_825_200_000, i64::MAX, "infinity"), (-9_223_372_036_832_400_000, i64::MIN, "-infinity")];
 
-/// The days that Debezium has for an infinite date: one in its stream, and in its snapshot one that has overflowed and
-/// that depends on the JVM's zone. No date of PostgreSQL's is among them.
-const INFINITE_DAYS: [(i32, &str); 6] = [
+/// The days that the releases of Debezium have for an infinite date. Those near -622,000,000 are the driver's timestamps,
+/// which overflow and depend on the JVM's zone. No date of PostgreSQL's is among them.
+const INFINITE_DAYS: [(i32, &str); 7] = [
+    (2_146_033_979, "infinity"),
     (-2_147_472_692, "infinity"),
     (-622_191_234, "infinity"),
     (-622_191_233, "infinity"),
@@ -141,7 +143,7 @@ fn temporal(value: &Value, name: &str) -> anyhow::Result<Option<String>> {
             let text = with_era(text.trim_end_matches('Z'));
             let infinity = Moment::parse(&text).and_then(|moment| match kind {
                 "IsoDate" => infinite_date(moment.days),
-                _ => infinite_timestamp((moment.epoch_nanos() / 1000).try_into().ok()?, NANOS_PER_MICRO),
+                _ => infinite_timestamp(moment.epoch_nanos(), 1),
             });
             infinity.map_or(text, str::to_owned)
         }
@@ -159,13 +161,13 @@ fn infinite_date(days: i64) -> Option<&'static str> {
     INFINITE_DAYS.into_iter().find(|(marker, _)| *marker == days as i32).map(|(_, text)| text)
 }
 
-fn infinite_timestamp(count: i64, unit_nanos: i64) -> Option<&'static str> {
-    let is_marker = |marker: i64| match unit_nanos {
-        1 => count == if marker > 0 { i64::MAX } else { i64::MIN },
-        NANOS_PER_MILLI => count == marker || count == marker / 1000,
-        _ => count == marker,
+fn infinite_timestamp(count: impl Into<i128>, unit_nanos: i64) -> Option<&'static str> {
+    let count = count.into();
+    let is_marker = |(marker, overflow, _): &(i64, i64, _)| {
+        let is_in = |unit: i64| count * i128::from(unit_nanos) == i128::from(*marker) * i128::from(unit);
+        count == i128::from(*overflow) || is_in(NANOS_PER_MILLI) || is_in(NANOS_PER_MICRO)
     };
-    INFINITE_COUNTS.into_iter().find(|(marker, _)| is_marker(*marker)).map(|(_, text)| text)
+    INFINITE_COUNTS.into_iter().find(is_marker).map(|(.., text)| text)
 }
 
 /// A local time, which Debezium counts as if it were in UTC.

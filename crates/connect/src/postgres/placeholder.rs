@@ -18,10 +18,8 @@ pub(super) const SETTING: Setting = Setting::with_default(
 pub(super) struct Placeholder {
     bytes: Vec<u8>,
     text: String,
-    /// The text, the bytes in base64, and an `hstore` as JSON.
-    strings: [String; 4],
-    /// The only element of a `uuid[]`.
-    uuid: String,
+    /// The text, the bytes in base64, an `hstore` as JSON, and the element of a `uuid[]`.
+    strings: [String; 5],
 }
 
 impl Placeholder {
@@ -33,22 +31,32 @@ impl Placeholder {
         };
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let hstore = serde_json::json!({ text.as_str(): text }).to_string();
-        let strings = [text.clone(), BASE64_STANDARD.encode(&bytes), BASE64_URL_SAFE.encode(&bytes), hstore];
-        Ok(Self { uuid: name_based_uuid(&bytes), bytes, text, strings })
+        let strings = [
+            text.clone(),
+            BASE64_STANDARD.encode(&bytes),
+            BASE64_URL_SAFE.encode(&bytes),
+            hstore,
+            name_based_uuid(&bytes),
+        ];
+        Ok(Self { bytes, text, strings })
     }
 
     pub(super) fn matches(&self, value: &Value) -> bool {
         match value {
             Value::String(text) => self.strings.contains(text),
             Value::Bytes(bytes) => *bytes == self.bytes,
+            // An `hstore`, or a geometry.
             Value::Object(entries) => {
-                entries.len() == 1 && entries.get(self.text.as_str()).is_some_and(|value| self.matches(value))
+                let name = if entries.len() == 1 { self.text.as_str() } else { "wkb" };
+                entries.get(name).is_some_and(|value| self.matches(value))
             }
             Value::Array(items) => match &items[..] {
-                [Value::String(text)] if *text == self.uuid => true,
                 [only @ (Value::String(_) | Value::Bytes(_) | Value::Object(_))] => self.matches(only),
                 numbers => {
-                    let is_byte = |(number, byte): (&Value, &u8)| *number == Value::Int(byte.cast_signed().into());
+                    let is_byte = |(number, byte): (&Value, &u8)| {
+                        let byte = byte.cast_signed();
+                        *number == Value::Int(byte.into()) || *number == Value::Float(byte.into())
+                    };
                     numbers.len() == self.bytes.len() && numbers.iter().zip(&self.bytes).all(is_byte)
                 }
             },

@@ -1,0 +1,318 @@
+"""The sink applies the records of the real Debezium and of our source, and our transforms give Debezium's results."""
+
+import json
+import os
+import random
+from pathlib import Path
+
+import pytest
+from change_transforms import CASES, case_changes, case_settings, case_table
+from change_tables import KEEP_NULLS, LARGE, VALUES, Table, capture, confluent_sink, debezium_sink, unwrap
+from confluent_kafka.admin import AdminClient
+from records import consume, produce, wait_for_commit
+from test_postgres import PLAIN_JSON, encoded, expect_rows
+
+from harness.connect import TIMEOUT, JavaWorker, Worker
+from harness.kafka import QUICK_START_JVM, class_path, java_command
+from harness.processes import wait_for
+
+SIDES = ["java", "ours"]
+
+
+class DebeziumWorker(JavaWorker):
+    """Debezium in the worker that has Kafka's file connectors."""
+
+    def command(self, files):
+        listed = Path(os.environ["CONNECT_CLASS_PATH"]).read_text().strip().split(":")
+        jars = ":".join([class_path(), *(jar for jar in listed if "/org/apache/kafka/" not in jar)])
+        options = [*QUICK_START_JVM, "-Dfile.encoding=UTF-8", "-Duser.timezone=UTC"]
+        return java_command("org.apache.kafka.connect.cli.ConnectStandalone", *files, jvm_options=options, jars=jars)
+
+
+@pytest.fixture(scope="module")
+def started(cluster, tmp_path_factory):
+    """Gives a side's worker, which starts at its first use."""
+    root, workers = tmp_path_factory.mktemp("changes"), {}
+
+    def get(side):
+        if side not in workers:
+            workers[side] = (
+                DebeziumWorker(root / side, cluster.bootstrap, "Standalone")
+                if side == "java"
+                else Worker(root / side, cluster.bootstrap, {"vltava.rest.file.directory": root})
+            )
+            workers[side].start()
+        return workers[side]
+
+    yield get
+    for worker in workers.values():
+        worker.kill()
+
+
+@pytest.fixture
+def run(started, database):
+    """Creates a connector that ends with the test."""
+    created = []
+
+    def create(side, settings):
+        started(side).create(settings)
+        created.append((side, settings["name"]))
+        if slot := settings.get("slot.name"):
+            query = f"""SELECT 1 FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
+                WHERE slot_name = '{slot}' AND state IN ('catchup', 'streaming')"""
+            wait_until(started(side), settings["name"], lambda: database.sql(query))
+
+    yield create
+    for side, name in created:
+        started(side).call("DELETE", f"/connectors/{name}")
+
+
+def wait_until(worker, name, is_done):
+    def check():
+        assert (task := worker.task(name)).get("state") != "FAILED", task["trace"]
+        return is_done()
+
+    wait_for(f"{name} to catch up", check, TIMEOUT, interval=0.2)
+
+
+def expect_equal(worker, table, copy, is_created=False):
+    """A last row shows that the sink has applied everything."""
+    last = table.database.sql(f"SELECT max(id) FROM {table.name}")
+    wait_until(worker, copy, lambda: table.database.psql(f"SELECT 1 FROM {copy} WHERE id = {last}").stdout)
+    assert table.differences(copy, is_created) == ""
+
+
+def redeliver(worker, sink, topic, offset, end):
+    position = {"partition": {"kafka_topic": topic, "kafka_partition": 0}, "offset": {"kafka_offset": offset}}
+    worker.call("PUT", f"/connectors/{sink}/stop")
+    path = f"/connectors/{sink}/offsets"
+    wait_for("the offsets", lambda: worker.call("PATCH", path, {"offsets": [position]})[0] == 200, TIMEOUT)
+    worker.call("PUT", f"/connectors/{sink}/resume")
+    wait_for_commit(worker, sink, end)
+
+
+def avro(cluster):
+    url = cluster.brokers[0].registry_url
+    return {
+        f"{part}.converter{name}": value
+        for part in ("key", "value")
+        for name, value in [("", "io.confluent.connect.avro.AvroConverter"), (".schema.registry.url", url)]
+    }
+
+
+#: The source's settings, and the values that differ from `VALUES`. A type without values is left out.
+MODES = {
+    "default": ({}, {}),
+    "strings": (
+        {
+            "decimal.handling.mode": "string",
+            "interval.handling.mode": "string",
+            "time.precision.mode": "isostring",
+            "hstore.handling.mode": "map",
+            "include.unknown.datatypes": "true",
+        },
+        {
+            "numeric": ["NaN", "Infinity", "-Infinity", "1.50"],
+            "interval": ["-1 year -2 mons +3 days -04:05:06.000007", "0"],
+            "interval day": ["3 days"],
+            "tsquery": ["a & b"],
+            "pg_lsn": ["1/A"],
+        },
+    ),
+    "structured": ({"time.precision.mode": "structured"}, {"timetz": ["24:00:00-05:30", "01:02:03.5+02"]}),
+    "nanoseconds": ({"time.precision.mode": "nanoseconds"}, {}),
+}
+
+
+@pytest.mark.parametrize(
+    ("side", "mode", "is_avro"),
+    [
+        ("java", "default", False),
+        ("ours", "default", True),
+        pytest.param("ours", "default", False, marks=pytest.mark.long),
+        *(pytest.param("java", mode, False, marks=pytest.mark.long) for mode in list(MODES)[1:]),
+    ],
+)
+def test_every_type_is_copied(started, run, cluster, database, side, mode, is_avro):
+    name, (settings, values) = f"types_{side}_{mode}_{int(is_avro)}", MODES[mode]
+    table = Table(database, name, {kind: given for kind, given in (VALUES | values).items() if given})
+    table.fill(100)
+    converters = avro(cluster) if is_avro else {}
+    run(side, capture(database, name, name) | settings | converters | (KEEP_NULLS if side == "java" else {}))
+    table.change(25)
+    table.fill(200)
+    topic = f"{name}.public.{name}"
+    database.sql(f"CREATE TABLE {name}_a (LIKE {name} INCLUDING ALL); CREATE TABLE {name}_b (LIKE {name} INCLUDING ALL)")
+    sinks = [
+        debezium_sink(database, topic, f"{name}_a"),
+        confluent_sink(database, topic, f"{name}_b") | unwrap(drop_tombstones="false"),
+    ]
+    if mode != "strings":
+        # A column for a geometry takes its type from the first value.
+        sinks.append(debezium_sink(database, topic, f"{name}_c") | {"schema.evolution": "basic"})
+        sinks.append(confluent_sink(database, topic, f"{name}_d") | unwrap() | {"auto.create": "true"})
+    for sink in sinks:
+        run("ours", sink | converters)
+    for number, sink in enumerate(sinks):
+        expect_equal(started("ours"), table, sink["name"], is_created=number >= 2)
+        assert started("ours").task(sink["name"])["gaps"] == 0
+
+
+@pytest.mark.parametrize(
+    ("side", "rounds"), [("ours", 1), *(pytest.param(side, 8, marks=pytest.mark.long) for side in SIDES)]
+)
+def test_large_values_survive_changed_keys_and_redelivery(started, run, cluster, database, side, rounds):
+    name, worker = f"large_{side}_{rounds}", started("ours")
+    table, topic = Table(database, name, LARGE, is_large=True), f"{name}.public.{name}"
+    run(side, capture(database, name, name))
+    table.change(40)
+    table.fill(100)
+    sinks = [
+        confluent_sink(database, topic, f"{name}_a"),
+        debezium_sink(database, topic, f"{name}_b") | unwrap() | {"batch.size": 1},
+    ]
+    for sink in sinks:
+        database.sql(f"CREATE TABLE {sink['name']} (LIKE {name} INCLUDING ALL)")
+        run("ours", sink)
+    for sink in sinks:
+        expect_equal(worker, table, sink["name"])
+        assert worker.task(sink["name"])["gaps"] == 0
+    records = consume(cluster, topic)
+    moves = [record for record in records if "__debezium.oldkey" in dict(record.headers() or [])]
+    assert len(moves) > 3 and all(b"__debezium_unavailable_value" in record.value() for record in moves)
+    rng = random.Random(name)
+    for sink in sinks:
+        for offset in [moves[0].offset(), *rng.sample(range(len(records)), rounds - 1)]:
+            redeliver(worker, sink["name"], topic, offset, len(records))
+            assert table.differences(sink["name"]) == "", offset
+
+
+@pytest.mark.parametrize("side", ["ours", pytest.param("java", marks=pytest.mark.long)])
+def test_truncations_and_new_columns_are_followed(started, run, database, side):
+    name = f"evolving_{side}"
+    database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, skipped text); INSERT INTO {name} VALUES (1)")
+    run(side, capture(database, name, name) | {"skipped.operations": "none"} | KEEP_NULLS)
+    database.sql(f"""TRUNCATE {name}; INSERT INTO {name} VALUES (2);
+        ALTER TABLE {name} ADD note text DEFAULT 'it''s', ADD day date DEFAULT '2026-01-02', ADD bare integer;
+        INSERT INTO {name} VALUES (3, 'x', NULL, NULL, 1), (4, 'x', 'a', 'infinity', NULL)""")
+    common = {"schema.evolution": "basic", "field.exclude.list": "skipped"}
+    sink = debezium_sink(database, f"{name}.public.{name}", name) | common
+    run("ours", sink | {"name": f"{name}_a", "collection.name.format": "${source.table}_a", "truncate.enabled": "true"})
+    run("ours", sink | {"name": f"{name}_b", "collection.name.format": "${topic}"})
+    expected = database.sql(f"SELECT id, note, day, bare FROM {name} ORDER BY id")
+    expect_rows(database, f"SELECT * FROM {name}_a ORDER BY id", expected)
+    expect_rows(database, f"SELECT count(*) FROM {name}_public_{name}", "4")
+    assert "set truncate.enabled=true" in last_gap(started("ours"), f"{name}_b")
+
+
+def last_gap(worker, sink):
+    return wait_for("the gap", lambda: worker.task(sink).get("last_gap"), TIMEOUT)["message"]
+
+
+def envelope(operation, after):
+    return {"before": None, "after": after, "source": {"connector": "postgresql", "lsn": 1}, "op": operation}
+
+
+def test_what_cannot_be_restored_is_a_gap(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, n integer, body text)")
+    update = envelope("u", {"id": 1, "n": 2, "body": "__debezium_unavailable_value"})
+    produce(cluster, name, encoded([({"id": 1}, update)]))
+    worker = make_worker(PLAIN_JSON).start(confluent_sink(database, name, name))
+    assert "REPLICA IDENTITY FULL" in last_gap(worker, name)
+    assert database.sql(f"SELECT id, n, body IS NULL FROM {name}") == "1|2|t"
+
+
+def test_a_table_for_envelopes_still_stores_them(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, before jsonb, after jsonb, source jsonb, op text)")
+    produce(cluster, name, encoded([({"id": 1}, envelope("c", {"id": 1})), ({"id": 2}, envelope("d", None))]))
+    log = {"name": f"{name}_log", "table.name.format": f"{name}_log", "insert.mode": "insert", "auto.create": "true"}
+    make_worker(PLAIN_JSON).start(confluent_sink(database, name, name), confluent_sink(database, name, name) | log)
+    for table in (name, f"{name}_log"):
+        expect_rows(database, f"SELECT id, after, op FROM {table} ORDER BY id", '1|{"id": 1}|c\n2||d')
+
+
+def test_options_that_are_not_implemented_are_refused(started, database):
+    sink = debezium_sink(database, "refused", "refused")
+    outbox = {"transforms": "t", "transforms.t.type": "io.debezium.transforms.outbox.EventRouter"}
+    for settings, expected in [
+        ({"primary.key.mode": "record_header"}, "must be one of"),
+        ({"primary.key.mode": "none"}, "it needs a primary.key.mode"),
+        ({"column.naming.strategy": "com.example.Names"}, "not supported"),
+        ({"collection.name.format": "${source.table"}, "closing brace"),
+        (unwrap(operation_header="true"), "set add.headers=op"),
+        (unwrap(add_fields="a.b.c"), "struct.field"),
+        (outbox | {"transforms.t.tracing.operation.name": "x"}, "records no spans"),
+        (outbox | {"transforms.t.table.fields.additional.placement": "a:key"}, "header, envelope or partition"),
+    ]:
+        status, body = started("ours").call("PUT", "/connectors/refused/config", sink | settings)
+        assert status == 400 and expected in body["message"], settings
+
+
+def test_transforms_in_a_sink(started, run, cluster, database):
+    """Debezium writes a table for each case, and a file sink of each side transforms the same records."""
+    database.sql("".join(case_table(f"read{number}", case) for number, case in enumerate(CASES)))
+    run("java", capture(database, "read", "read[0-9]+") | KEEP_NULLS | merged("read"))
+    database.sql("".join(case_changes(f"read{number}", case) for number, case in enumerate(CASES)))
+    lines = {}
+    for side in SIDES:
+        file = started(side).directory / "transformed"
+        sink = {"name": f"read-{side}", "connector.class": "FileStreamSink", "file": str(file), "topics": "read"}
+        run(side, sink | KEEP_NULLS | case_settings(side == "java"))
+    for side in SIDES:
+        file = started(side).directory / "transformed"
+        wait_until(started(side), f"read-{side}", lambda file=file: file.exists() and "the end" in file.read_text())
+        lines[side] = file.read_text().splitlines()
+    assert len(lines["java"]) > 3 * len(CASES)
+    assert lines["ours"] == lines["java"]
+
+
+def merged(topic, first=None):
+    """Names each record's topic in a header, and sends all records to one topic."""
+    settings = first or {"transforms": "", "predicates": ""}
+    aliases, predicates = [], []
+    for number in range(len(CASES)):
+        aliases.append(f"mark{number}")
+        predicates.append(f"table{number}")
+        settings |= {
+            f"transforms.mark{number}.type": "org.apache.kafka.connect.transforms.InsertHeader",
+            f"transforms.mark{number}.header": f"case{number}",
+            f"transforms.mark{number}.value.literal": '["note","id","absent"]',
+            f"transforms.mark{number}.predicate": f"table{number}",
+            f"predicates.table{number}.type": "org.apache.kafka.connect.transforms.predicates.TopicNameMatches",
+            f"predicates.table{number}.pattern": f".*[a-z]{number}",
+        }
+    if topic:
+        settings["transforms.all.type"] = "org.apache.kafka.connect.transforms.RegexRouter"
+        settings |= {"transforms.all.regex": ".+", "transforms.all.replacement": topic}
+    return settings | {
+        "transforms": ",".join(filter(None, [*aliases, settings["transforms"], topic and "all"])),
+        "predicates": ",".join(filter(None, [*predicates, settings["predicates"]])),
+    }
+
+
+@pytest.mark.long
+def test_transforms_in_a_source(started, run, cluster, database):
+    """Each side captures the same tables. This also compares topics, keys, schemas, headers and timestamps."""
+    database.sql("".join(case_table(f"written{number}", case) for number, case in enumerate(CASES)))
+    for side in SIDES:
+        settings = merged(f"{side}.$0", case_settings(side == "java"))
+        settings |= {"snapshot.mode": "no_data", "extended.headers.enabled": "false"}
+        run(side, capture(database, f"written_{side}", "written[0-9]+", "db") | KEEP_NULLS | settings)
+    database.sql("".join(case_changes(f"written{number}", case) for number, case in enumerate(CASES)))
+
+    def comparable(record):
+        key, value = (part and json.loads(part) for part in (record.key(), record.value()))
+        if value and value["schema"].get("name", "").endswith(".Envelope"):
+            value["payload"] = {name: value["payload"][name] for name in ("before", "after", "op")}
+        # Any other timestamp is the time of capture.
+        return key, value, record.headers(), record.timestamp()[1] if record.timestamp()[1] < 10**12 else None
+
+    results = {}
+    for side in SIDES:
+        consume(cluster, f"{side}.outbox.event.last", 1)
+        topics = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=TIMEOUT).topics
+        own = {topic.removeprefix(f"{side}."): topic for topic in topics if topic.startswith(f"{side}.")}
+        results[side] = {name: list(map(comparable, consume(cluster, topic))) for name, topic in own.items()}
+    assert results["ours"].keys() == results["java"].keys()
+    for topic, records in results["java"].items():
+        assert results["ours"][topic] == records, topic
