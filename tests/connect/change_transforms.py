@@ -80,12 +80,12 @@ def case_changes(name: str, case: str) -> str:
         f"({index}, 'order', 'k{index}', 'Created', {constant(payload)}, '1999-01-01 00:00:00.123456', 2, 0)"
         for index, payload in enumerate(PAYLOADS)
     ]
-    last = f"INSERT INTO {name} VALUES (99, 'last', 'k', 't', 'the end');" if case == CASES[-1] else ""
+    last = f"INSERT INTO {name} VALUES (99, 'last', 'k', 't', 'the end', NULL, 1, 0);" if case == CASES[-1] else ""
     return f"""INSERT INTO {name} VALUES {", ".join(rows)}; UPDATE {name} SET type = 'x' WHERE id = 0;
         DELETE FROM {name} WHERE id = 1; {last}"""
 
 
-def case_settings(is_java: bool) -> dict[str, object]:
+def case_settings(is_java: bool, is_source: bool) -> dict[str, object]:
     settings: dict[str, object] = {
         "transforms": ",".join(f"t{number}" for number in range(len(CASES))),
         "predicates": ",".join(f"p{number}" for number in range(len(CASES))),
@@ -100,4 +100,8 @@ def case_settings(is_java: bool) -> dict[str, object]:
             f"predicates.p{number}.type": "org.apache.kafka.connect.transforms.predicates.HasHeaderKey",
             f"predicates.p{number}.name": f"case{number}",
         }
+        if kind.startswith("outbox") and not is_source:
+            # In a sink, Debezium's router fails without a partition.
+            name = f"transforms.t{number}.table.fields.additional.placement"
+            settings[name] = f"{settings.get(name, 'id:header')},part:partition"
     return settings

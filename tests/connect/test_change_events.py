@@ -257,7 +257,7 @@ def test_transforms_in_a_sink(started, run, cluster, database):
     for side in SIDES:
         file = started(side).directory / "transformed"
         sink = {"name": f"read-{side}", "connector.class": "FileStreamSink", "file": str(file), "topics": "read"}
-        run(side, sink | KEEP_NULLS | case_settings(side == "java"))
+        run(side, sink | KEEP_NULLS | case_settings(side == "java", is_source=False))
     for side in SIDES:
         file = started(side).directory / "transformed"
         wait_until(started(side), f"read-{side}", lambda file=file: file.exists() and "the end" in file.read_text())
@@ -295,7 +295,7 @@ def test_transforms_in_a_source(started, run, cluster, database):
     """Each side captures the same tables. This also compares topics, keys, schemas, headers and timestamps."""
     database.sql("".join(case_table(f"written{number}", case) for number, case in enumerate(CASES)))
     for side in SIDES:
-        settings = merged(f"{side}.$0", case_settings(side == "java"))
+        settings = merged(f"{side}.$0", case_settings(side == "java", is_source=True))
         settings |= {"snapshot.mode": "no_data", "extended.headers.enabled": "false"}
         run(side, capture(database, f"written_{side}", "written[0-9]+", "db") | KEEP_NULLS | settings)
     database.sql("".join(case_changes(f"written{number}", case) for number, case in enumerate(CASES)))
