@@ -56,6 +56,10 @@ bench-balancer *arguments:
 bench-connect *arguments:
     cargo xtask bench-connect {{arguments}}
 
+# Measure change capture beside Debezium's.
+bench-change-capture *arguments:
+    cargo xtask bench-change-capture {{arguments}}
+
 # Measure a mirror beside MirrorMaker 2.
 bench-mirror *arguments:
     cargo xtask bench-mirror {{arguments}}

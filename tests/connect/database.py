@@ -1,5 +1,6 @@
 """A PostgreSQL server of the tests' own, on loopback, with a password and TLS."""
 
+import copy
 import os
 import shutil
 import signal
@@ -19,6 +20,7 @@ class Database:
         assert installed, "PostgreSQL is needed (on Debian: apt-get install postgresql)"
         self.bin = installed[-1]
         self.port = free_ports(1)[0]
+        self.name = "postgres"
         self.url = f"jdbc:postgresql://localhost:{self.port}/postgres"
         self.process: subprocess.Popen[bytes] | None = None
         # The server refuses to run as root, and its user cannot enter pytest's directories.
@@ -97,6 +99,13 @@ class Database:
         self.crash()
         shutil.rmtree(self.directory)
 
+    def create(self, name: str) -> "Database":
+        """A new database on this server, for running statements."""
+        self.sql(f'CREATE DATABASE "{name}"')
+        other = copy.copy(self)
+        other.name, other.url = name, self.url.removesuffix(self.name) + name
+        return other
+
     def session(self) -> subprocess.Popen[str]:
         """A `psql` that runs what is written to it."""
         command = [
@@ -110,7 +119,7 @@ class Database:
             str(self.port),
             "-U",
             "connect",
-            "postgres",
+            self.name,
         ]
         environment = {"PGPASSWORD": PASSWORD, "PGTZ": "UTC", "PGDATESTYLE": "ISO", "PGCLIENTENCODING": "UTF8"}
         pipe = subprocess.PIPE

@@ -137,6 +137,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure change capture beside Debezium's.
+    BenchChangeCapture {
+        /// Passed on to the script.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Measure Connect's file pipeline beside Apache Kafka's.
     BenchConnect {
         /// Passed on to the script.
@@ -301,6 +307,9 @@ fn main() -> ExitCode {
         Task::BenchSchemas { arguments } => bench("performance.schema_registry", &arguments),
         Task::BenchMirror { arguments } => bench("performance.mirror", &arguments),
         Task::BenchConnect { arguments } => bench("performance.connect", &arguments),
+        Task::BenchChangeCapture { arguments } => {
+            install::connect().and_then(|jars| bench_beside(&jars, "performance.change_capture", &arguments))
+        }
         Task::BenchTransactions { arguments } => bench("performance.transactions", &arguments),
         Task::BenchTiered { arguments } => install::seaweedfs().and_then(|_| bench("performance.tiered", &arguments)),
         Task::BenchQueues { arguments } => bench("performance.queues", &arguments),

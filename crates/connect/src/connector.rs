@@ -2,6 +2,8 @@
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Weak;
+use std::sync::atomic::AtomicU64;
 
 use crate::redelivery::Recoverable;
 use crate::{Config, ConfigError, Offsets, Record, Setting};
@@ -18,6 +20,14 @@ pub trait Source: Send + Sized + 'static {
 
     /// The next records. If there are none, waits briefly and returns an empty batch. Cancelled only before a drop.
     fn poll(&mut self) -> impl Future<Output = anyhow::Result<SourceBatch>> + Send;
+
+    /// Receives, between polls, the offsets that have become durable together with their records. The external system
+    /// may then discard what they cover. The last commit before a drop is not reported.
+    fn on_commit(&mut self, _offsets: &Offsets) {}
+
+    /// Only for the built-in sources. Receives the worker's settings before the first poll.
+    #[doc(hidden)]
+    fn attach(&mut self, _worker: &Config, _is_exactly_once: bool) {}
 }
 
 /// The result of a poll.
@@ -30,6 +40,10 @@ pub struct SourceBatch {
     pub offsets: Offsets,
     pub(crate) rejections: Vec<Rejection>,
     pub(crate) gaps: Vec<String>,
+    /// Logged once each, and shown in the status.
+    pub(crate) warnings: Vec<String>,
+    /// A gauge that the source keeps current for as long as it runs.
+    pub(crate) retained_wal_bytes: Option<Weak<AtomicU64>>,
     pub(crate) positions: Positions,
     /// The worker commits the offsets before it polls again.
     pub(crate) needs_commit: bool,
@@ -71,6 +85,10 @@ impl SourceBatch {
     /// Reports input that is lost and cannot be read again. The worker logs it, counts it and shows it in the status.
     pub fn report_gap(&mut self, description: impl Into<String>) {
         self.gaps.push(description.into());
+    }
+
+    pub(crate) fn warn(&mut self, warning: impl Into<String>) {
+        self.warnings.push(warning.into());
     }
 
     /// Gives the position of `records[index]`. The worker asks for few records. Without positions, an

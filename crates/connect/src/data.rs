@@ -1,7 +1,8 @@
 //! Connect's data model: records, values and their optional schemas.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use indexmap::IndexMap;
@@ -297,26 +298,34 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// A value derived from the most recent schema.
-pub(crate) struct SchemaCache<T>(Option<(Arc<Schema>, T)>);
+/// Values derived from the schemas that are in use. Change capture alternates between those of many tables.
+pub(crate) struct SchemaCache<T> {
+    /// By the schema's address, which the weak reference keeps from being reused.
+    entries: BTreeMap<usize, (Weak<Schema>, T)>,
+}
 
 impl<T> Default for SchemaCache<T> {
     fn default() -> Self {
-        Self(None)
+        Self { entries: BTreeMap::new() }
     }
 }
 
 impl<T> SchemaCache<T> {
+    /// With more schemas, all are forgotten.
+    const MAX_ENTRIES: usize = 1000;
+
     pub(crate) fn get(
         &mut self,
         schema: &Arc<Schema>,
         derive: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<&T> {
-        let entry = match self.0.take().filter(|(cached, _)| Arc::ptr_eq(cached, schema)) {
-            Some(entry) => entry,
-            None => (Arc::clone(schema), derive()?),
-        };
-        Ok(&self.0.insert(entry).1)
+        let address = Arc::as_ptr(schema).addr();
+        if !self.entries.contains_key(&address) {
+            let is_full = self.entries.len() >= Self::MAX_ENTRIES;
+            self.entries.retain(|_, (schema, _)| !is_full && schema.strong_count() > 0);
+            self.entries.insert(address, (Arc::downgrade(schema), derive()?));
+        }
+        Ok(&self.entries[&address].1)
     }
 }
 

@@ -27,6 +27,7 @@
 //! let plugins = Plugins::built_in().with_sink::<Print>("com.example.PrintSinkConnector");
 //! ```
 
+mod cdc;
 mod config;
 mod connector;
 mod converter;

@@ -4,7 +4,8 @@ use futures::future::BoxFuture;
 
 use crate::redelivery::Recoverable;
 use crate::{
-    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres,
+    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, cdc, file,
+    postgres,
 };
 
 /// Connector classes by name. As in Kafka, `a.b.XConnector` is also found as `XConnector` and as `X`.
@@ -36,6 +37,7 @@ impl Plugins {
             .with_sink::<file::FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
             .with_source::<postgres::PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
             .with_sink::<postgres::PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
+            .with_source::<cdc::ChangeSource>("io.debezium.connector.postgresql.PostgresConnector")
     }
 
     #[must_use]
@@ -93,6 +95,8 @@ fn short_name(class: &str) -> &str {
 pub(crate) trait AnySource: Send {
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool);
+    fn on_commit(&mut self, offsets: &Offsets);
 }
 
 impl<S: Source> AnySource for S {
@@ -102,6 +106,14 @@ impl<S: Source> AnySource for S {
 
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>> {
         Box::pin(Source::poll(self))
+    }
+
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
+        Source::attach(self, worker, is_exactly_once);
+    }
+
+    fn on_commit(&mut self, offsets: &Offsets) {
+        Source::on_commit(self, offsets);
     }
 }
 

@@ -16,18 +16,18 @@ const CYCLE_DAYS: i64 = 146_097;
 
 /// A date and a time of that day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Moment {
+pub(crate) struct Moment {
     /// Since 1970.
-    pub(super) days: i64,
-    pub(super) time: TimeOfDay,
+    pub(crate) days: i64,
+    pub(crate) time: TimeOfDay,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct TimeOfDay {
+pub(crate) struct TimeOfDay {
     /// Since midnight, up to and including a whole day.
-    pub(super) nanos: i64,
+    pub(crate) nanos: i64,
     /// East of UTC. A local time has none.
-    pub(super) offset_seconds: Option<i64>,
+    pub(crate) offset_seconds: Option<i64>,
 }
 
 impl Moment {
@@ -43,7 +43,7 @@ impl Moment {
     }
 
     /// Reads a date that starts with its year, then an optional time and an optional ` BC`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (text, is_before_christ) = text.strip_suffix(" BC").map_or((text, false), |text| (text, true));
         let (date, time) = match text.split_once(['T', 't', ' ']) {
             Some((date, time)) => (date, TimeOfDay::parse(time)?),
@@ -59,7 +59,7 @@ impl Moment {
     }
 
     /// Nanoseconds since 1970. A local time counts as UTC.
-    pub(super) fn epoch_nanos(self) -> i128 {
+    pub(crate) fn epoch_nanos(self) -> i128 {
         let offset = self.time.offset_seconds.unwrap_or(0) * NANOS_PER_SECOND;
         i128::from(self.days) * i128::from(NANOS_PER_DAY) + i128::from(self.time.nanos - offset)
     }
@@ -109,7 +109,7 @@ impl Moment {
 
 impl TimeOfDay {
     /// Reads `hh:mm[:ss[.fraction]]` and an optional offset.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let end = text.bytes().position(|byte| !matches!(byte, b'0'..=b'9' | b':' | b'.')).unwrap_or(text.len());
         let (clock, zone) = text.split_at(end);
         let (clock, fraction) = clock.split_once('.').map_or((clock, None), |(clock, rest)| (clock, Some(rest)));

@@ -4,7 +4,7 @@
 //! The sink plans a `statement` for each record, and checks its `parameters` against the columns of the `destination`.
 
 mod blind_spots;
-mod calendar;
+pub(crate) mod calendar;
 mod columns;
 mod connection;
 mod cursor;
@@ -13,7 +13,7 @@ mod driver;
 mod horizon;
 mod identity;
 mod literal;
-mod names;
+pub(crate) mod names;
 mod parameters;
 mod probe;
 mod samples;
@@ -24,7 +24,7 @@ mod source;
 mod statement;
 mod storage;
 mod tables;
-mod tls;
+pub(crate) mod tls;
 mod zones;
 
 pub(crate) use sink::PostgresSink;

@@ -61,7 +61,7 @@ impl Case {
 }
 
 /// A name as an SQL identifier.
-pub(super) fn quote(name: &str) -> anyhow::Result<String> {
+pub(crate) fn quote(name: &str) -> anyhow::Result<String> {
     let is_valid = (1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) && !name.contains('\0');
     ensure!(is_valid, "{name:?} is not a valid name: it must have 1 to {MAX_IDENTIFIER_BYTES} bytes, and no NUL");
     Ok(format!("\"{}\"", name.replace('"', "\"\"")))

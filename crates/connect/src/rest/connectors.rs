@@ -188,6 +188,9 @@ fn task_json(api: &Api, connector: &Description<'_>) -> Value {
         "restart_at_ms": task.restart_at_ms,
         "warnings": task.warnings,
     });
+    if let Some(bytes) = task.retained_wal_bytes() {
+        status["retained_wal_bytes"] = json!(bytes);
+    }
     if let Some(failure) = &task.failure {
         status["trace"] = json!(failure);
     }

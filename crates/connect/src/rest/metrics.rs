@@ -38,7 +38,11 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
         registry.register(name, help, family);
     }
     let (states, progress) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    let retained_wal = Family::<Labels, Gauge>::default();
     for connector in &connectors {
+        if let Some(bytes) = connector.task.retained_wal_bytes() {
+            retained_wal.get_or_create(&labels(connector)).set(bytes as i64);
+        }
         for state in ["RUNNING", "FAILED", "PAUSED", "STOPPED"] {
             let labels = [labels(connector), vec![("state", state.to_lowercase())]].concat();
             states.get_or_create(&labels).set((connector.task_state() == state).into());
@@ -49,6 +53,7 @@ pub(super) async fn scrape(State(api): App) -> Reply<Response> {
     }
     registry.register("task_state", "1 for the task's current state", states);
     registry.register("last_progress_timestamp_seconds", "When the task last completed a record", progress);
+    registry.register("retained_wal_bytes", "The WAL that the task's replication slot retains", retained_wal);
     let dropped = ConstCounter::new(DROPPED_LOG_LINES.load(Ordering::Relaxed));
     registry.register("logging_dropped_lines", "Log lines that standard error did not take", dropped);
     let mut body = String::new();

@@ -44,6 +44,8 @@ struct SourceTask<'a> {
     refusals: &'a mut Refusals,
     uncommitted: Offsets,
     uncommitted_records: usize,
+    /// Committed, and not yet reported to the source.
+    committed: Offsets,
     /// Whether `uncommitted` covers every record sent. Only then may a transaction commit.
     is_covered: bool,
     created_topics: BTreeSet<Arc<str>>,
@@ -72,6 +74,7 @@ pub(super) async fn run(
         opened = Output::open(context.worker, context.name, &context.clients, context.status) => opened?,
         () = context.stopped() => return Ok(()),
     };
+    source.attach(&context.worker.config.values, output.is_transactional());
     source.resume(&offsets)?;
     let mut task = SourceTask {
         context,
@@ -82,6 +85,7 @@ pub(super) async fn run(
         refusals,
         uncommitted: Offsets::default(),
         uncommitted_records: 0,
+        committed: Offsets::default(),
         is_covered: true,
         created_topics: BTreeSet::new(),
     };
@@ -99,6 +103,9 @@ impl SourceTask<'_> {
     async fn copy(&mut self, source: &mut dyn AnySource, mut is_new: bool) -> anyhow::Result<()> {
         let mut committed_at = Instant::now();
         loop {
+            if !self.committed.is_empty() {
+                source.on_commit(&std::mem::take(&mut self.committed));
+            }
             let batch = tokio::select! {
                 biased;
                 () = self.context.stopped() => return Ok(()),
@@ -120,8 +127,12 @@ impl SourceTask<'_> {
     }
 
     async fn deliver(&mut self, batch: SourceBatch) -> anyhow::Result<()> {
-        let SourceBatch { records, offsets, rejections, gaps, positions, .. } = batch;
+        let SourceBatch { records, offsets, rejections, gaps, warnings, retained_wal_bytes, positions, .. } = batch;
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
+        warnings.into_iter().for_each(|warning| self.context.status.on_warning(self.context.scrub(warning)));
+        if let Some(gauge) = retained_wal_bytes {
+            self.context.status.update(|report| report.retained_wal = gauge);
+        }
         let (count, now, mut last_topic) = (records.len(), clock::now(), None);
         let pending = Vec::with_capacity(count);
         let mut delivery = Delivery { positions, offsets, count, pending, pending_bytes: 0, sent_end: 0 };
@@ -294,7 +305,9 @@ impl SourceTask<'_> {
         if self.uncommitted.is_empty() || (self.output.is_transactional() && !self.is_covered) {
             return Ok(());
         }
-        self.output.commit(std::mem::take(&mut self.uncommitted)).await?;
+        let offsets = std::mem::take(&mut self.uncommitted);
+        self.output.commit(offsets.clone()).await?;
+        self.committed.extend(offsets);
         self.uncommitted_records = 0;
         self.refusals.on_commit();
         Ok(())

@@ -1,7 +1,8 @@
 //! What a task reports about itself.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -9,6 +10,9 @@ use vltava_host::clock;
 
 /// Further topics are used, but not listed.
 const MAX_TRACKED_TOPICS: usize = 10_000;
+
+/// Further warnings of a running task are only logged.
+const MAX_WARNINGS: usize = 200;
 
 /// Lives as long as the connector, across restarts of its task.
 #[derive(Default)]
@@ -30,9 +34,17 @@ pub(crate) struct Report {
     /// Losses that the task could not prevent.
     pub(crate) gaps: u64,
     pub(crate) last_gap: Option<(i64, String)>,
-    /// About the connector's settings.
+    /// About the connector's settings and its input.
     pub(crate) warnings: Vec<String>,
     pub(crate) topics: BTreeSet<Arc<str>>,
+    pub(super) retained_wal: Weak<AtomicU64>,
+}
+
+impl Report {
+    /// The WAL that a change-capture source's slot keeps on the database server. Known only while the task runs.
+    pub(crate) fn retained_wal_bytes(&self) -> Option<u64> {
+        self.retained_wal.upgrade().map(|bytes| bytes.load(Ordering::Relaxed))
+    }
 }
 
 impl Status {
@@ -67,6 +79,14 @@ impl Status {
     pub(super) fn on_error(&self, message: String) {
         tracing::warn!("{message}");
         self.update(|report| report.last_error = Some((clock::now().0, message)));
+    }
+
+    pub(super) fn on_warning(&self, message: String) {
+        let warnings = &mut self.0.lock().warnings;
+        if !warnings.contains(&message) {
+            tracing::warn!("{message}");
+            warnings.extend((warnings.len() < MAX_WARNINGS).then_some(message));
+        }
     }
 
     pub(super) fn on_gap(&self, message: String) {

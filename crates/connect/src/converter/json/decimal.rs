@@ -55,6 +55,21 @@ impl Decimal {
     }
 }
 
+/// The two's complement of a number that has exactly the schema's decimal places, as most have.
+pub(super) fn exact_bytes(text: &str, schema: &Schema) -> Option<Vec<u8>> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let is_exact = text.len() <= MAX_DIGITS && usize::try_from(scale(schema).ok()?) == Ok(fraction.len());
+    is_exact.then(|| unscaled_bytes(whole, fraction))?
+}
+
+/// The two's complement of the integer that has the sign and digits of `whole`, and then those of `fraction`.
+pub(crate) fn unscaled_bytes(whole: &str, fraction: &str) -> Option<Vec<u8>> {
+    let digits = [whole, fraction].concat();
+    let Ok(small) = digits.parse::<i128>() else { return Some(digits.parse::<BigInt>().ok()?.to_signed_bytes_be()) };
+    let sign_bits = if small < 0 { small.leading_ones() } else { small.leading_zeros() };
+    Some(small.to_be_bytes()[(sign_bits as usize - 1) / 8..].to_vec())
+}
+
 /// A number without its exponent.
 pub(super) fn plain(text: &str) -> Option<String> {
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else { return Some(text.to_owned()) };

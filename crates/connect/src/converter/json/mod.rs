@@ -1,4 +1,4 @@
-//! Kafka's JSON converter. Consecutive records usually share a schema, so its text is written and parsed once.
+//! Kafka's JSON converter. Records share few schemas, so a schema's text is written and parsed once.
 
 mod decimal;
 mod read;
@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 use crate::data::SchemaCache;
 use crate::{Config, ConfigError, Data, Kind, Schema, Setting, Value};
 
+pub(crate) use decimal::unscaled_bytes;
 pub(crate) use write::{holds, type_name};
 
 pub(super) const SETTINGS: &[Setting] = &[
@@ -46,7 +47,7 @@ pub(super) struct JsonConverter {
     fixed_schema: Option<Arc<Schema>>,
     options: Options,
     buffer: BytesMut,
-    /// The envelope up to the payload, for the schema last encoded.
+    /// The envelope up to the payload, for each schema in use.
     encoded: SchemaCache<BytesMut>,
     /// The same for the schema last decoded.
     decoded: Option<(String, Option<Arc<Schema>>)>,
@@ -102,7 +103,7 @@ impl JsonConverter {
         }
         let (out, options) = (&mut self.buffer, self.options);
         out.clear();
-        if out.capacity() < BUFFER_BYTES / 16 {
+        if out.capacity() < BUFFER_BYTES / 8 {
             out.reserve(BUFFER_BYTES);
         }
         match &data.schema {

@@ -1,6 +1,7 @@
 //! Writes values and schemas with the field order and escapes of Kafka's converter.
 
 use std::fmt::{Debug, UpperExp, Write as _};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
@@ -8,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{BufMut as _, BytesMut};
 
 use super::Options;
-use super::decimal::Decimal;
+use super::decimal::{Decimal, exact_bytes};
 use crate::data::JavaFloat;
 use crate::{Schema, Type, Value};
 
@@ -29,31 +30,45 @@ pub(super) fn value(out: &mut BytesMut, of: &Value, schema: Option<&Schema>, opt
             }
             _ => {
                 ensure!(schema.is_none_or(|schema| schema.optional), "null in a schema that is not optional");
-                out.put_slice(b"null");
+                out.extend_from_slice(b"null");
             }
         },
-        (Value::Boolean(flag), None | Some(Type::Boolean)) => write!(out, "{flag}")?,
-        (Value::Int(number), kind) if kind.is_none_or(|kind| holds(kind, *number)) => write!(out, "{number}")?,
+        (Value::Boolean(flag), None | Some(Type::Boolean)) => {
+            out.extend_from_slice(if *flag { b"true" } else { b"false" })
+        }
+        (Value::Int(number), kind) if kind.is_none_or(|kind| holds(kind, *number)) => {
+            out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes());
+        }
         (Value::Float(number), Some(Type::Float32)) => float(out, *number as f32)?,
         (Value::Float(number), None | Some(Type::Float64)) => float(out, *number)?,
         (Value::Bytes(bytes), None | Some(Type::Bytes)) => string(out, &BASE64_STANDARD.encode(bytes)),
         (Value::Decimal(text), None) => out.put_slice(text.as_bytes()),
         (Value::Decimal(text), Some(Type::Bytes)) => {
-            let decimal = Decimal::parse(text, schema.expect("it has a type"))?;
-            match options.numeric_decimals {
-                true => out.put_slice(decimal.to_text().as_bytes()),
-                false => string(out, &BASE64_STANDARD.encode(decimal.to_bytes())),
+            let schema = schema.expect("it has a type");
+            let decimal = || Decimal::parse(text, schema);
+            if options.numeric_decimals {
+                out.put_slice(decimal()?.to_text().as_bytes());
+            } else {
+                let bytes =
+                    exact_bytes(text, schema).map_or_else(|| decimal().map(|decimal| decimal.to_bytes()), Ok)?;
+                string(out, &BASE64_STANDARD.encode(bytes));
             }
         }
         (Value::Array(items), kind @ (None | Some(Type::Array(_)))) => {
             let schema = if let Some(Type::Array(items)) = kind { Some(&**items) } else { None };
             list(out, *b"[]", items, |out, item| value(out, item, schema, options))?;
         }
-        (Value::Object(values), Some(Type::Struct(fields))) => list(out, *b"{}", fields, |out, field| {
-            key(out, &field.name);
-            let member = values.get(&field.name).unwrap_or(&Value::Null);
-            value(out, member, Some(&field.schema), options).with_context(|| format!("field {:?}", field.name))
-        })?,
+        (Value::Object(values), Some(Type::Struct(fields))) => {
+            list(out, *b"{}", fields.iter().enumerate(), |out, (index, field)| {
+                key(out, &field.name);
+                // The values are usually in the schema's order, which saves hashing their names.
+                let member = match values.get_index(index) {
+                    Some((name, member)) if Arc::ptr_eq(name, &field.name) || *name == field.name => member,
+                    _ => values.get(&field.name).unwrap_or(&Value::Null),
+                };
+                value(out, member, Some(&field.schema), options).with_context(|| format!("field {:?}", field.name))
+            })?
+        }
         (Value::Object(entries), None | Some(Type::Map { .. })) => {
             list(out, *b"{}", entries.iter(), |out, (name, member)| {
                 key(out, name);
@@ -147,20 +162,20 @@ fn list<T>(
     items: impl IntoIterator<Item = T>,
     mut write: impl FnMut(&mut BytesMut, T) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    out.put_u8(open);
+    out.extend_from_slice(&[open]);
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {
-            out.put_u8(b',');
+            out.extend_from_slice(b",");
         }
         write(out, item)?;
     }
-    out.put_u8(close);
+    out.extend_from_slice(&[close]);
     Ok(())
 }
 
 fn key(out: &mut BytesMut, name: &str) {
     string(out, name);
-    out.put_u8(b':');
+    out.extend_from_slice(b":");
 }
 
 fn next_key<'a>(out: &'a mut BytesMut, name: &str) -> &'a mut BytesMut {

@@ -1,0 +1,237 @@
+//! Reads the definitions of tables and types.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use postgres_protocol::escape::escape_identifier;
+use serde::Deserialize;
+
+use super::connection::Connection;
+use super::pgoutput::{Cell, Relation};
+
+/// The end of the WAL, on a primary or a standby.
+pub(super) const WAL_END: &str =
+    "(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END)";
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct TableName {
+    pub(super) schema: String,
+    pub(super) name: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Listed {
+    pub(super) oid: u32,
+    #[serde(flatten)]
+    pub(super) name: TableName,
+    pub(super) is_partitioned: bool,
+    pub(super) is_logged: bool,
+    /// The partitioned tables of which it is a part, and itself.
+    pub(super) ancestors: Vec<u32>,
+    /// As `ALTER TABLE` writes it after `REPLICA IDENTITY`.
+    pub(super) identity: String,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) struct Definition {
+    pub(super) name: TableName,
+    /// In the order of a row's cells.
+    pub(super) columns: Vec<Column>,
+    /// The primary key, or else a unique index.
+    pub(super) key: Vec<String>,
+    /// Columns that identify a row, are never null, and are in the old row of every change. Empty if there are none.
+    pub(super) row_identity: Vec<String>,
+    pub(super) types: Types,
+}
+
+#[derive(Clone, Default, PartialEq, Deserialize)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) type_oid: u32,
+    pub(super) modifier: i32,
+    pub(super) is_required: bool,
+    pub(super) is_generated: bool,
+    pub(super) default: Option<String>,
+    /// The type and the collation, as they follow `::`.
+    pub(super) cast: String,
+}
+
+/// By OID. A type that has been dropped is missing.
+pub(super) type Types = BTreeMap<u32, SqlType>;
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(super) struct SqlType {
+    oid: u32,
+    pub(super) name: String,
+    /// Whether it is PostgreSQL's or an extension's, and no enum, composite or domain with the same name.
+    pub(super) is_native: bool,
+    /// Of a domain.
+    pub(super) base: Option<u32>,
+    pub(super) modifier: i32,
+    /// Of an array.
+    pub(super) element: Option<u32>,
+    /// Of an enum.
+    pub(super) labels: Option<Vec<String>>,
+    /// The decimal places that `lc_monetary` gives to `money`.
+    pub(super) money_scale: u8,
+}
+
+#[derive(Deserialize)]
+struct Index {
+    is_primary: bool,
+    is_identity: bool,
+    columns: Vec<String>,
+}
+
+/// The users' tables, in the order of their OIDs.
+pub(super) async fn tables(connection: &mut Connection) -> anyhow::Result<Vec<Listed>> {
+    let query = "SELECT c.oid::int8, nspname AS schema, relname AS name, relkind = 'p' AS is_partitioned, \
+            relpersistence = 'p' AS is_logged, \
+            ARRAY(SELECT c.oid::int8 UNION SELECT relid::oid::int8 FROM pg_partition_ancestors(c.oid)) AS ancestors, \
+            CASE relreplident WHEN 'd' THEN 'DEFAULT' WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING' ELSE concat( \
+                'USING INDEX ', (SELECT '\"' || x.relname || '\"' FROM pg_index JOIN pg_class x ON x.oid = indexrelid \
+                WHERE indrelid = c.oid AND indisreplident)) END AS identity \
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+        WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND nspname NOT IN ('pg_catalog', 'information_schema') \
+        ORDER BY c.oid";
+    connection.query(query).await
+}
+
+impl Definition {
+    /// The table as the connection sees it. It has no columns if it has been dropped.
+    pub(super) async fn read(connection: &mut Connection, oid: u32, name: TableName) -> anyhow::Result<Self> {
+        let mut definition = Self::read_without_types(connection, oid, name).await?;
+        definition.read_types(connection).await?;
+        Ok(definition)
+    }
+
+    /// The table as the stream describes it. The catalog may be newer, so it only adds what the stream leaves out.
+    pub(super) async fn of_relation(
+        connection: &mut Connection,
+        relation: &Relation,
+        previous: Option<&Self>,
+    ) -> anyhow::Result<Self> {
+        let current = Self::read_without_types(connection, relation.oid, relation.name.clone()).await?;
+        let mut definition = current.as_of(relation, previous);
+        definition.read_types(connection).await?;
+        Ok(definition)
+    }
+
+    pub(super) fn position(&self, column: &str) -> Option<usize> {
+        self.columns.iter().position(|candidate| candidate.name == column)
+    }
+
+    /// Makes room for a row that is older than a `NOT NULL` constraint, or newer than the known labels of an enum.
+    pub(super) async fn admit(&mut self, connection: &mut Connection, row: &[Cell<'_>]) -> anyhow::Result<()> {
+        let known = self.types.clone();
+        self.read_types(connection).await?;
+        for (column, cell) in self.columns.iter_mut().zip(row) {
+            column.is_required &= *cell != Cell::Null;
+            let Some(labels) = self.types.get_mut(&column.type_oid).and_then(|found| found.labels.as_mut()) else {
+                continue;
+            };
+            let earlier = known.get(&column.type_oid).into_iter().flat_map(|known| known.labels.iter().flatten());
+            for label in earlier.map(String::as_str).chain(cell.text()) {
+                if labels.iter().all(|known| known != label) {
+                    labels.push(label.to_owned());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn as_of(self, relation: &Relation, previous: Option<&Self>) -> Self {
+        let known = || std::iter::once(&self).chain(previous);
+        let columns = relation.columns.iter().map(|sent| {
+            let is_same = |column: &&Column| column.name == sent.name && column.type_oid == sent.type_oid;
+            let unknown = || Column { is_required: sent.is_identity && relation.identity != 'f', ..Column::default() };
+            let column = known().flat_map(|known| &known.columns).find(is_same).cloned().unwrap_or_else(unknown);
+            Column { name: sent.name.clone(), type_oid: sent.type_oid, modifier: sent.modifier, ..column }
+        });
+        let is_sent = |name: &String| relation.columns.iter().any(|sent| sent.name == *name);
+        let flagged = relation.columns.iter().filter(|sent| sent.is_identity && relation.identity != 'f');
+        let row_identity: Vec<_> = flagged.map(|sent| sent.name.clone()).collect();
+        // With the default replica identity, the flagged columns are the primary key of that time.
+        let fits = |key: &&Vec<String>| match relation.identity {
+            'd' if !row_identity.is_empty() => {
+                key.len() == row_identity.len() && key.iter().all(|name| row_identity.contains(name))
+            }
+            _ => key.iter().all(is_sent),
+        };
+        let key = known().filter(|known| !known.columns.is_empty()).map(|known| &known.key).find(fits);
+        let key = match key {
+            Some(key) => key.clone(),
+            None if row_identity.is_empty() => self.renamed_key(relation),
+            None => row_identity.clone(),
+        };
+        Self { name: relation.name.clone(), columns: columns.collect(), key, row_identity, types: Types::new() }
+    }
+
+    /// A key column that has been renamed since is found by its place and its type.
+    fn renamed_key(&self, relation: &Relation) -> Vec<String> {
+        let stored: Vec<_> = self.columns.iter().filter(|column| !column.is_generated).collect();
+        let earlier_name = |name: &String| {
+            let (_, sent) = stored.iter().zip(&relation.columns).find(|(column, sent)| {
+                column.name == *name && column.type_oid == sent.type_oid && self.position(&sent.name).is_none()
+            })?;
+            Some(sent.name.clone())
+        };
+        self.key.iter().map(|name| earlier_name(name).unwrap_or_else(|| name.clone())).collect()
+    }
+
+    async fn read_without_types(connection: &mut Connection, oid: u32, name: TableName) -> anyhow::Result<Self> {
+        let columns = format!(
+            "SELECT attname AS name, atttypid::int8 AS type_oid, atttypmod AS modifier, \
+                attnotnull OR typnotnull AS is_required, attgenerated <> '' AS is_generated, \
+                pg_get_expr(adbin, adrelid) AS default, concat(format_type(atttypid, atttypmod), \
+                (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation \
+                WHERE oid = attcollation)) AS cast \
+            FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
+                LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum \
+            WHERE attrelid = {oid} AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
+        );
+        let indexes = format!(
+            "SELECT indisprimary AS is_primary, indisreplident AS is_identity, \
+                ARRAY(SELECT attname FROM unnest(indkey) WITH ORDINALITY k(number, place) JOIN pg_attribute \
+                ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts ORDER BY place) AS columns \
+            FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
+            WHERE indrelid = {oid} AND indisunique AND indisvalid AND indexprs IS NULL \
+            ORDER BY indisprimary DESC, indisreplident DESC, relname"
+        );
+        let (columns, indexes) = (connection.query(&columns).await?, connection.query::<Index>(&indexes).await?);
+        let identity = indexes.iter().find(|index| index.is_identity);
+        let identity = identity.or_else(|| indexes.iter().find(|index| index.is_primary));
+        let names = |index: Option<&Index>| index.map(|index| index.columns.clone()).unwrap_or_default();
+        Ok(Self { name, columns, key: names(indexes.first()), row_identity: names(identity), types: Types::new() })
+    }
+
+    async fn read_types(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
+        let oids: Vec<_> = self.columns.iter().map(|column| column.type_oid.to_string()).collect();
+        let query = format!(
+            "WITH RECURSIVE used(oid) AS (SELECT unnest('{{{}}}'::oid[]) UNION \
+                SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END FROM pg_type JOIN used USING (oid)) \
+            SELECT t.oid::int8, typname AS name, typtype IN ('b', 'r') AS is_native, \
+                nullif(typbasetype, 0)::int8 AS base, typtypmod AS modifier, \
+                CASE WHEN typinput = 'array_in'::regproc THEN typelem::int8 END AS element, \
+                CASE WHEN typtype = 'e' THEN \
+                ARRAY(SELECT enumlabel FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder) END AS labels, \
+                scale(0::money::numeric) AS money_scale \
+            FROM pg_type t JOIN used USING (oid)",
+            oids.join(",")
+        );
+        self.types = connection.query::<SqlType>(&query).await?.into_iter().map(|found| (found.oid, found)).collect();
+        Ok(())
+    }
+}
+
+impl TableName {
+    pub(super) fn quoted(&self) -> String {
+        format!("{}.{}", escape_identifier(&self.schema), escape_identifier(&self.name))
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}.{}", self.schema, self.name)
+    }
+}

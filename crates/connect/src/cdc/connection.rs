@@ -1,0 +1,140 @@
+//! PostgreSQL's simple query protocol. `tokio-postgres` lacks the replication mode.
+
+use std::io;
+
+use anyhow::{Context as _, ensure};
+use bytes::{Buf as _, Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
+
+use super::pgoutput::{Cell, data_row};
+
+const HEADER_BYTES: usize = 5;
+const READ_BYTES: usize = 128 * 1024;
+
+/// PostgreSQL's own limit.
+const MAX_MESSAGE_BYTES: usize = 1 << 30;
+
+pub(super) const DATA_ROW: u8 = b'D';
+pub(super) const READY: u8 = b'Z';
+
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+pub(super) struct Connection {
+    pub(super) reader: Reader,
+    pub(super) writer: WriteHalf<Box<dyn Socket>>,
+}
+
+pub(super) struct Reader {
+    socket: ReadHalf<Box<dyn Socket>>,
+    buffer: BytesMut,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct ServerError {
+    /// The SQLSTATE.
+    pub(super) code: String,
+    message: String,
+}
+
+impl Connection {
+    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+        let (socket, writer) = tokio::io::split(socket);
+        Self { reader: Reader { socket, buffer: BytesMut::new() }, writer }
+    }
+
+    pub(super) async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> anyhow::Result<()> {
+        let mut message = BytesMut::new();
+        write(&mut message)?;
+        self.writer.write_all(&message).await?;
+        Ok(self.writer.flush().await?)
+    }
+
+    /// Sends statements, and leaves their results to the reader.
+    pub(super) async fn start(&mut self, sql: &str) -> anyhow::Result<()> {
+        self.send(|out| frontend::query(sql, out)).await
+    }
+
+    pub(super) async fn execute(&mut self, sql: &str) -> anyhow::Result<()> {
+        self.run(sql, |_| {}).await
+    }
+
+    /// The first row, if there is one.
+    pub(super) async fn row(&mut self, sql: &str) -> anyhow::Result<Option<Vec<Option<String>>>> {
+        let mut first = None;
+        self.run(sql, |row| _ = first.get_or_insert(row)).await?;
+        let texts = |row: Bytes| Ok(data_row(&row)?.iter().map(|cell| cell.text().map(str::to_owned)).collect());
+        first.map(texts).transpose()
+    }
+
+    /// One value of the first row.
+    pub(super) async fn value(&mut self, sql: &str, column: usize) -> anyhow::Result<String> {
+        let value = self.row(sql).await?.and_then(|row| row.into_iter().nth(column)?);
+        value.with_context(|| format!("{sql} returned no value"))
+    }
+
+    /// The rows of a query whose columns are named as the fields of `T`.
+    pub(super) async fn query<T: DeserializeOwned>(&mut self, sql: &str) -> anyhow::Result<Vec<T>> {
+        let mut rows = Vec::new();
+        self.run(&format!("SELECT row_to_json(result) FROM ({sql}) result"), |row| rows.push(row)).await?;
+        let parse = |row: &Bytes| {
+            let json = data_row(row)?.first().and_then(Cell::text).context("a catalog query returned null")?;
+            Ok(serde_json::from_str(json)?)
+        };
+        rows.iter().map(parse).collect()
+    }
+
+    /// The connection stays usable after a [`ServerError`].
+    async fn run(&mut self, sql: &str, mut on_row: impl FnMut(Bytes)) -> anyhow::Result<()> {
+        self.start(sql).await?;
+        let mut outcome = Ok(());
+        loop {
+            match self.reader.next().await {
+                Ok((READY, _)) => return outcome,
+                Ok((DATA_ROW, row)) => on_row(row),
+                Ok(_) => {}
+                Err(error) if error.is::<ServerError>() => outcome = Err(error),
+                Err(error) => return Err(outcome.err().map_or(error, |cause| anyhow::anyhow!("{cause}"))),
+            }
+        }
+    }
+}
+
+impl Reader {
+    /// The tag and the body of the next message. Cancelling it loses nothing.
+    pub(super) async fn next(&mut self) -> anyhow::Result<(u8, Bytes)> {
+        loop {
+            let mut missing = HEADER_BYTES;
+            if let Some(&[tag, a, b, c, d]) = self.buffer.first_chunk() {
+                let size = u32::from_be_bytes([a, b, c, d]) as usize + 1;
+                ensure!((HEADER_BYTES..=MAX_MESSAGE_BYTES).contains(&size), "the server does not speak PostgreSQL");
+                if size <= self.buffer.len() {
+                    self.buffer.advance(HEADER_BYTES);
+                    let body = self.buffer.split_to(size - HEADER_BYTES).freeze();
+                    return if tag == b'E' { Err(ServerError::parse(&body).into()) } else { Ok((tag, body)) };
+                }
+                missing = size - self.buffer.len();
+            }
+            if self.buffer.capacity() - self.buffer.len() < missing {
+                self.buffer.reserve(missing.max(READ_BYTES));
+            }
+            let count = self.socket.read_buf(&mut self.buffer).await.context("the database connection broke")?;
+            ensure!(count > 0, "the database closed the connection");
+        }
+    }
+}
+
+impl ServerError {
+    fn parse(body: &[u8]) -> Self {
+        let field = |tag: u8| {
+            let text = body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[tag]));
+            text.map(String::from_utf8_lossy)
+        };
+        let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
+        Self { code: field(b'C').unwrap_or_default().into_owned(), message: parts.join(": ") }
+    }
+}

@@ -1,0 +1,299 @@
+//! Reads the captured tables as they were at one position of the WAL.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio::time::{Instant, timeout_at};
+use vltava_host::clock;
+
+use super::catalog::{self, Definition, Listed};
+use super::connection::{Connection, DATA_ROW, READY};
+use super::events::{Operation, Provenance};
+use super::offset::{Cursor, Lsn, Offset};
+use super::options::Options;
+use super::order::Order;
+use super::pgoutput::{Cell, data_row};
+use super::publication::Published;
+use super::source::{Budget, POLL_TIMEOUT, Session};
+use super::table::{Table, key_columns};
+use crate::{Position, SourceBatch};
+
+pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+
+const READ_AGAIN: &str = "the key or the columns of a table changed while its snapshot was interrupted, so the \
+    snapshot cannot continue without repeating rows; to allow that, stop the connector and set vltava_snapshot_exact \
+    to false in its offset (PATCH /connectors/NAME/offsets)";
+
+pub(super) struct Snapshot {
+    /// The position whose state the connection's transaction sees.
+    pub(super) lsn: Lsn,
+    connection: Connection,
+    transaction: u64,
+    /// The tables that have not been started, in the order of their OIDs.
+    tables: VecDeque<Listed>,
+    published: BTreeMap<u32, Published>,
+    scan: Option<Arc<Scan>>,
+    /// Held back until the next row shows whether it is the last.
+    held: Option<Row>,
+    /// The last row that became a record.
+    previous: Option<Row>,
+    /// Whether no earlier run has written a row.
+    is_new: bool,
+}
+
+/// The reading of one table.
+struct Scan {
+    oid: u32,
+    table: Table,
+    order: Option<Order>,
+}
+
+#[derive(Clone)]
+struct Row {
+    scan: Arc<Scan>,
+    data: Bytes,
+}
+
+/// The rows that an interrupted snapshot has yet to read. Their earlier changes are part of what it will read.
+pub(super) struct Unread {
+    tables: BTreeSet<u32>,
+    /// The table of which only the rows after a key are unread.
+    split: Option<(u32, Order, Vec<String>)>,
+}
+
+impl Snapshot {
+    /// `connection` is in a transaction that sees the state at `lsn`.
+    pub(super) async fn new(
+        mut connection: Connection,
+        lsn: Lsn,
+        options: &Options,
+        cursor: &Cursor,
+    ) -> anyhow::Result<Self> {
+        let mut tables = catalog::tables(&mut connection).await?;
+        tables.retain(|table| table.oid >= cursor.table && options.snapshots(&table.name));
+        let published = options.publication.published(&mut connection).await?;
+        let transaction = connection.value("SELECT txid_snapshot_xmax(txid_current_snapshot())", 0).await?.parse()?;
+        Ok(Self {
+            lsn,
+            connection,
+            transaction,
+            tables: tables.into(),
+            published: published.into_iter().map(|table| (table.oid, table)).collect(),
+            scan: None,
+            held: None,
+            previous: None,
+            is_new: cursor.table == 0,
+        })
+    }
+
+    /// Call it before the first poll, for an exact cursor.
+    pub(super) async fn unread(&mut self, options: &Options, cursor: &Cursor) -> anyhow::Result<Unread> {
+        // A table's own query may leave out rows whose changes are wanted.
+        let is_whole = |table: &&Listed| !options.queries.contains_key(&table.name.to_string());
+        let tables = self.tables.iter().filter(is_whole).map(|table| table.oid).collect();
+        let mut split = None;
+        if let (Some(table), Some(last)) = (self.tables.front().filter(|table| table.oid == cursor.table), &cursor.last)
+        {
+            let definition = definition(&mut self.connection, table, self.published.get(&table.oid), options).await?;
+            let order = Order::new(&definition, true).filter(|order| order.checksum() == last.order);
+            split = Some((table.oid, order.context(READ_AGAIN)?, last.key.clone()));
+        }
+        Ok(Unread { tables, split })
+    }
+
+    /// Returns whether the snapshot is complete.
+    pub(super) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
+        let (time_us, transaction) = (clock::now().0 * 1000, Some(self.transaction));
+        session.events.provenance = Provenance { time_us, transaction, lsn: self.lsn, ..Provenance::default() };
+        session.offset.progress.time_us = time_us;
+        let (mut budget, deadline, mut is_complete) = (Budget::default(), Instant::now() + POLL_TIMEOUT, false);
+        let mut predecessors = Vec::new();
+        while !is_complete && !budget.is_spent(batch) {
+            if self.scan.is_none() && !self.tables.is_empty() {
+                self.start_table(session, batch).await?;
+            }
+            let Ok(next) = timeout_at(deadline, self.next_row()).await else { break };
+            let next = next?;
+            is_complete = next.is_none() && self.tables.is_empty();
+            if next.is_none() && !is_complete {
+                continue;
+            }
+            let predecessor = self.resumable_row();
+            if let Some(row) = std::mem::replace(&mut self.held, next) {
+                budget.spend(row.data.len(), row.scan.table.definition.columns.len());
+                self.write(row, predecessor.as_ref(), session, batch)?;
+                predecessors.resize(batch.records.len(), predecessor);
+            }
+        }
+        let (base, prefix) = (session.offset.clone(), session.options.naming.prefix.clone());
+        let topics: Vec<_> = batch.records.iter().map(|record| Arc::clone(&record.topic)).collect();
+        batch.set_positions(move |index| {
+            let resume = predecessors[index].as_ref().map(|row| row.offset(&base).to_offsets(&prefix));
+            Position::new(format!("a row of the snapshot for topic {}", topics[index]), resume)
+        });
+        if is_complete {
+            session.offset.cursor = None;
+            session.commit(batch);
+        } else if let Some(row) = self.resumable_row() {
+            session.offset = row.offset(&session.offset);
+            session.cover(batch);
+        }
+        Ok(is_complete)
+    }
+
+    /// `None` at the end of a table.
+    async fn next_row(&mut self) -> anyhow::Result<Option<Row>> {
+        while let Some(scan) = &self.scan {
+            let message = self.connection.reader.next().await;
+            match message.with_context(|| format!("cannot read table {}", scan.table.definition.name))? {
+                (DATA_ROW, data) => return Ok(Some(Row { scan: Arc::clone(scan), data })),
+                (READY, _) => self.scan = None,
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// The previous row, unless a restart after it would skip the held one.
+    fn resumable_row(&self) -> Option<Row> {
+        let previous = self.previous.as_ref()?;
+        let is_tied = |held: &Row| {
+            previous.scan.order.as_ref().is_some_and(Order::has_ties)
+                && previous.scan.oid == held.scan.oid
+                && previous.cursor(true) == held.cursor(true)
+        };
+        (!self.held.as_ref().is_some_and(is_tied)).then(|| previous.clone())
+    }
+
+    fn write(
+        &mut self,
+        row: Row,
+        predecessor: Option<&Row>,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let is_in_table = |other: &Row| other.scan.oid == row.scan.oid;
+        let starts_table = match &self.previous {
+            Some(previous) => !is_in_table(previous),
+            None => session.offset.cursor.as_ref().is_some_and(|cursor| cursor.table != row.scan.oid),
+        };
+        session.events.provenance.snapshot = Some(match &self.held {
+            None => "last",
+            _ if self.is_new && self.previous.is_none() => "first",
+            Some(next) if !is_in_table(next) => "last_in_data_collection",
+            _ if starts_table => "first_in_data_collection",
+            _ => "true",
+        });
+        let (table, cells) = (&row.scan.table, data_row(&row.data)?);
+        ensure!(cells.len() == table.definition.columns.len(), "a row of {} lacks columns", table.definition.name);
+        if let Err(error) = session.events.create(table, Operation::Read, &cells, batch) {
+            let resume = predecessor.map(|row| row.offset(&session.offset).to_offsets(&session.options.naming.prefix));
+            batch.reject(Position::new(format!("a row of the snapshot of {}", table.definition.name), resume), error);
+        }
+        self.previous = Some(row);
+        Ok(())
+    }
+
+    async fn start_table(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        let listed = self.tables.pop_front().expect("a table is left");
+        let (options, published, name) = (&session.options, self.published.get(&listed.oid), &listed.name);
+        tracing::info!("the snapshot reads table {name}");
+        let definition = definition(&mut self.connection, &listed, published, options).await?;
+        let order = Order::new(&definition, session.is_exactly_once);
+        let cursor = session.offset.cursor.as_ref().filter(|cursor| cursor.table == listed.oid);
+        let last = cursor.and_then(|cursor| cursor.last.as_ref()).zip(order.as_ref());
+        let after =
+            last.filter(|(last, order)| last.order == order.checksum()).map(|(last, order)| order.after(&last.key));
+        // The stream reports a table that inherits from another under its own name.
+        let relation = format!("{}{}", if listed.is_partitioned { "" } else { "ONLY " }, name.quoted());
+        let (from, filter) = match options.queries.get(&name.to_string()) {
+            Some(query) => (format!("({query}\n) chosen"), None),
+            None => (relation.clone(), published.and_then(|published| published.row_filter.clone())),
+        };
+        let columns: Vec<_> = definition.columns.iter().map(|column| escape_identifier(&column.name)).collect();
+        let [filter, after] = [filter, after].map(|condition| condition.unwrap_or_else(|| "true".to_owned()));
+        let sorting = order.as_ref().map(|order| format!(" ORDER BY {}", order.expressions())).unwrap_or_default();
+        let query = format!("SELECT {} FROM {from} WHERE ({filter}) AND {after}{sorting}", columns.join(", "));
+        lock(&mut self.connection, &listed, &relation).await?;
+        let table = Table::new(definition, options, batch)?;
+        self.connection.start(&query).await?;
+        self.scan = Some(Arc::new(Scan { oid: listed.oid, table, order }));
+        Ok(())
+    }
+}
+
+impl Row {
+    fn cursor(&self, is_exact: bool) -> Cursor {
+        let Scan { oid, table, order } = &*self.scan;
+        let last = order.as_ref().and_then(|order| order.bound(&table.definition, &data_row(&self.data).ok()?));
+        Cursor { table: *oid, last, is_exact }
+    }
+
+    /// The offset from which the snapshot continues after this row.
+    fn offset(&self, base: &Offset) -> Offset {
+        let is_exact = base.cursor.as_ref().is_some_and(|cursor| cursor.is_exact);
+        Offset { cursor: Some(self.cursor(is_exact)), ..base.clone() }
+    }
+}
+
+impl Unread {
+    /// Whether the snapshot will read all of a table.
+    pub(super) fn has_table(&self, oid: u32) -> bool {
+        self.tables.contains(&oid) && self.split.as_ref().is_none_or(|(split, ..)| *split != oid)
+    }
+
+    pub(super) async fn has_row(
+        &self,
+        connection: &mut Connection,
+        oid: u32,
+        definition: &Definition,
+        row: &[Cell<'_>],
+    ) -> anyhow::Result<bool> {
+        match &self.split {
+            Some((split, order, bound)) if *split == oid && self.tables.contains(&oid) => {
+                order.follows(connection, &order.key(definition, row).context(READ_AGAIN)?, bound).await
+            }
+            _ => Ok(self.has_table(oid)),
+        }
+    }
+}
+
+/// The table with only the columns that are needed, since the user may lack the right to read others.
+async fn definition(
+    connection: &mut Connection,
+    table: &Listed,
+    published: Option<&Published>,
+    options: &Options,
+) -> anyhow::Result<Definition> {
+    let mut definition = Definition::read(connection, table.oid, table.name.clone()).await?;
+    let keys = [key_columns(&definition, options), definition.row_identity.clone()].concat();
+    let sent = published.and_then(|published| published.columns.as_ref());
+    definition.columns.retain(|column| {
+        (column.is_generated || sent.is_none_or(|sent| sent.contains(&column.name)))
+            && (keys.contains(&column.name) || options.captures_column(&table.name, &column.name))
+    });
+    Ok(definition)
+}
+
+/// `TRUNCATE`, and an `ALTER TABLE` that rewrites a table, make it look empty to older snapshots. The lock keeps them
+/// out from now on. `pg_class` shows the snapshot's files, and the functions show the current ones.
+async fn lock(connection: &mut Connection, table: &Listed, relation: &str) -> anyhow::Result<()> {
+    let Listed { oid, name, .. } = table;
+    let locked = connection.execute(&format!("SELECT FROM {relation} LIMIT 0")).await;
+    locked
+        .with_context(|| format!("cannot read table {name}, which needs: GRANT SELECT ON {} TO ...", name.quoted()))?;
+    let query = format!(
+        "WITH RECURSIVE parts(oid) AS (SELECT {oid}::oid UNION SELECT inhrelid FROM parts \
+            JOIN pg_inherits ON inhparent = parts.oid JOIN pg_class c ON c.oid = inhrelid WHERE relispartition) \
+        SELECT to_regclass({}) = {oid}::oid AND bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)) \
+            AND count(*) = greatest(1, (SELECT count(*) FROM pg_partition_tree({oid}::oid))) \
+        FROM parts JOIN pg_class USING (oid)",
+        escape_literal(&name.quoted())
+    );
+    let is_same = connection.value(&query, 0).await? == "t";
+    ensure!(is_same, "table {name} was truncated, rewritten or replaced during the snapshot; a restart continues it");
+    Ok(())
+}

@@ -1,0 +1,394 @@
+//! Turns the slot's messages into records, and advances the offset with them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use futures::FutureExt as _;
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+use tokio::time::{Instant, timeout};
+use vltava_host::clock;
+
+use super::catalog::Definition;
+use super::connection::{Connection, ServerError};
+use super::events::{Operation, Provenance};
+use super::offset::{Lsn, MessageKind, Offset, Partial, Progress};
+use super::pgoutput::{Cell, Change, Message, Relation};
+use super::publication::identity_warning;
+use super::replication::{Frame, Replication};
+use super::slot::Loss;
+use super::snapshot::Unread;
+use super::source::{Budget, POLL_TIMEOUT, Session};
+use super::table::Table;
+use crate::{Position, SourceBatch};
+
+/// An offset that advances without records is reported this often, so that other databases' WAL costs few commits.
+const IDLE_OFFSET_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Stream {
+    pub(super) replication: Replication,
+    /// By OID. `None` for a table that is not captured.
+    tables: HashMap<u32, Option<Table>>,
+    /// The latest message of the open transaction.
+    current: Option<Partial>,
+    /// The server sends an interrupted transaction from its start. Its messages up to this one are skipped.
+    handled: Option<Partial>,
+    /// Debezium gives all records of a change the same offset, so some of the last change's may be missing.
+    repeats_last_group: bool,
+    catch_up: Option<CatchUp>,
+    reported: (Progress, Instant),
+}
+
+/// Brings the rows that were read before up to the position of a new snapshot.
+pub(super) struct CatchUp {
+    pub(super) end: Lsn,
+    pub(super) unread: Option<Unread>,
+}
+
+impl Stream {
+    pub(super) async fn open(session: &mut Session, catch_up: Option<CatchUp>) -> anyhow::Result<Self> {
+        let (progress, slot) = (session.offset.progress, &session.options.slot);
+        slot.idle_state(&mut session.sql).await?;
+        let replication = Replication::start(&session.options, session.server_version, progress.end).await?;
+        // The server would silently start at a slot that is ahead. Only now can nobody else move it.
+        if let Some(loss) = Loss::find(slot.state(&mut session.sql).await?.as_ref(), progress.end) {
+            return Err(slot.refuse(&loss, progress.end));
+        }
+        session.events.provenance = Provenance { last_commit: session.last_commit.take(), ..Provenance::default() };
+        Ok(Self {
+            replication,
+            tables: HashMap::new(),
+            current: None,
+            handled: progress.partial,
+            repeats_last_group: session.is_taking_over,
+            catch_up,
+            reported: (progress, Instant::now()),
+        })
+    }
+
+    /// Returns whether the stream has caught up with the snapshot.
+    pub(super) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
+        let (mut budget, mut has_caught_up, started) = (Budget::default(), false, Instant::now());
+        // For each record, its message's position, and the progress before it if it is the message's first.
+        let mut marks: Vec<(Lsn, Option<Progress>)> = Vec::new();
+        while !has_caught_up && !budget.is_spent(batch) {
+            let frame = match self.replication.next().now_or_never() {
+                Some(frame) => frame?,
+                None if !batch.records.is_empty() || started.elapsed() >= POLL_TIMEOUT => break,
+                None => match timeout(POLL_TIMEOUT, self.replication.next()).await {
+                    Ok(frame) => frame?,
+                    Err(_) => break,
+                },
+            };
+            let (lsn, data) = match frame {
+                Frame::Data(lsn, data) => (lsn, data),
+                Frame::Keepalive(end) => {
+                    has_caught_up = self.on_keepalive(end, &mut session.offset.progress);
+                    continue;
+                }
+            };
+            let message = Message::parse(&data).with_context(|| format!("cannot parse the message at {lsn}"))?;
+            let before = session.offset.progress;
+            has_caught_up = self.is_beyond_snapshot(lsn, &message);
+            if !has_caught_up {
+                budget.spend(data.len(), cell_count(&message));
+                self.on_message(lsn, message, session, batch).await?;
+            }
+            if marks.len() < batch.records.len() {
+                marks.push((lsn, Some(before)));
+                marks.resize(batch.records.len(), (lsn, None));
+            }
+        }
+        let (base, prefix) = (session.offset.clone(), session.options.naming.prefix.clone());
+        batch.set_positions(move |index| match marks.get(index) {
+            Some((lsn, before)) => position(*lsn, *before, &base, &prefix),
+            None => Position::new("a heartbeat", Some(base.to_offsets(&prefix))),
+        });
+        if let Some(catch_up) = self.catch_up.as_ref().filter(|_| has_caught_up) {
+            session.offset.progress = Progress { end: catch_up.end, partial: None, ..session.offset.progress };
+            session.commit(batch);
+        }
+        let (reported, reported_at) = self.reported;
+        let is_due = reported != session.offset.progress && reported_at.elapsed() >= IDLE_OFFSET_INTERVAL;
+        if is_due || !batch.records.is_empty() {
+            session.cover(batch);
+            self.reported = (session.offset.progress, Instant::now());
+        }
+        Ok(has_caught_up)
+    }
+
+    /// Whether Debezium's last change may still have to be repeated, which only its own offset says.
+    pub(super) fn is_resuming(&self) -> bool {
+        self.repeats_last_group && self.handled.is_some()
+    }
+
+    /// Returns whether the stream has caught up with the snapshot.
+    fn on_keepalive(&self, end: Lsn, progress: &mut Progress) -> bool {
+        let has_caught_up =
+            self.current.is_none() && self.catch_up.as_ref().is_some_and(|catch_up| catch_up.end <= end);
+        if self.current.is_none() && progress.partial.is_none() && !has_caught_up {
+            progress.end = progress.end.max(end);
+        }
+        has_caught_up
+    }
+
+    fn is_beyond_snapshot(&self, lsn: Lsn, message: &Message<'_>) -> bool {
+        self.catch_up.as_ref().is_some_and(|catch_up| match message {
+            Message::Begin { commit_lsn, .. } => catch_up.end <= *commit_lsn,
+            // The position of a logical message is the end of its record.
+            Message::Logical { is_transactional: false, .. } => catch_up.end < lsn,
+            _ => false,
+        })
+    }
+
+    async fn on_message(
+        &mut self,
+        lsn: Lsn,
+        message: Message<'_>,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let provenance = &mut session.events.provenance;
+        let kind = match &message {
+            Message::Type => return Ok(()),
+            Message::Relation(relation) => return self.on_relation(relation, session, batch).await,
+            Message::Origin { lsn, name } => {
+                provenance.origin = Some(((*name).to_owned(), *lsn));
+                return Ok(());
+            }
+            Message::Commit { end } => {
+                provenance.lsn = *end;
+                session.events.commit(batch);
+                self.complete(*end, session);
+                return Ok(());
+            }
+            Message::Logical { is_transactional: false, prefix, content } => {
+                let time_us = clock::now().0 * 1000;
+                *provenance = Provenance { time_us, lsn, last_commit: Some(lsn), ..Provenance::default() };
+                session.events.message(prefix, content, batch);
+                self.complete(lsn, session);
+                return Ok(());
+            }
+            Message::Begin { time_us, id, .. } => {
+                (provenance.time_us, provenance.transaction, provenance.origin) = (*time_us, Some((*id).into()), None);
+                self.current = Some(Partial { transaction: *id, lsn, count: 0, kind: MessageKind::Begin });
+                MessageKind::Begin
+            }
+            Message::Change(Change { is_update: true, .. }) => MessageKind::Update,
+            Message::Change(Change { new: Some(_), .. }) => MessageKind::Insert,
+            Message::Change(_) => MessageKind::Delete,
+            Message::Truncate { .. } => MessageKind::Truncate,
+            Message::Logical { .. } => MessageKind::Message,
+        };
+        provenance.lsn = lsn;
+        let current = self.current.as_mut().context("a change arrived outside a transaction")?;
+        let count = if current.lsn == lsn { current.count } else { 0 } + u64::from(kind != MessageKind::Begin);
+        *current = Partial { lsn, count, kind, ..*current };
+        let current = *current;
+        match self.handled.filter(|handled| handled.includes(current)) {
+            Some(handled) => self.replay(handled, current, message, session, batch).await,
+            None => {
+                self.write(lsn, message, session, batch).await?;
+                // Without metadata, a BEGIN has no record. One with an origin has no position.
+                if kind != MessageKind::Begin || session.options.has_transaction_metadata {
+                    let progress = &mut session.offset.progress;
+                    let lsn = if lsn == Lsn(0) { progress.end } else { lsn };
+                    (progress.partial, progress.time_us) =
+                        (Some(Partial { lsn, ..current }), session.events.provenance.time_us);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// A message that an earlier run has handled. It still counts in the transaction's metadata.
+    async fn replay(
+        &mut self,
+        handled: Partial,
+        current: Partial,
+        message: Message<'_>,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let may_be_incomplete = self.repeats_last_group && handled.lsn == current.lsn;
+        if may_be_incomplete || session.options.has_transaction_metadata {
+            let mut discarded = SourceBatch::default();
+            self.write(current.lsn, message, session, &mut discarded).await?;
+            if may_be_incomplete && discarded.records.len() > 1 {
+                batch.records.append(&mut discarded.records);
+            }
+        }
+        Ok(())
+    }
+
+    fn complete(&mut self, end: Lsn, session: &mut Session) {
+        let Provenance { time_us, last_commit, .. } = &mut session.events.provenance;
+        *last_commit = Some(end);
+        session.offset.progress =
+            Progress { end: end.max(session.offset.progress.end), time_us: *time_us, partial: None };
+        self.current = None;
+        self.repeats_last_group = false;
+    }
+
+    async fn write(
+        &mut self,
+        lsn: Lsn,
+        message: Message<'_>,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        match message {
+            Message::Begin { .. } => session.events.begin(batch),
+            Message::Logical { prefix, content, .. } => session.events.message(prefix, content, batch),
+            Message::Change(change) => self.on_change(lsn, change, session, batch).await?,
+            Message::Truncate { tables } => {
+                let unread = self.catch_up.as_ref().and_then(|catch_up| catch_up.unread.as_ref());
+                for oid in tables.into_iter().filter(|oid| !unread.is_some_and(|unread| unread.has_table(*oid))) {
+                    if let Some(table) = self.tables.get(&oid).context("a truncated table was not described")? {
+                        session.events.truncate(table, batch);
+                    }
+                }
+            }
+            Message::Commit { .. } | Message::Origin { .. } | Message::Relation(_) | Message::Type => {}
+        }
+        Ok(())
+    }
+
+    /// `ALTER TABLE` itself sends nothing. The table is described again before its next change.
+    async fn on_relation(
+        &mut self,
+        relation: &Relation,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let options = &session.options;
+        let needs_identity =
+            [Operation::Update, Operation::Delete].iter().any(|operation| !options.skipped.contains(operation));
+        if needs_identity && relation.identity != 'f' && !relation.columns.iter().any(|column| column.is_identity) {
+            batch.warn(identity_warning(std::slice::from_ref(&relation.name)));
+        }
+        let entry = self.tables.entry(relation.oid).or_default();
+        if !options.captures(&relation.name) {
+            *entry = None;
+            return Ok(());
+        }
+        let previous = entry.as_ref().map(|table| &table.definition);
+        let definition = Definition::of_relation(&mut session.sql, relation, previous).await?;
+        if previous == Some(&definition) {
+            return Ok(());
+        }
+        let table = entry.insert(Table::new(definition, options, batch)?);
+        let identity = &table.definition.row_identity;
+        if needs_identity && !identity.is_empty() && table.key_names().any(|name| !identity.contains(name)) {
+            let (name, statement) = (&relation.name, table.identity_statement());
+            batch.warn(format!("a delete from {name} would lack its key, and stop the task; run {statement}"));
+        }
+        Ok(())
+    }
+
+    async fn on_change(
+        &mut self,
+        lsn: Lsn,
+        change: Change<'_>,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let Change { table: oid, old, new, is_update } = change;
+        let Some(table) = self.tables.get_mut(&oid).context("a changed table was not described")? else {
+            return Ok(());
+        };
+        for row in [&old, &new].into_iter().flatten() {
+            ensure!(
+                row.len() == table.definition.columns.len(),
+                "a row of {} has other columns",
+                table.definition.name
+            );
+            if !table.admits(row) {
+                let mut definition = table.definition.clone();
+                definition.admit(&mut session.sql, row).await?;
+                *table = Table::new(definition, &session.options, batch)?;
+            }
+        }
+        let table = &*table;
+        let reread;
+        let (has_old_row, mut old, mut new) = (old.is_some(), old, new);
+        if let (Some(old), Some(new)) = (&old, &mut new) {
+            let unchanged =
+                new.iter_mut().zip(old).filter(|(new, old)| **new == Cell::Unchanged && old.text().is_some());
+            unchanged.for_each(|(new, old)| *new = *old);
+        }
+        if let Some(unread) = self.catch_up.as_ref().and_then(|catch_up| catch_up.unread.as_ref()) {
+            for row in [&mut old, &mut new] {
+                if let Some(cells) = row
+                    && unread.has_row(&mut session.sql, oid, &table.definition, cells).await?
+                {
+                    *row = None;
+                }
+            }
+        }
+        let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
+        // An update that lost its old row above has moved a row into the part that was read.
+        let creates = moves || !is_update || (has_old_row && old.is_none());
+        if let Some(new) = new.as_mut().filter(|new| creates && table.positions().any(|at| new[at] == Cell::Unchanged))
+        {
+            reread = read_unchanged(&mut session.sql, table, new, batch).await?;
+            reread
+                .iter()
+                .for_each(|(position, text)| new[*position] = text.as_deref().map_or(Cell::Absent, Cell::Text));
+        }
+        let events = &mut session.events;
+        let written = match (old.as_deref(), new.as_deref()) {
+            (Some(old), Some(new)) if moves => events.change_key(table, old, new, batch),
+            (_, Some(new)) if creates => events.create(table, Operation::Create, new, batch),
+            (old, Some(new)) => events.update(table, old, new, batch),
+            (Some(old), None) => events.delete(table, old, batch),
+            (None, None) => Ok(()),
+        };
+        if let Err(error) = written {
+            let position =
+                position(lsn, Some(session.offset.progress), &session.offset, &session.options.naming.prefix);
+            batch.reject(position, error.context(format!("table {}", table.definition.name)));
+        }
+        Ok(())
+    }
+}
+
+fn position(lsn: Lsn, before: Option<Progress>, base: &Offset, prefix: &str) -> Position {
+    let resume = before.map(|progress| Offset { progress, ..base.clone() }.to_offsets(prefix));
+    Position::new(format!("the change at WAL position {lsn}"), resume)
+}
+
+fn cell_count(message: &Message<'_>) -> usize {
+    let Message::Change(Change { old, new, .. }) = message else { return 0 };
+    [old, new].into_iter().flatten().map(Vec::len).sum()
+}
+
+/// A placeholder means "as before", but a new key has no earlier value. So its unchanged TOAST values are read from the
+/// table. If the row has changed or gone since, a later record says so.
+async fn read_unchanged(
+    connection: &mut Connection,
+    table: &Table,
+    row: &[Cell<'_>],
+    batch: &mut SourceBatch,
+) -> anyhow::Result<Vec<(usize, Option<String>)>> {
+    let definition = &table.definition;
+    let positions: Vec<_> = table.positions().filter(|position| row[*position] == Cell::Unchanged).collect();
+    let columns: Vec<_> =
+        positions.iter().map(|position| escape_identifier(&definition.columns[*position].name)).collect();
+    let equals = |name: &String| {
+        Some(format!("{} = {}", escape_identifier(name), escape_literal(row[definition.position(name)?].text()?)))
+    };
+    let conditions: Option<Vec<_>> = definition.row_identity.iter().map(equals).collect();
+    let conditions = conditions.filter(|conditions| !conditions.is_empty()).context("an unchanged value has no key")?;
+    let query =
+        format!("SELECT {} FROM {} WHERE {}", columns.join(", "), definition.name.quoted(), conditions.join(" AND "));
+    match connection.row(&query).await {
+        Ok(values) => Ok(positions.into_iter().zip(values.unwrap_or_default()).collect()),
+        // Class 42: the table or a column is gone, or the user may not read it.
+        Err(error) if error.downcast_ref::<ServerError>().is_some_and(|error| error.code.starts_with("42")) => {
+            batch.report_gap(format!("a row of {} with a new key lacks its TOAST values: {error}", definition.name));
+            Ok(Vec::new())
+        }
+        Err(error) => Err(error),
+    }
+}
