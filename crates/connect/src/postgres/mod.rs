@@ -5,7 +5,7 @@
 //! For change events, it also converts `logical` types, leaves out each `placeholder`, and saves `moved_rows`.
 
 mod blind_spots;
-mod calendar;
+pub(crate) mod calendar;
 mod columns;
 mod connection;
 mod cursor;
@@ -21,7 +21,7 @@ mod literal;
 mod logical;
 mod losses;
 mod moved_rows;
-mod names;
+pub(crate) mod names;
 mod parameters;
 mod placeholder;
 mod probe;
@@ -34,7 +34,7 @@ mod source;
 mod statement;
 mod storage;
 mod tables;
-mod tls;
+pub(crate) mod tls;
 mod zones;
 
 pub(crate) use debezium_sink::DebeziumSink;
