@@ -162,7 +162,10 @@ impl Distributed {
             }
             (None, details) => {
                 let last = details.map(|details| details.task).unwrap_or_default();
-                (Placement::Unassigned(worker_id), Report { failure: None, restart_at_ms: None, ..last })
+                (
+                    Placement::Unassigned(worker_id),
+                    Report { failure: None, restart_at_ms: None, retained_wal_bytes: None, ..last },
+                )
             }
         };
         task.topics.extend(stored.topics);
