@@ -6,12 +6,17 @@
   <artifactId>connect</artifactId>
   <version>1</version>
 
-  <!-- Apache Kafka's Connect worker with Debezium's PostgreSQL connector. -->
+  <!-- Apache Kafka's Connect worker with Debezium's PostgreSQL connector, and the file connectors. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-runtime</artifactId>
       <version>4.4.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-file</artifactId>
+      <version>4.3.1</version>
     </dependency>
     <dependency>
       <groupId>io.debezium</groupId>

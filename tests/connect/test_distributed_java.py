@@ -1,6 +1,7 @@
 """Kafka 4.4's distributed worker, with Debezium, hands its topics and its slot to Vltava's, and takes them back."""
 
 import os
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,13 +13,22 @@ from harness.connect import TIMEOUT, DistributedWorker, JavaWorker, group_settin
 from harness.processes import wait_for
 
 
+@pytest.fixture
+def jars(tmp_path):
+    """The file connectors are those of 4.3.1. They read their version from a class that 4.4 has moved."""
+    moved = tmp_path / "AppInfoParser.java"
+    moved.write_text("""package org.apache.kafka.common.utils;
+        public class AppInfoParser { public static String getVersion() { return "4.3.1"; } }""")
+    subprocess.run(["javac", "-d", tmp_path / "classes", moved], check=True)
+    return f"{Path(os.environ['CONNECT_CLASS_PATH']).read_text().strip()}:{tmp_path / 'classes'}"
+
+
 @pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
-def test_each_continues_where_the_other_stopped(make_worker, cluster, database, tmp_path, exactly_once):
+def test_each_continues_where_the_other_stopped(make_worker, cluster, database, jars, tmp_path, exactly_once):
     name = f"handover_{exactly_once}"
     source = database.create(name)
     source.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)")
     settings = {**group_settings(name), **QUICK, **PLAIN_JSON, "exactly.once.source.support": exactly_once}
-    jars = Path(os.environ["CONNECT_CLASS_PATH"]).read_text().strip()
     java = make_worker(settings | {"session.timeout.ms": 30_000}, JavaWorker, mode="Distributed", jars=jars)
     ours = make_worker(settings | {"session.timeout.ms": 2000}, DistributedWorker)
     steps = []
