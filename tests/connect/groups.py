@@ -24,7 +24,9 @@ def start_group(
     make_worker: Callable[..., DistributedWorker], group: str, size: int, settings: Settings | None = None
 ) -> list[DistributedWorker]:
     """The first worker is the leader."""
-    workers = [make_worker({**group_settings(group), **QUICK, **(settings or {})}, DistributedWorker) for _ in range(size)]
+    workers = [
+        make_worker({**group_settings(group), **QUICK, **(settings or {})}, DistributedWorker) for _ in range(size)
+    ]
     for worker in workers:
         worker.start()
     return workers
@@ -47,7 +49,11 @@ def owner(workers: Sequence[DistributedWorker], connector: str) -> DistributedWo
 def wait_for_state(worker: Worker, connector: str, state: str) -> None:
     def has_state() -> bool:
         status = worker.call("GET", f"/connectors/{connector}/status")[1]
-        return {part["state"] for part in [status["connector"], *status["tasks"]]} == {state} if "tasks" in status else False
+        return (
+            {part["state"] for part in [status["connector"], *status["tasks"]]} == {state}
+            if "tasks" in status
+            else False
+        )
 
     wait_for(f"{connector} to be {state}", has_state, TIMEOUT, interval=0.2)
 

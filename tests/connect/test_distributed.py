@@ -99,7 +99,9 @@ def test_requests_in_kafkas_other_forms_pass_the_guards_and_reach_the_leader(mak
     assert call("POST", "/connectors/a%2Fb%20c/restart?onlyFailed=1&includeTasks=")[0] == 204
     assert call("GET", "/connectors/?expand=nothing")[2] == {"a/b c": {}}
     outside = json.dumps(file_sink(name, "/etc/passwd") | {"name": "b"})
-    status, _, error = call("PUT", "/connectors/b/config", outside, **{"Content-Type": "application/json; charset=UTF-8"})
+    status, _, error = call(
+        "PUT", "/connectors/b/config", outside, **{"Content-Type": "application/json; charset=UTF-8"}
+    )
     assert status == 400 and "vltava.rest.file.directory" in error["message"]
 
 
@@ -194,7 +196,7 @@ def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worke
 
 
 def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, tmp_path, name):
-    """The config topic of the second run repeats the first one's, as after a restore, so its claim has the same offset."""
+    """The second config topic lacks the last claim, as after a restore, so the next one has the same offset."""
     (worker,) = start_group(make_worker, name, 1, STRINGS)
     (tmp_path / "in").write_text("1\n")
     source = worker.create(file_source(name, tmp_path / "in"))["name"]
