@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import socket
+import subprocess
 
 import pytest
 from confluent_kafka import Producer
@@ -12,7 +13,7 @@ from groups import QUICK, owner, start_group, stored, wait_for_state
 from records import append, consume, expect_text, file_sink, file_source, produce
 
 from harness.connect import TIMEOUT, DistributedWorker, group_settings, write_properties
-from harness.processes import wait_for
+from harness.processes import Cluster, binary, wait_for
 
 STRINGS = {"value.converter": "org.apache.kafka.connect.storage.StringConverter"}
 
@@ -98,6 +99,7 @@ def test_requests_in_kafkas_other_forms_pass_the_guards_and_reach_the_leader(mak
     assert call("PUT", "/connectors/a%2Fb%20c/resume/?forward=false")[0] == 409
     assert call("POST", "/connectors/a%2Fb%20c/restart?onlyFailed=1&includeTasks=")[0] == 204
     assert call("GET", "/connectors/?expand=nothing")[2] == {"a/b c": {}}
+    assert [call(method, "/connectors/none/topics")[0] for method in ("GET", "OPTIONS")] == [200, 200]
     outside = json.dumps(file_sink(name, "/etc/passwd") | {"name": "b"})
     status, _, error = call(
         "PUT", "/connectors/b/config", outside, **{"Content-Type": "application/json; charset=UTF-8"}
@@ -166,6 +168,58 @@ def test_a_paused_workers_records_do_not_follow_its_successors(make_worker, clus
     assert exactly_once == "disabled" or written == ["1", "2", "3"]
 
 
+def test_a_task_fences_every_offset_partition_before_it_reads_its_offsets(make_worker, cluster, tmp_path, name):
+    """A former owner could otherwise commit past the records that its successor has begun to repeat."""
+    (worker,) = start_group(make_worker, name, 1, STRINGS)
+    (tmp_path / "in").write_text("1\n")
+    source = worker.create(file_source(name, tmp_path / "in"))["name"]
+    consume(cluster, name, 1)
+    for epoch in (0, 1):
+        claim = stored(cluster, f"{name}-config")[f"tasks-fencing-{source}"]["vltava"]
+        assert claim["epoch"] == epoch
+        for partition in ("0", "1"):
+            command = ["kafka-transactions", "--bootstrap-server", cluster.bootstrap, "describe-producers"]
+            listed = subprocess.check_output(
+                [binary(), *command, "--topic", f"{name}-offset", "--partition", partition]
+            )
+            assert [line.split()[:2] for line in listed.splitlines()[1:]] == [
+                [b"%d" % producer_id, b"%d" % epoch] for producer_id in claim["ids"].values()
+            ]
+        assert worker.call("POST", f"/connectors/{source}/restart")[0] == 204
+        wait_for("the restart", lambda epoch=epoch: worker.log_text().count(" from byte ") == epoch + 2, TIMEOUT)
+
+
+def test_a_source_takes_its_producer_id_from_the_cluster_that_it_writes_to(make_worker, cluster, tmp_path, name):
+    other = Cluster(tmp_path / "other", brokers=1)
+    try:
+        other.start()
+        (worker,) = start_group(make_worker, name, 1, {"producer.bootstrap.servers": other.bootstrap, **STRINGS})
+        (tmp_path / "in").write_text("0\n")
+        source = worker.create(file_source(name, tmp_path / "in"))["name"]
+        consume(other, name, 1)
+        for number in "123":
+            produce(other, name, [(None, number.encode())])
+        assert lines(other, name) == list("0123")
+        assert len(stored(cluster, f"{name}-config")[f"tasks-fencing-{source}"]["vltava"]["ids"]) == 2
+    finally:
+        other.destroy()
+
+
+def test_a_long_error_reaches_other_workers_and_a_deleted_topic_ends_them(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name} (id int)")
+    workers = start_group(make_worker, name, 2)
+    schema = {"type": "struct", "fields": [{"field": "id", "type": "string"}]}
+    produce(cluster, name, [(None, json.dumps({"schema": schema, "payload": {"id": "é" * 100_000}}).encode())])
+    workers[0].create({"name": name, "connector.class": "JdbcSink", "topics": name, **database.login})
+    assert min(len(worker.wait_for_failure(name)["trace"]) for worker in workers) < 5000
+
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.delete_topics([f"{name}-offset"])[f"{name}-offset"].result(TIMEOUT)
+    for worker in workers:
+        assert worker.process.wait(TIMEOUT) == 1
+        assert f"offset.storage.topic {name}-offset was deleted" in worker.log_text()
+
+
 def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worker, cluster, database, name):
     """The first worker is paused in a transaction, whose lock would also block its successor."""
     database.sql(f"CREATE TABLE {name} (id int PRIMARY KEY, version int); INSERT INTO {name} VALUES (1, 0)")
@@ -196,7 +250,7 @@ def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worke
 
 
 def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, tmp_path, name):
-    """The second config topic lacks the last claim, as after a restore, so the next one has the same offset."""
+    """The second config topic lacks the last claim, as after a restore, so the next one has the same epoch."""
     (worker,) = start_group(make_worker, name, 1, STRINGS)
     (tmp_path / "in").write_text("1\n")
     source = worker.create(file_source(name, tmp_path / "in"))["name"]
@@ -210,7 +264,7 @@ def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, 
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     restored = NewTopic(f"{name}-restored", 1, config={"cleanup.policy": "compact"})
     admin.create_topics([restored])[restored.topic].result(TIMEOUT)
-    produce(cluster, restored.topic, [*((it.key(), it.value()) for it in history), (b"session-key", b"{}")])
+    produce(cluster, restored.topic, [(record.key(), record.value()) for record in history])
     worker.settings["config.storage.topic"] = restored.topic
     append(tmp_path / "in", "3\n")
     worker.start()

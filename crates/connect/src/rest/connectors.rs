@@ -103,14 +103,18 @@ pub(super) async fn restart_task(State(api): App, Path((name, task)): Path<(Stri
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// As in Kafka, a connector that does not exist has no topics.
 pub(super) async fn topics(State(api): App, Path(name): Name) -> Reply {
-    let topics: Value = api.worker.describe(&name)?.task.topics.iter().map(|topic| &**topic).collect();
+    let topics: Value =
+        api.worker.describe(&name).iter().flat_map(|it| &it.task.topics).map(|topic| &**topic).collect();
     Ok(Json(json!({name: {"topics": topics}})))
 }
 
 pub(super) async fn reset_topics(State(api): App, Path(name): Name) -> Reply<StatusCode> {
-    api.worker.reset_topics(&name).await?;
-    Ok(StatusCode::ACCEPTED)
+    match api.worker.reset_topics(&name).await {
+        Ok(()) | Err(WorkerError::NotFound(_)) => Ok(StatusCode::ACCEPTED),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(super) async fn offsets(State(api): App, Path(name): Name) -> Reply {

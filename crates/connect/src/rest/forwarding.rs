@@ -32,7 +32,9 @@ const NO_LEADER: &str =
 
 pub(super) async fn forward(State(api): App, request: Request, next: Next) -> Reply<Response> {
     let Some(group) = api.worker.group().map(Arc::clone) else { return Ok(next.run(request).await) };
-    if matches!(*request.method(), Method::GET | Method::HEAD) || request.uri().path().ends_with("/topics/reset") {
+    if matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
+        || request.uri().path().ends_with("/topics/reset")
+    {
         group.refresh().await;
         return Ok(next.run(request).await);
     }

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::uri::Authority;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use subtle::ConstantTimeEq as _;
 use vltava_host::task;
 
@@ -42,10 +42,14 @@ pub(super) async fn guard(State(api): App, request: Request, next: Next) -> Repl
     let body = body.strip_prefix("\u{feff}".as_bytes()).map_or_else(|| body.clone(), |rest| body.slice_ref(rest));
     head.headers.entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
     vltava_json::check(&body).map_err(|error| ApiError(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let is_options = head.method == Method::OPTIONS;
     // A change runs to its end, even if the client disconnects.
     let response = task::spawn(next.run(Request::from_parts(head, Body::from(body)))).await;
     let response = response.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let status = response.status();
+    if is_options && status == StatusCode::METHOD_NOT_ALLOWED {
+        return Ok((StatusCode::OK, response).into_response());
+    }
     if !status.is_client_error()
         || response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json")
     {

@@ -1,5 +1,5 @@
-//! `/admin/loggers`: log levels at run time (KIP-495). A logger is `root`, a Rust module path, or one of
-//! Connect's Java packages, which stands for all of `vltava_connect`.
+//! `/admin/loggers`: log levels at run time (KIP-495). A logger is `root`, a Rust module path, or a Java
+//! package that has a counterpart here.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,13 @@ use crate::{Properties, WorkerError};
 pub type SetLogFilter = Box<dyn Fn(&str) -> anyhow::Result<()> + Send + Sync>;
 
 const ROOT: &str = "root";
-const JAVA_PACKAGES: [&str; 3] = ["org.apache.kafka.connect", "io.debezium", "io.confluent.connect"];
+const JAVA_PACKAGES: [(&str, &str); 5] = [
+    ("org.apache.kafka.connect", "vltava_connect"),
+    ("io.debezium", "vltava_connect"),
+    ("io.confluent", "vltava_connect"),
+    ("org.apache.kafka.", "vltava_client"),
+    ("org.apache.kafka", "vltava"),
+];
 const MAX_LOGGERS: usize = 100;
 
 pub(super) struct Loggers {
@@ -89,7 +95,7 @@ pub(super) async fn set(
 }
 
 fn target(logger: &str) -> &str {
-    if JAVA_PACKAGES.iter().any(|package| logger.starts_with(package)) { "vltava_connect" } else { logger }
+    JAVA_PACKAGES.iter().find(|(package, _)| logger.starts_with(package)).map_or(logger, |(_, target)| target)
 }
 
 fn invalid(message: &str) -> ApiError {

@@ -88,9 +88,9 @@ async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Res
     };
     let (mut commits, mut deletions) = (BTreeMap::new(), Vec::new());
     for (partition, offset) in changes.iter() {
-        let index = partition["kafka_partition"].as_i64().and_then(|index| i32::try_from(index).ok());
+        let index = integer(&partition["kafka_partition"]).and_then(|index| i32::try_from(index).ok());
         let partition = partition["kafka_topic"].as_str().map(str::to_owned).zip(index).ok_or_else(invalid)?;
-        match offset["kafka_offset"].as_i64() {
+        match integer(&offset["kafka_offset"]) {
             Some(offset) if offset >= 0 => _ = commits.insert(partition, offset),
             None if offset.is_null() => deletions.push(partition),
             _ => return Err(invalid()),
@@ -111,6 +111,11 @@ async fn alter_group_offsets(clients: &Clients, changes: Option<Offsets>) -> Res
             outcome => return Ok(outcome.context("cannot alter offsets")?),
         }
     }
+}
+
+/// Kafka also takes a number as text.
+fn integer(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
 async fn write_offsets(

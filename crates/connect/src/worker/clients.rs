@@ -19,6 +19,9 @@ use crate::{Config, ConfigError, Origin, Properties};
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
 
+pub(super) const POLICY: &str = "connector.client.config.override.policy";
+pub(super) const ALLOWLIST: &str = "connector.client.config.override.allowlist";
+
 /// Larger batches and smaller buffers than Kafka's defaults.
 const PRODUCER_DEFAULTS: &[(&str, &str)] = &[("batch.size", "262144"), ("buffer.memory", "4194304")];
 
@@ -129,14 +132,18 @@ impl Clients {
     /// A producer that fences those with an earlier epoch, unless its settings turn idempotence off.
     pub(super) fn fencing_producer(&self, epoch: &Epoch) -> CheckedProducer {
         let (config, security) = (self.producer.clone(), self.producer_security.clone());
-        let admin = Admin::with_security(
-            &config.bootstrap_servers,
-            config.connection.clone(),
-            security.clone(),
-            config.max_block,
-        );
         let producer = Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch);
-        CheckedProducer { producer, failure: FirstFailure::default(), guard: Some(Box::new(Guard::new(epoch, admin))) }
+        CheckedProducer {
+            producer,
+            failure: FirstFailure::default(),
+            guard: Some(Box::new(Guard::new(epoch, self.producers_admin()))),
+        }
+    }
+
+    /// With the producer's brokers and credentials.
+    pub(super) fn producers_admin(&self) -> Admin {
+        let ProducerConfig { bootstrap_servers, connection, max_block, .. } = &self.producer;
+        Admin::with_security(bootstrap_servers, connection.clone(), self.producer_security.clone(), *max_block)
     }
 
     pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
@@ -207,12 +214,18 @@ impl Clients {
 }
 
 fn check_overrides(worker: &Config, connector: &Config, origin: Origin) -> Result<(), ConfigError> {
-    const POLICY: &str = "connector.client.config.override.policy";
-    const PRINCIPAL: &[&str] = &["security.protocol", "sasl.mechanism", "sasl.jaas.config"];
-    let allowed = worker.choice(POLICY, &[("All", None), ("Principal", Some(PRINCIPAL)), ("None", Some(&[]))])?;
+    const PRINCIPAL: [&str; 3] = ["security.protocol", "sasl.mechanism", "sasl.jaas.config"];
+    let policy = worker.text(POLICY)?.trim_start_matches("org.apache.kafka.connect.connector.policy.");
+    let allowed = match policy.trim_end_matches("ConnectorClientConfigOverridePolicy").to_ascii_lowercase().as_str() {
+        "all" => None,
+        "principal" => Some(PRINCIPAL.map(str::to_owned).to_vec()),
+        "allowlist" => Some(worker.list(ALLOWLIST)),
+        "none" => Some(Vec::new()),
+        _ => return Err(worker.invalid(POLICY, "must be one of: All, Principal, Allowlist, None")),
+    };
     for overrides in OVERRIDE_PREFIXES.map(|prefix| connector.section(prefix)) {
         for name in overrides.values().keys() {
-            if allowed.is_some_and(|allowed| !allowed.contains(&name.as_str())) {
+            if allowed.as_ref().is_some_and(|allowed| !allowed.contains(name)) {
                 return Err(overrides.invalid(name, format!("the worker's {POLICY} does not allow it")));
             }
             if origin == Origin::Rest && (name == "bootstrap.servers" || name.ends_with(".url")) {
@@ -263,6 +276,17 @@ impl CheckedProducer {
     pub(super) async fn flush(&self) -> anyhow::Result<()> {
         self.producer.flush().await;
         self.failure.check()
+    }
+
+    /// Writes a tombstone for `key` to every partition, after which they reject earlier epochs.
+    pub(super) async fn fence(&self, topic: &str, key: &'static str) -> anyhow::Result<()> {
+        let guard = self.guard.as_ref().context("the producer has no epoch")?.of_topic(topic).await?;
+        anyhow::ensure!(!guard.ends.is_empty(), "topic {topic} does not exist yet");
+        for partition in guard.ends.keys() {
+            let (topic, partition, key) = (topic.to_owned(), Some(*partition), Some(key.into()));
+            self.send(ProducerRecord { topic, partition, key, ..ProducerRecord::default() }, || ()).await?;
+        }
+        self.flush().await
     }
 
     async fn check_of(
@@ -340,6 +364,9 @@ mod tests {
         assert_eq!((producer.linger.as_millis(), producer.batch_size), (7, 9));
         assert_eq!((consumer.bootstrap_servers.as_str(), consumer.group_id.as_deref()), ("a:1", Some("connect-c")));
         assert!(clients("Principal", "producer.override.batch.size=9", Origin::File).is_err());
+        let listed = "AllowlistConnectorClientConfigOverridePolicy connector.client.config.override.allowlist=acks";
+        assert!(clients(listed, "producer.override.acks=all", Origin::Rest).is_ok());
+        assert!(clients(listed, "producer.override.batch.size=9", Origin::Rest).is_err());
         assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::File).is_ok());
         assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::Rest).is_err());
         assert!(clients("All", "consumer.override.enable.auto.commit=true", Origin::File).is_err());

@@ -170,7 +170,8 @@ pub(super) async fn end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Resul
     Ok(ends)
 }
 
-async fn existing_end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Result<Ends> {
+/// Waits a moment for a new topic.
+pub(super) async fn existing_end_offsets(admin: &mut Admin, topic: &str) -> anyhow::Result<Ends> {
     let (mut problem, started) = (anyhow!("it does not exist, or the worker may not describe it"), Instant::now());
     for _ in 0..END_OFFSET_ATTEMPTS {
         match end_offsets(admin, topic).await {

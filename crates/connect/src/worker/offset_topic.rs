@@ -13,6 +13,9 @@ use crate::Offsets;
 /// A Java worker ignores an offset that has an object or an array. Such a field is stored as text, under this prefix.
 const NESTED_PREFIX: &str = "vltava.json.";
 
+/// The key of a tombstone that only fences earlier producers. No connector has this name.
+pub(super) const FENCE_KEY: &str = r#"["vltava\tfence",{}]"#;
+
 /// The entries of each connector, by their partition's text.
 #[derive(Default)]
 pub(super) struct OffsetImage(BTreeMap<String, BTreeMap<String, Entry>>);

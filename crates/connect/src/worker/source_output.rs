@@ -13,11 +13,11 @@ use vltava_client::{ProduceError, ProducerRecord, TransactionalProducer};
 
 use super::clients::{CheckedProducer, Clients, FirstFailure, LateRefusal, is_refusal};
 use super::context::Context;
-use super::offset_topic::{OffsetEncoder, OffsetImage};
+use super::offset_topic::{FENCE_KEY, OffsetEncoder, OffsetImage};
 use super::source_options::SourceOptions;
 use super::status::Status;
 use super::store::Store;
-use super::{Shared, follower};
+use super::{Shared, distributed, follower};
 use crate::Offsets;
 
 pub(super) struct Output<'a> {
@@ -62,16 +62,27 @@ impl<'a> Output<'a> {
     ) -> anyhow::Result<(Self, Offsets)> {
         let mut topic = options.offset_topic.clone();
         let mode = match &worker.store {
-            _ if worker.config.is_exactly_once => {
+            store if worker.config.is_exactly_once => {
+                if let Store::Topics(topics) = store {
+                    topics.fence_other_tasks(&worker.config, connector, clients).await?;
+                }
                 let id = worker.config.transactional_id(connector, 0);
                 let producer = Box::new(clients.transactional_producer(id).await?);
                 Mode::ExactlyOnce { producer, failure: FirstFailure::default(), uncommitted_records: 0 }
             }
             Store::File(_) => Mode::AtLeastOnce(clients.checked_producer(), None),
             Store::Topics(topics) => {
-                let epoch = topics.claim_epoch(connector).await?;
-                let offset_producer = topic.is_none().then(|| topics.clients.fencing_producer(&epoch));
-                Mode::AtLeastOnce(clients.fencing_producer(&epoch), offset_producer)
+                let [of_task, of_worker] = topics.claim_epoch(connector, clients).await?;
+                let producer = clients.fencing_producer(&of_task);
+                if let Some(topic) = &topic {
+                    ensure_topic(worker, clients, topic).await?;
+                    producer.fence(topic, FENCE_KEY).await?;
+                    Mode::AtLeastOnce(producer, None)
+                } else {
+                    let offset_producer = topics.clients.fencing_producer(&of_worker);
+                    offset_producer.fence(&topics.offsets.topic, FENCE_KEY).await?;
+                    Mode::AtLeastOnce(producer, Some(offset_producer))
+                }
             }
         };
         let (offsets, encoder) = committed_offsets(worker, connector, clients, topic.as_deref()).await?;
@@ -217,11 +228,19 @@ pub(super) async fn committed_offsets(
 ) -> anyhow::Result<(Offsets, OffsetEncoder)> {
     let (mut offsets, mut encoder) = worker.store.read(connector).await?;
     if let Some(topic) = topic {
-        let like = &worker.config.offset_topic;
-        clients.ensure_topic(topic, like.partitions, like.replication_factor, &like.configs).await?;
+        ensure_topic(worker, clients, topic).await?;
         let loaded = follower::load::<OffsetImage>(clients, topic).await;
         let read = loaded.and_then(|(image, _)| image.read(&mut encoder, &mut offsets));
         read.with_context(|| format!("cannot read the offset topic {topic}"))?;
     }
     Ok((offsets, encoder))
+}
+
+async fn ensure_topic(worker: &Shared, clients: &Clients, topic: &str) -> anyhow::Result<()> {
+    let like = &worker.config.offset_topic;
+    clients.ensure_topic(topic, like.partitions, like.replication_factor, &like.configs).await?;
+    if worker.config.group.is_some() {
+        distributed::check_compaction(&mut clients.admin().await?, "offsets.storage.", topic).await?;
+    }
+    Ok(())
 }

@@ -64,10 +64,8 @@ impl Store {
         let deleted = async {
             match self {
                 Self::File(file) if file.remove(&sink_key(connector)) => file.save().await,
-                Self::Topics(_) if !self.sink_state(connector).await?.is_null() => {
-                    self.set_sink_state(connector, Value::Null).await
-                }
-                Self::File(_) | Self::Topics(_) => Ok(()),
+                Self::File(_) => Ok(()),
+                Self::Topics(_) => self.set_sink_state(connector, Value::Null).await,
             }
         };
         if let Err(error) = deleted.await {

@@ -2,6 +2,8 @@
 //!
 //! A connector has one task, and the two move together. A live worker stops a task in one rebalance, and another starts it
 //! in the next. The tasks of a lost worker wait for its return.
+//!
+//! The coordinator stores all subscriptions and assignments in one record, so each names only its own member's connectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,85 +17,87 @@ pub(super) struct Subscription {
     pub(super) config_offset: i64,
     /// Includes the connectors that it is still stopping.
     pub(super) running: BTreeSet<String>,
-    /// With the part of the delay that remains.
+    /// With the part of the delay that remains. `None` under a new member id.
     pub(super) previous: Option<Assignment>,
 }
 
-/// The leader's decision. Every member receives all of it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The leader's decision for one member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Assignment {
     pub(super) generation: i32,
-    /// A member id.
+    /// A worker id.
     pub(super) leader: String,
-    /// The worker id of each member.
-    pub(super) members: BTreeMap<String, String>,
+    pub(super) member_count: usize,
     pub(super) config_offset: i64,
-    pub(super) connectors: BTreeMap<String, Place>,
-    /// How long the lost connectors still wait.
-    pub(super) delay_ms: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Place {
-    Member(String),
-    /// Its last worker rejoins once it has stopped the task.
-    Revoked,
-    Lost,
-}
-
-impl Assignment {
-    /// The member that runs a connector.
-    pub(super) fn owner(&self, connector: &str) -> Option<&str> {
-        match self.connectors.get(connector)? {
-            Place::Member(member) => Some(member),
-            Place::Revoked | Place::Lost => None,
-        }
-    }
-
-    pub(super) fn is_lost(&self, connector: &str) -> bool {
-        self.connectors.get(connector) == Some(&Place::Lost)
-    }
-
-    pub(super) fn has_lost_connectors(&self) -> bool {
-        self.connectors.values().any(|place| *place == Place::Lost)
-    }
+    /// The [`fingerprint`] of all connectors.
+    pub(super) fingerprint: u32,
+    pub(super) owned: BTreeSet<String>,
+    /// The member joins again once it has stopped these.
+    pub(super) revoked: BTreeSet<String>,
+    /// How long the lost connectors still wait, if there are any.
+    pub(super) delay_ms: Option<u64>,
 }
 
 /// The leader's view of a rebalance.
 pub(super) struct Round {
     pub(super) generation: i32,
+    /// A worker id.
     pub(super) leader: String,
     /// By member id. Not empty.
     pub(super) members: BTreeMap<String, Subscription>,
-    pub(super) connectors: BTreeSet<String>,
+    /// With the offsets at which they were created.
+    pub(super) connectors: BTreeMap<String, i64>,
     pub(super) config_offset: i64,
     pub(super) max_delay_ms: u64,
 }
 
-pub(super) fn assign(round: Round) -> Assignment {
+/// The leader's decision.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// By member id.
+    pub(super) assignments: BTreeMap<String, Assignment>,
+    pub(super) lost: BTreeSet<String>,
+}
+
+impl Plan {
+    pub(super) fn has_owner(&self, connector: &str) -> bool {
+        self.assignments.values().any(|assignment| assignment.owned.contains(connector))
+    }
+}
+
+/// Of names in ascending order.
+pub(super) fn fingerprint<'a>(connectors: impl Iterator<Item = &'a String>) -> u32 {
+    connectors.fold(0, |sum, name| crc32c::crc32c_append(crc32c::crc32c_append(sum, name.as_bytes()), b"\n"))
+}
+
+pub(super) fn assign(round: Round) -> Plan {
     let Round { generation, leader, members, mut connectors, config_offset, max_delay_ms } = round;
     // A leader that is behind in the config topic must not stop the connectors that it does not know yet.
-    let ahead = members.values().filter(|member| member.config_offset > config_offset);
-    connectors.extend(ahead.flat_map(|member| member.running.iter().cloned()));
-    let previous = members.values().filter_map(|member| member.previous.as_ref()).max_by_key(|it| it.generation);
-    let previous = previous.cloned().unwrap_or_default();
+    for member in members.values().filter(|member| member.config_offset > config_offset) {
+        member.running.iter().for_each(|connector| _ = connectors.entry(connector.clone()).or_default());
+    }
+    let previous = Vec::from_iter(members.iter().filter_map(|(id, it)| Some((id.as_str(), it.previous.as_ref()?))));
+    let latest = previous.iter().map(|(_, it)| *it).max_by_key(|it| it.generation).cloned().unwrap_or_default();
+    let has_lost_member = previous.len() < latest.member_count || latest.delay_ms.is_some();
 
     let mut loads: Loads<'_> = members.keys().map(|member| (member.as_str(), Vec::new())).collect();
     let (mut revoked, mut lost, mut free) = (Vec::new(), Vec::new(), Vec::new());
-    for connector in connectors.iter().map(String::as_str) {
-        let runner = members.iter().find(|(_, member)| member.running.contains(connector)).map(|(id, _)| id.as_str());
-        let owner = previous.owner(connector).filter(|owner| members.contains_key(*owner));
-        match (previous.connectors.get(connector), owner.or(runner)) {
-            (Some(Place::Revoked), Some(_)) => revoked.push(connector),
-            (_, Some(member)) => loads.get_mut(member).expect("it is a member").push(connector),
-            (Some(Place::Member(_) | Place::Lost), None) => lost.push(connector),
-            (Some(Place::Revoked) | None, None) => free.push(connector),
+    for (connector, created_at) in &connectors {
+        let runner = members.iter().find(|(_, it)| it.running.contains(connector)).map(|(id, _)| id.as_str());
+        let current = previous.iter().filter(|(_, it)| it.generation == latest.generation);
+        let owner = current.clone().find(|(_, it)| it.owned.contains(connector)).map(|(id, _)| *id);
+        let was_revoked = current.clone().any(|(_, it)| it.revoked.contains(connector));
+        let connector = connector.as_str();
+        match owner.or(runner) {
+            Some(_) if was_revoked => revoked.push(connector),
+            Some(member) => loads.get_mut(member).expect("it is a member").push(connector),
+            None if has_lost_member && !was_revoked && *created_at < latest.config_offset => lost.push(connector),
+            None => free.push(connector),
         }
     }
 
-    let is_new = |member: &str| !previous.members.contains_key(member);
-    let delay_ms = if previous.has_lost_connectors() { previous.delay_ms.min(max_delay_ms) } else { max_delay_ms };
+    let is_new = |member: &str| members[member].previous.is_none();
+    let delay_ms = latest.delay_ms.map_or(max_delay_ms, |left| left.min(max_delay_ms));
     if members.keys().any(|member| is_new(member)) {
         lost.drain(..).for_each(|connector| add(&mut loads, connector, is_new));
     } else if delay_ms == 0 {
@@ -104,16 +108,23 @@ pub(super) fn assign(round: Round) -> Assignment {
         revoked = balance(&mut loads, &members);
     }
 
-    let owned =
-        loads.iter().flat_map(|(member, load)| load.iter().map(|it| (*it, Place::Member((*member).to_owned()))));
-    let waiting = revoked.iter().map(|it| (*it, Place::Revoked)).chain(lost.iter().map(|it| (*it, Place::Lost)));
-    Assignment {
-        generation,
-        leader,
-        members: members.iter().map(|(id, member)| (id.clone(), member.worker_id.clone())).collect(),
-        config_offset,
-        connectors: owned.chain(waiting).map(|(connector, place)| (connector.to_owned(), place)).collect(),
-        delay_ms: if lost.is_empty() { 0 } else { delay_ms },
+    let fingerprint = fingerprint(connectors.keys());
+    let assignment = |(id, member): (&String, &Subscription)| {
+        let assignment = Assignment {
+            generation,
+            leader: leader.clone(),
+            member_count: members.len(),
+            config_offset,
+            fingerprint,
+            owned: loads[id.as_str()].iter().map(|connector| (*connector).to_owned()).collect(),
+            revoked: member.running.iter().filter(|it| revoked.contains(&it.as_str())).cloned().collect(),
+            delay_ms: (!lost.is_empty()).then_some(delay_ms),
+        };
+        (id.clone(), assignment)
+    };
+    Plan {
+        assignments: members.iter().map(assignment).collect(),
+        lost: lost.iter().map(|it| (*it).to_owned()).collect(),
     }
 }
 
@@ -154,40 +165,44 @@ mod tests {
     #[derive(Default)]
     struct Group {
         members: BTreeMap<String, Subscription>,
-        connectors: BTreeSet<String>,
-        last: Assignment,
+        connectors: BTreeMap<String, i64>,
+        generation: i32,
     }
 
     impl Group {
         /// `+a` and `-a` are members that join and die, `+1` and `-1` connectors, and `wait` is the end of the delay.
+        /// Returns each connector's owner, `>` if it is revoked, or `?` if it is lost.
         fn rebalance(&mut self, events: &str) -> String {
             for event in events.split_whitespace() {
                 match event.split_at(1) {
-                    ("+", name) if name < "a" => _ = self.connectors.insert(name.to_owned()),
+                    ("+", name) if name < "a" => {
+                        self.connectors.entry(name.to_owned()).or_insert(self.generation.into());
+                    }
                     ("-", name) if name < "a" => _ = self.connectors.remove(name),
                     ("+", name) => _ = self.members.entry(name.to_owned()).or_default(),
                     ("-", name) => _ = self.members.remove(name),
-                    _ => self.members.values_mut().flat_map(|it| &mut it.previous).for_each(|it| it.delay_ms = 0),
+                    _ => {
+                        let previous = self.members.values_mut().flat_map(|it| &mut it.previous);
+                        previous.flat_map(|it| &mut it.delay_ms).for_each(|delay_ms| *delay_ms = 0);
+                    }
                 }
             }
             let Some(leader) = self.members.keys().next().cloned() else { return String::new() };
-            let (members, connectors) = (self.members.clone(), self.connectors.clone());
-            let generation = self.last.generation + 1;
-            self.last = assign(Round { generation, leader, members, connectors, config_offset: 0, max_delay_ms: 9 });
-            for (id, member) in &self.members {
-                let is_kept = |connector: &String| self.last.owner(connector).is_none_or(|owner| owner == id);
-                assert!(member.running.iter().all(is_kept), "a task starts before it has stopped elsewhere");
-            }
+            self.generation += 1;
+            let (generation, members, connectors) = (self.generation, self.members.clone(), self.connectors.clone());
+            let config_offset = generation.into();
+            let plan = assign(Round { generation, leader, members, connectors, config_offset, max_delay_ms: 9 });
             for (id, member) in &mut self.members {
-                member.running = self.connectors.iter().filter(|it| self.last.owner(it) == Some(id)).cloned().collect();
-                member.previous = Some(self.last.clone());
+                let assignment = &plan.assignments[id];
+                let is_kept = |connector: &String| assignment.owned.contains(connector) || !plan.has_owner(connector);
+                assert!(member.running.iter().all(is_kept), "a task starts before it has stopped elsewhere");
+                (member.running, member.previous) = (assignment.owned.clone(), Some(assignment.clone()));
             }
-            let place = |place: &Place| match place {
-                Place::Member(member) => member.clone(),
-                Place::Revoked => ">".to_owned(),
-                Place::Lost => "?".to_owned(),
+            let place = |connector: &String| {
+                let owner = plan.assignments.iter().find(|(_, it)| it.owned.contains(connector));
+                owner.map_or(if plan.lost.contains(connector) { "?" } else { ">" }, |(id, _)| id.as_str())
             };
-            self.last.connectors.values().map(place).collect()
+            self.connectors.keys().map(place).collect()
         }
     }
 
@@ -212,8 +227,18 @@ mod tests {
     fn a_leader_that_is_behind_keeps_the_connectors_that_it_does_not_know() {
         let mut group = Group::default();
         group.rebalance("+a +b +1 +2");
-        group.members.get_mut("b").unwrap().config_offset = 1;
+        group.members.get_mut("b").unwrap().config_offset = 9;
         assert_eq!(group.rebalance("-2"), "ab");
+    }
+
+    #[test]
+    fn a_connector_waits_for_no_one_if_its_owner_has_only_missed_its_assignment() {
+        let mut group = Group::default();
+        group.rebalance("+a +b +1");
+        let before = group.members["b"].clone();
+        assert_eq!(group.rebalance("+2"), "ab");
+        group.members.insert("b".to_owned(), before);
+        assert_eq!(group.rebalance(""), "ab");
     }
 
     proptest! {

@@ -34,6 +34,7 @@ pub(super) struct ConfigImage {
 pub(super) struct Connector {
     pub(super) definition: Definition,
     pub(super) target: TargetState,
+    pub(super) created_at: i64,
     /// The offset of the settings. A new one restarts the task, as in standalone mode.
     pub(super) configured_at: i64,
     /// The offsets of the last requests to restart the task in any case, and only if it has failed.
@@ -43,8 +44,6 @@ pub(super) struct Connector {
     pub(super) changed_at: i64,
     /// `None` unless a complete commit of tasks follows the settings.
     pub(super) committed_tasks: Option<u32>,
-    /// Whether tasks were committed since the last fencing.
-    pub(super) is_unfenced: bool,
 }
 
 /// The value of `tasks-fencing-CONNECTOR`. Java ignores the field that it does not know.
@@ -54,18 +53,20 @@ pub(super) struct Fencing {
     #[serde(rename = "task-count")]
     pub(super) task_count: u32,
     #[serde(rename = "vltava", default, skip_serializing_if = "Option::is_none")]
-    pub(super) series: Option<Series>,
+    pub(super) claim: Option<Claim>,
     #[serde(skip)]
-    pub(super) offset: i64,
+    pub(super) offset: Option<i64>,
+    /// The offset of the connector's record before this one.
+    #[serde(skip)]
+    pub(super) previous_offset: Option<i64>,
 }
 
-/// The producer id that a source's successive tasks share: see [`epochs`](super::epochs).
+/// The producer epoch of a source's latest task: see [`epochs`](super::epochs).
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Series {
-    pub(super) cluster_id: Option<String>,
-    pub(super) producer_id: i64,
-    /// A record at this offset claims epoch 0.
-    pub(super) base_offset: i64,
+pub(super) struct Claim {
+    /// The producer id in each cluster, by the cluster's id.
+    pub(super) ids: BTreeMap<String, i64>,
+    pub(super) epoch: i16,
 }
 
 impl Image for ConfigImage {
@@ -110,13 +111,15 @@ impl ConfigImage {
             if let Some(connector) = self.connectors.get_mut(name) {
                 // Compaction can have removed task records.
                 let is_complete = (0..count).all(|task| written.as_ref().is_some_and(|tasks| tasks.contains(&task)));
-                (connector.committed_tasks, connector.is_unfenced) = (is_complete.then_some(count), true);
+                connector.committed_tasks = is_complete.then_some(count);
             }
         } else if let Some(name) = key.strip_prefix("tasks-fencing-") {
-            self.fencings.insert(name.to_owned(), Fencing { offset, ..Fencing::deserialize(value).ok()? });
-            if let Some(connector) = self.connectors.get_mut(name) {
-                connector.is_unfenced = false;
+            let (mut new, old) = (Fencing::deserialize(value).ok()?, self.fencing(name));
+            // A claim that has lost a race does not lower the epoch.
+            if let Some((new, old)) = new.claim.as_mut().zip(old.claim).filter(|(new, old)| new.ids == old.ids) {
+                new.epoch = new.epoch.max(old.epoch);
             }
+            self.fencings.insert(name.to_owned(), Fencing { offset: Some(offset), previous_offset: old.offset, ..new });
         } else if let Some(name) = key.strip_prefix("restart-connector-") {
             if let Some(connector) = self.connectors.get_mut(name) {
                 connector.changed_at = offset;
@@ -148,12 +151,12 @@ impl ConfigImage {
             // Whoever wrote the record may have had only the rights of a request.
             definition: Definition { properties, origin: Origin::Rest },
             target: old.map(|old| old.target).or_else(|| self.early_states.remove(name)).unwrap_or_default(),
+            created_at: old.map_or(offset, |old| old.created_at),
             configured_at: offset,
             restarted_at: offset,
             restarted_if_failed_at: offset,
             changed_at: offset,
             committed_tasks: None,
-            is_unfenced: old.is_some_and(|old| old.is_unfenced),
         };
         self.connectors.insert(name.to_owned(), connector);
         Some(())

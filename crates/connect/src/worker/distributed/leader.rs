@@ -1,14 +1,16 @@
 //! What only the group's leader does: it changes connectors, and repairs what others have left in the topics.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use vltava_client::TransactionalProducer;
 
-use super::config_image::{self, Connector, Entry, Fencing};
+use super::assignment::Plan;
+use super::config_image::{self, Connector, Entry};
 use super::status_image::{StatusImage, UNASSIGNED};
 use super::{Topics, publisher, topics};
 use crate::worker::pipeline::Definition;
@@ -31,7 +33,9 @@ pub(crate) struct NotLeader;
 pub(super) struct Leader {
     shared: Arc<Shared>,
     topics: Arc<Topics>,
-    /// Held for the whole of each change. With exactly-once sources, its producer fences the earlier leaders.
+    /// A connector's is held for the whole of each change to it.
+    locks: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+    /// Held from a decision until its write. With exactly-once sources, its producer fences the earlier leaders.
     writer: Mutex<Option<TransactionalProducer>>,
 }
 
@@ -40,11 +44,12 @@ type Writer<'a> = MutexGuard<'a, Option<TransactionalProducer>>;
 
 impl Leader {
     pub(super) fn new(shared: Arc<Shared>, topics: Arc<Topics>) -> Self {
-        Self { shared, topics, writer: Mutex::default() }
+        Self { shared, topics, locks: parking_lot::Mutex::default(), writer: Mutex::default() }
     }
 
     /// Returns whether the connector is new. Unlike Kafka, it waits a few seconds for the connector's worker to act.
     pub(super) async fn change(&self, name: &str, change: Change<'_>) -> Result<bool, WorkerError> {
+        let lock = self.lock_of(name).lock_owned().await;
         let mut writer = self.claim().await?;
         let (old, count) =
             self.topics.configs.with(|image| (image.connectors.get(name).cloned(), image.connectors.len()));
@@ -73,31 +78,34 @@ impl Leader {
             Change::Restart { only_failed } => old.map(|_| vec![config_image::restart(name, only_failed)])?,
             Change::AlterOffsets(changes) => {
                 let Connector { definition, target, .. } = old?;
+                drop(writer);
                 self.wait_until_applied(name).await;
-                self.repair_configs(&mut writer).await?;
                 alter_offsets::alter(&self.shared, &definition, target, &Arc::default(), changes).await?;
                 return Ok(false);
             }
             Change::Delete => {
-                old?;
-                let has_worker = self.topics.generation().is_some_and(|it| it.assignment.owner(name).is_some());
+                let is_sink = old?.definition.plugin(&self.shared).is_ok_and(|plugin| !plugin.is_source());
+                let has_owner = self.planned(|plan| plan.has_owner(name));
                 self.write(&mut writer, config_image::deletion(name)).await?;
+                drop(writer);
                 // Its worker removes the status once the task has stored its last state.
-                self.wait_for_status(|image| !has_worker || image.connector(name).is_none()).await;
-                let _ = timeout(WRITE_TIMEOUT, self.shared.store.delete_sink_state(name)).await;
+                self.wait_for_status(|image| !has_owner || image.connector(name).is_none()).await;
+                if is_sink {
+                    let _ = timeout(WRITE_TIMEOUT, self.shared.store.delete_sink_state(name)).await;
+                }
                 return Ok(false);
             }
         };
         self.write(&mut writer, entries).await?;
-        drop(writer);
+        drop((writer, lock));
         self.wait_until_applied(name).await;
         Ok(is_new)
     }
 
     pub(super) async fn run(&self) {
-        let mut reported = String::new();
+        let (mut reported, mut generations) = (String::new(), self.topics.generation.subscribe());
         loop {
-            sleep(REPAIR_INTERVAL).await;
+            let _ = timeout(REPAIR_INTERVAL, generations.changed()).await;
             let problem = self.repair().await.err().map(|error| format!("{error:#}")).unwrap_or_default();
             if problem != reported && !problem.is_empty() {
                 tracing::warn!("the group's leader cannot update its topics: {problem}");
@@ -114,56 +122,30 @@ impl Leader {
         let must_fence_leaders = self.shared.config.is_exactly_once && self.writer.lock().await.is_none();
         if must_fence_leaders || !self.config_repairs().is_empty() || !self.status_repairs().is_empty() {
             let mut writer = self.claim().await?;
-            self.repair_configs(&mut writer).await?;
-            let entries = self.status_repairs();
+            let statuses = self.status_repairs();
+            self.write(&mut writer, self.config_repairs()).await?;
             drop(writer);
-            self.topics.write_statuses(entries).await?;
+            self.topics.write_statuses(statuses).await?;
         }
         Ok(())
     }
 
-    async fn repair_configs(&self, writer: &mut Writer<'_>) -> anyhow::Result<()> {
-        for Repair { connector, earlier_tasks, entries } in self.config_repairs() {
-            // Each start of task 0 fences its own predecessor.
-            for task in 1..earlier_tasks {
-                let id = self.shared.config.transactional_id(&connector, task);
-                let fenced = self.topics.clients.admin().await?.fence_producer(&id).await;
-                fenced.with_context(|| format!("cannot fence transactional id {id}"))?;
-            }
-            self.write(writer, entries).await?;
-        }
-        Ok(())
-    }
-
-    /// For connectors whose task records are incomplete or those of Java workers, or whose tasks need fencing.
-    fn config_repairs(&self) -> Vec<Repair> {
+    /// For connectors whose task records are incomplete, or those of several tasks.
+    fn config_repairs(&self) -> Vec<Entry> {
         self.topics.configs.with(|image| {
-            let repair = |(name, connector): (&String, &Connector)| {
-                let plugin = connector.definition.plugin(&self.shared).ok()?;
-                let (count, fencing) = (u32::from(connector.target != TargetState::Stopped), image.fencing(name));
-                let mut repair = Repair { connector: name.clone(), earlier_tasks: 0, entries: Vec::new() };
-                if connector.committed_tasks != Some(count) {
-                    repair.entries = self.tasks(&connector.definition, connector.target);
-                }
-                let is_unfenced = connector.is_unfenced || !repair.entries.is_empty();
-                if self.shared.config.is_exactly_once && ((is_unfenced && plugin.is_source()) || fencing.task_count > 1)
-                {
-                    repair.earlier_tasks = fencing.task_count;
-                    repair.entries.push(config_image::fencing(name, &Fencing { task_count: 1, ..fencing }));
-                }
-                (!repair.entries.is_empty()).then_some(repair)
-            };
-            image.connectors.iter().filter_map(repair).collect()
+            let needs_tasks = |it: &&Connector| it.committed_tasks != Some((it.target != TargetState::Stopped).into());
+            image.connectors.values().filter(needs_tasks).flat_map(|it| self.tasks(&it.definition, it.target)).collect()
         })
     }
 
     /// For connectors that no worker has.
     fn status_repairs(&self) -> Vec<Entry> {
-        let Some(generation) = self.topics.generation() else { return Vec::new() };
+        let generation = self.topics.generation();
+        let Some(plan) = generation.as_ref().and_then(|generation| generation.plan.as_ref()) else { return Vec::new() };
         let existing: Vec<_> = self.topics.configs.with(|image| image.connectors.keys().cloned().collect());
         self.topics.statuses.with(|image| {
             let mut entries = Vec::new();
-            for (name, stored) in image.0.iter().filter(|(name, _)| generation.assignment.owner(name).is_none()) {
+            for (name, stored) in image.0.iter().filter(|(name, _)| !plan.has_owner(name)) {
                 match stored.connector.as_ref().filter(|state| state.state != UNASSIGNED) {
                     _ if existing.binary_search(name).is_err() => entries.extend(publisher::deletion(name, stored)),
                     Some(last) => entries.extend(publisher::unassignment(name, stored, last.clone())),
@@ -179,6 +161,18 @@ impl Leader {
         let Ok(plugin) = definition.plugin(&self.shared) else { return Vec::new() };
         let class = (target != TargetState::Stopped).then(|| task_class(plugin.class));
         config_image::tasks(definition.name(), &definition.properties, class)
+    }
+
+    fn planned(&self, is_so: impl FnOnce(&Plan) -> bool) -> bool {
+        self.topics.generation().is_some_and(|generation| generation.plan.as_ref().is_some_and(is_so))
+    }
+
+    fn lock_of(&self, connector: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(connector).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(connector.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 
     async fn claim(&self) -> anyhow::Result<Writer<'_>> {
@@ -220,7 +214,7 @@ impl Leader {
         let Some(changed_at) = self.topics.configs.with(|image| Some(image.connectors.get(name)?.changed_at)) else {
             return;
         };
-        let is_lost = self.topics.generation().is_some_and(|generation| generation.assignment.is_lost(name));
+        let is_lost = self.planned(|plan| plan.lost.contains(name));
         let is_applied = |image: &StatusImage| {
             let state = image.connector(name).filter(|state| state.state != UNASSIGNED);
             state.and_then(|state| state.details.as_ref()).is_some_and(|it| it.applied.changed_at >= changed_at)
@@ -233,13 +227,6 @@ impl Leader {
             (APPLY_TIMEOUT + self.shared.config.shutdown_timeout, self.topics.statuses.changes());
         let _ = timeout(limit, changes.wait_for(|tail| is_done(&tail.image))).await;
     }
-}
-
-struct Repair {
-    connector: String,
-    /// The number of tasks to fence first.
-    earlier_tasks: u32,
-    entries: Vec<Entry>,
 }
 
 /// The class of the Java connector's task. If it is wrong, a Java worker's task fails until the connector replaces it.

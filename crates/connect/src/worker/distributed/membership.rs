@@ -3,12 +3,11 @@
 //! The group has Kafka's protocol type, but a protocol of its own. The coordinator therefore never lets Java workers and
 //! ours be members together, where a task could land on a worker that lacks its plugin.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,7 +23,7 @@ use vltava_protocol::messages::{
 use vltava_types::ErrorCode;
 
 use super::Topics;
-use super::assignment::{self, Assignment, Place, Round, Subscription};
+use super::assignment::{self, Assignment, Plan, Round, Subscription};
 use super::config_image::ConfigImage;
 use super::runners::Runners;
 
@@ -41,10 +40,10 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 /// An assignment, as one member has received it.
 pub(super) struct Generation {
-    pub(super) member_id: String,
+    member_id: String,
     pub(super) assignment: Assignment,
-    /// The connectors that the member ran when it joined.
-    reported: BTreeSet<String>,
+    /// Only the leader has it.
+    pub(super) plan: Option<Plan>,
     /// When the lost connectors stop waiting.
     delay_end: Instant,
 }
@@ -62,22 +61,17 @@ pub(super) struct Member {
 
 impl Generation {
     pub(super) fn owns(&self, connector: &str) -> bool {
-        self.assignment.owner(connector) == Some(&self.member_id)
+        self.assignment.owned.contains(connector)
     }
 
-    pub(super) fn is_leader(&self) -> bool {
-        self.assignment.leader == self.member_id
-    }
-
-    /// The worker id of a connector's owner.
-    pub(super) fn worker_of(&self, connector: &str) -> Option<&str> {
-        self.assignment.members.get(self.assignment.owner(connector)?).map(String::as_str)
+    pub(super) const fn is_leader(&self) -> bool {
+        self.plan.is_some()
     }
 
     /// Whether the assignment was made for other connectors than the image has.
     fn is_outdated(&self, image: &ConfigImage) -> bool {
         (self.is_leader() || self.assignment.config_offset <= image.end_offset)
-            && !image.connectors.keys().eq(self.assignment.connectors.keys())
+            && assignment::fingerprint(image.connectors.keys()) != self.assignment.fingerprint
     }
 }
 
@@ -186,14 +180,14 @@ impl Member {
         // The lease may have expired although the membership has not.
         self.topics.generation.send_if_modified(|current| current.replace(Arc::clone(generation)).is_none());
         let Generation { assignment, delay_end, .. } = &**generation;
-        let is_revoked = |connector: &String| assignment.connectors.get(connector) == Some(&Place::Revoked);
-        let has_revocations = generation.reported.iter().any(is_revoked);
+        let is_revoked = |connector: &String| assignment.revoked.contains(connector);
+        let has_revocations = !assignment.revoked.is_empty();
         let (mut configs, mut runners) = (self.topics.configs.changes(), self.runners.changes());
         Ok(tokio::select! {
             () = sleep(self.topics.group.heartbeat_interval) => false,
             _ = configs.wait_for(|tail| generation.is_outdated(&tail.image)).map(drop) => true,
             _ = runners.wait_for(|running| !running.keys().any(is_revoked)).map(drop), if has_revocations => true,
-            () = sleep_until(*delay_end), if generation.is_leader() && assignment.has_lost_connectors() => true,
+            () = sleep_until(*delay_end), if generation.is_leader() && assignment.delay_ms.is_some() => true,
         })
     }
 
@@ -227,8 +221,7 @@ impl Member {
     /// Returns whether the member has an assignment. If not, another rebalance has begun.
     async fn join(&self, connection: &mut Connection) -> anyhow::Result<bool> {
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
-        let subscription = self.subscription();
-        let metadata = serde_json::to_vec(&subscription)?.into();
+        let metadata = serde_json::to_vec(&self.subscription())?.into();
         let request = make!(JoinGroupRequest {
             group_id: self.topics.group_id.as_str().into(),
             session_timeout_ms: millis(self.topics.group.session_timeout),
@@ -247,34 +240,36 @@ impl Member {
         }
         let member_id = joined.member_id.to_string();
         self.member_id.lock().clone_from(&member_id);
+        let plan = if joined.leader == joined.member_id { Some(self.assign(&joined).await?) } else { None };
+        let mut assignments = Vec::new();
+        for (id, assignment) in plan.iter().flat_map(|plan| &plan.assignments) {
+            let assignment = serde_json::to_vec(assignment)?.into();
+            assignments.push(make!(SyncGroupRequestAssignment { member_id: id.as_str().into(), assignment }));
+        }
         let request = make!(SyncGroupRequest {
             group_id: request.group_id,
             generation_id: joined.generation_id,
             member_id: joined.member_id.clone(),
-            assignments: if joined.leader == joined.member_id { self.assign(&joined).await? } else { Vec::new() },
+            assignments,
         });
         let synced = connection.call(SYNC_GROUP_VERSION, &request).await?;
         if !is_stable(synced.error_code)? {
             return Ok(false);
         }
         let assignment: Assignment = vltava_json::from_slice(&synced.assignment).context("invalid assignment")?;
-        let owned = assignment.connectors.keys().filter(|name| assignment.owner(name) == Some(&member_id)).count();
         tracing::info!(
             generation = assignment.generation,
-            workers = assignment.members.len(),
-            is_leader = assignment.leader == member_id,
-            "joined group {}, and runs {owned} of its {} connectors",
-            self.topics.group_id,
-            assignment.connectors.len()
+            workers = assignment.member_count,
+            leader = assignment.leader,
+            connectors = assignment.owned.len(),
+            "joined group {}",
+            self.topics.group_id
         );
-        if assignment.has_lost_connectors() {
-            tracing::warn!(
-                "the connectors of a lost worker wait {} ms for its return (scheduled.rebalance.max.delay.ms)",
-                assignment.delay_ms
-            );
+        if let Some(delay_ms) = assignment.delay_ms {
+            tracing::warn!("a lost worker's connectors wait {delay_ms} ms for it (scheduled.rebalance.max.delay.ms)");
         }
-        let delay_end = Instant::now() + Duration::from_millis(assignment.delay_ms);
-        let generation = Arc::new(Generation { member_id, assignment, reported: subscription.running, delay_end });
+        let delay_end = Instant::now() + Duration::from_millis(assignment.delay_ms.unwrap_or_default());
+        let generation = Arc::new(Generation { member_id, assignment, plan, delay_end });
         *self.last.lock() = Some(Arc::clone(&generation));
         self.lease.send_replace(Instant::now() + self.topics.group.session_timeout);
         self.topics.generation.send_replace(Some(generation));
@@ -282,16 +277,17 @@ impl Member {
     }
 
     fn subscription(&self) -> Subscription {
-        let previous = self.last.lock().as_ref().map(|last| {
-            let delay_ms = last.delay_end.saturating_duration_since(Instant::now()).as_millis() as u64;
-            Assignment { delay_ms, ..last.assignment.clone() }
+        let last = self.last.lock().clone().filter(|last| last.member_id == *self.member_id.lock());
+        let previous = last.map(|last| {
+            let left_ms = last.delay_end.saturating_duration_since(Instant::now()).as_millis() as u64;
+            Assignment { delay_ms: last.assignment.delay_ms.and(Some(left_ms)), ..last.assignment.clone() }
         });
         let config_offset = self.topics.configs.with(|image| image.end_offset);
         let running = self.runners.changes().borrow().keys().cloned().collect();
         Subscription { worker_id: self.worker_id.clone(), config_offset, running, previous }
     }
 
-    async fn assign(&self, joined: &JoinGroupResponse) -> anyhow::Result<Vec<SyncGroupRequestAssignment>> {
+    async fn assign(&self, joined: &JoinGroupResponse) -> anyhow::Result<Plan> {
         let mut members = BTreeMap::new();
         for member in &joined.members {
             let Ok(subscription) = vltava_json::from_slice(&member.metadata) else {
@@ -301,21 +297,17 @@ impl Member {
         }
         // If the leader is still behind afterwards, it starts another rebalance once it has caught up.
         let _ = timeout(self.topics.group.sync_timeout, self.topics.configs.read_to_end()).await;
-        let (connectors, config_offset): (BTreeSet<_>, _) =
-            self.topics.configs.with(|image| (image.connectors.keys().cloned().collect(), image.end_offset));
-        let assignment = assignment::assign(Round {
+        let (connectors, config_offset) = self.topics.configs.with(|image| {
+            (image.connectors.iter().map(|(name, it)| (name.clone(), it.created_at)).collect(), image.end_offset)
+        });
+        Ok(assignment::assign(Round {
             generation: joined.generation_id,
-            leader: joined.leader.to_string(),
+            leader: self.worker_id.clone(),
             members,
             connectors,
             config_offset,
             max_delay_ms: self.topics.group.max_rebalance_delay.as_millis() as u64,
-        });
-        let bytes = Bytes::from(serde_json::to_vec(&assignment)?);
-        let of_member = |id: &String| {
-            make!(SyncGroupRequestAssignment { member_id: id.as_str().into(), assignment: bytes.clone() })
-        };
-        Ok(assignment.members.keys().map(of_member).collect())
+        }))
     }
 
     async fn expire_leases(&self) -> anyhow::Error {

@@ -34,7 +34,7 @@ use runners::Runners;
 use status_image::UNASSIGNED;
 
 pub(crate) use leader::NotLeader;
-pub(super) use topics::Topics;
+pub(super) use topics::{Topics, check_compaction};
 
 /// How long a worker that stops tries to tell the others.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -95,15 +95,20 @@ impl Distributed {
         }
         let member = Member::new(Arc::clone(&self.topics), Arc::clone(&self.runners), worker_id.clone());
         let mut publisher = Publisher::new(Arc::clone(&self.topics), Arc::clone(&self.runners), worker_id);
+        let mut failure = None;
         // Heartbeats continue while the tasks stop.
         let stopped = async {
             self.stop.notified().await;
             self.runners.stop().await;
         };
         tokio::select! {
-            error = member.run() => drop(failed.send(error)),
+            error = member.run() => failure = Some(error),
+            error = self.topics.deletion() => failure = Some(error),
             _ = futures::future::join3(self.runners.run(), publisher.run(), self.leader.run()) => {}
             () = stopped => {}
+        }
+        if let Some(error) = failure {
+            let _ = failed.send(error);
         }
         self.runners.stop().await;
         let _ = timeout(LEAVE_TIMEOUT, publisher.publish()).await;
@@ -124,10 +129,10 @@ impl Distributed {
     }
 
     pub(crate) fn route(&self) -> Route {
-        let Some(generation) = self.topics.generation() else { return Route::Unknown };
-        match generation.assignment.members.get(&generation.assignment.leader) {
-            _ if generation.is_leader() => Route::Here,
-            leader => leader.cloned().map_or(Route::Unknown, Route::Leader),
+        match self.topics.generation() {
+            Some(generation) if generation.is_leader() => Route::Here,
+            Some(generation) => Route::Leader(generation.assignment.leader.clone()),
+            None => Route::Unknown,
         }
     }
 
@@ -153,8 +158,8 @@ impl Distributed {
         let local = local.and_then(|runner| runner.applied.lock().map(|applied| (applied, runner.status.report())));
         let (worker_id, state, details) =
             stored.connector.map(|it| (it.worker_id, it.state, it.details)).unwrap_or_default();
-        // The status of a worker that has died stays in the topic for a moment.
-        let is_current = state != UNASSIGNED && generation.is_some_and(|it| it.worker_of(name) == Some(&worker_id));
+        // Outside the group, the image may be stale.
+        let is_current = state != UNASSIGNED && generation.is_some();
         let (placement, mut task) = match (local, details) {
             (Some((applied, report)), _) => (Placement::Here(applied.target), report),
             (None, Some(details)) if is_current => {

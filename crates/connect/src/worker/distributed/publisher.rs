@@ -15,7 +15,7 @@ use super::config_image::Entry;
 use super::runners::{Runner, Runners};
 use super::status_image::{self, Details, State, Statuses, UNASSIGNED};
 use crate::TargetState;
-use crate::worker::status::MAX_TRACKED_TOPICS;
+use crate::worker::status::{MAX_TRACKED_TOPICS, Report};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -23,6 +23,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const COUNTER_INTERVAL: Duration = Duration::from_secs(2);
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// These keep a status far below the size limit of a record.
+const MAX_MESSAGE_BYTES: usize = 4096;
+const MAX_WARNINGS: usize = 20;
 
 pub(super) struct Publisher {
     topics: Arc<Topics>,
@@ -74,7 +78,7 @@ impl Publisher {
         // A topic that is reset in the status topic is listed again at its next use.
         let mut used = BTreeSet::new();
         runner.status.update(|report| used = std::mem::take(&mut report.topics));
-        let report = runner.status.report();
+        let report = abridged(runner.status.report());
         let task = (applied.target != TargetState::Stopped).then(|| match &report.failure {
             Some(trace) => State { trace: Some(trace.clone()), ..self.state("FAILED") },
             None => self.state(applied.target.name()),
@@ -115,7 +119,8 @@ impl Publisher {
         }
         match stored.connector.clone().filter(|state| state.worker_id == self.worker_id) {
             Some(state) => {
-                let details = state.details.map(|details| Details { task: runner.status.report(), ..details });
+                let details =
+                    state.details.map(|details| Details { task: abridged(runner.status.report()), ..details });
                 unassignment(name, &stored, State { details, generation: self.generation, ..state })
             }
             None => Vec::new(),
@@ -127,6 +132,20 @@ impl Publisher {
             (state.to_owned(), self.worker_id.clone(), env!("CARGO_PKG_VERSION").to_owned());
         State { state, trace: None, worker_id, generation: self.generation, version: Some(version), details: None }
     }
+}
+
+/// A message can quote a record. Its cause is usually at its end.
+fn abridged(mut report: Report) -> Report {
+    report.warnings.truncate(MAX_WARNINGS);
+    let events = [&mut report.last_error, &mut report.last_gap].into_iter().flatten().map(|(_, message)| message);
+    for message in events.chain(&mut report.failure).chain(&mut report.warnings) {
+        if message.len() > MAX_MESSAGE_BYTES {
+            let head_end = message.floor_char_boundary(MAX_MESSAGE_BYTES / 2);
+            let tail_start = message.ceil_char_boundary(message.len() - MAX_MESSAGE_BYTES / 2);
+            message.replace_range(head_end..tail_start, " … ");
+        }
+    }
+    report
 }
 
 pub(super) fn deletion(name: &str, stored: &Statuses) -> Vec<Entry> {

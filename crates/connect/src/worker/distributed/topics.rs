@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{AdminError, Producer, ProducerRecord};
-use vltava_types::ErrorCode;
+use vltava_client::{Admin, AdminError, Producer, ProducerRecord};
+use vltava_protocol::messages::WireId as _;
+use vltava_types::{ErrorCode, TopicId};
 
 use super::config_image::{ConfigImage, Entry};
 use super::epochs::Epoch;
@@ -19,7 +20,7 @@ use super::settings::GroupConfig;
 use super::status_image::StatusImage;
 use crate::worker::clients::{self, Clients};
 use crate::worker::config::StorageTopic;
-use crate::worker::follower::Follower;
+use crate::worker::follower::{self, Follower};
 use crate::worker::offset_topic::OffsetImage;
 use crate::worker::pipeline::Definition;
 use crate::{Config, Origin, Properties, TargetState, WorkerConfig};
@@ -27,6 +28,10 @@ use crate::{Config, Origin, Properties, TargetState, WorkerConfig};
 /// How long a new topic waits for enough brokers, which may start together with the worker.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// One answer may be that of a broker with stale metadata.
+const ABSENCES: u32 = 3;
 
 /// The settings of the worker's own clients.
 const CLIENT_SETTINGS: [(&str, &str); 4] = [
@@ -50,7 +55,8 @@ pub(in crate::worker) struct Topics {
     pub(super) generation: watch::Sender<Option<Arc<Generation>>>,
     /// The last epoch that this worker has claimed for each source.
     pub(super) epochs: Mutex<BTreeMap<String, Epoch>>,
-    is_exactly_once: bool,
+    /// In the order of [`GroupConfig::topics`].
+    ids: Vec<TopicId>,
     producer: Producer,
 }
 
@@ -59,9 +65,10 @@ impl Topics {
         let group = worker.group.clone().context("these settings are for a standalone worker")?;
         let clients = Arc::new(own_clients(&worker.values)?);
         let cluster_id = clients.admin().await?.client().metadata(Some(&[]), false).await?.cluster_id;
+        let mut ids = Vec::new();
         for topic in group.topics() {
             create(&clients, topic).await?;
-            check(&clients, topic, topic.name == group.config_topic.name).await?;
+            ids.push(check(&clients, topic, topic.name == group.config_topic.name).await?);
         }
         Ok(Self {
             cluster_id: cluster_id.map(|id| id.to_string()),
@@ -72,7 +79,7 @@ impl Topics {
             group,
             generation: watch::Sender::new(None),
             epochs: Mutex::default(),
-            is_exactly_once: worker.is_exactly_once,
+            ids,
             producer: clients.producer(),
             clients,
         })
@@ -90,10 +97,8 @@ impl Topics {
     pub(in crate::worker) async fn confirm(&self, definition: &Definition) -> anyhow::Result<()> {
         let name = definition.name();
         let is_current = |image: &ConfigImage| {
-            // The leader fences the further tasks that a Java worker has run.
-            let is_fenced = !self.is_exactly_once || image.fencing(name).task_count <= 1;
             let connector = image.connectors.get(name);
-            is_fenced && connector.is_some_and(|it| it.definition == *definition && it.target == TargetState::Running)
+            connector.is_some_and(|it| it.definition == *definition && it.target == TargetState::Running)
         };
         loop {
             self.configs.read_to_end().await?;
@@ -101,6 +106,41 @@ impl Topics {
                 return Ok(());
             }
             sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Returns once a topic is deleted. A write could create it again, empty and without compaction.
+    pub(super) async fn deletion(&self) -> anyhow::Error {
+        let (mut admin, mut absences) = (None, [0; 3]);
+        let names = self.group.topics().map(|topic| topic.name.clone());
+        loop {
+            sleep(DELETION_CHECK_INTERVAL).await;
+            let described = async {
+                let mut current = match admin.take() {
+                    Some(admin) => admin,
+                    None => self.clients.any_admin().await?,
+                };
+                let described = current.client().metadata(Some(&names.each_ref().map(String::as_str)), false).await?;
+                admin = Some(current);
+                anyhow::Ok(described.topics)
+            };
+            let Ok(described) = described.await else { continue };
+            for (index, name) in names.iter().enumerate() {
+                let is_gone = described.iter().filter(|it| it.name.as_deref() == Some(name.as_str())).any(|it| {
+                    it.error_code == ErrorCode::UnknownTopicOrPartition.code()
+                        || (it.error_code == 0 && TopicId::from_wire(it.topic_id) != self.ids[index])
+                });
+                absences[index] = if is_gone { absences[index] + 1 } else { 0 };
+                if absences[index] >= ABSENCES {
+                    let prefix = self.group.topics()[index].prefix;
+                    return anyhow!(
+                        "{prefix}topic {name} was deleted, with what the workers stored there. Restore it, or start the \
+                         workers again to continue without that"
+                    );
+                } else if is_gone {
+                    admin = None;
+                }
+            }
         }
     }
 
@@ -148,9 +188,8 @@ pub(super) fn records(topic: &str, entries: Vec<Entry>) -> Vec<ProducerRecord> {
 
 /// As in Kafka, `producer.*`, `consumer.*` and `admin.*` apply only to connectors.
 fn own_clients(worker: &Config) -> anyhow::Result<Clients> {
-    const POLICY: &str = "connector.client.config.override.policy";
     let mut settings: Properties = worker.values().clone();
-    settings.retain(|name, _| clients::is_shared(name) || name == POLICY);
+    settings.retain(|name, _| clients::is_shared(name) || name == clients::POLICY);
     settings.extend(CLIENT_SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
     for role in ["producer", "consumer", "admin"] {
         settings.insert(format!("{role}.client.id"), worker.get("client.id").unwrap_or("connect-worker").to_owned());
@@ -180,18 +219,29 @@ async fn create(clients: &Clients, topic: &StorageTopic) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Retention would delete connectors and offsets, and several partitions have no common order.
-async fn check(clients: &Clients, topic: &StorageTopic, needs_one_partition: bool) -> anyhow::Result<()> {
+/// Several partitions have no common order. Returns the topic's id.
+async fn check(clients: &Clients, topic: &StorageTopic, needs_one_partition: bool) -> anyhow::Result<TopicId> {
     let StorageTopic { prefix, name, .. } = topic;
     let mut admin = clients.admin().await?;
-    let described = admin.topics(Some(std::slice::from_ref(name))).await?;
-    let count: usize = described.iter().map(|topic| topic.partitions.len()).sum();
+    let count =
+        follower::existing_end_offsets(&mut admin, name).await.with_context(|| format!("cannot read {name}"))?.len();
     ensure!(
-        !needs_one_partition || count <= 1,
+        !needs_one_partition || count == 1,
         "{prefix}topic {name} has {count} partitions, but must have one; name a topic that does not exist yet"
     );
-    // As in Kafka, the worker needs no right to describe configs.
-    let results = admin.describe_configs(None, &[(ConfigResourceType::Topic, name.clone())]).await?;
+    check_compaction(&mut admin, prefix, name).await?;
+    loop {
+        let described = admin.topics(Some(std::slice::from_ref(name))).await?;
+        if let Some(found) = described.iter().find(|topic| topic.error_code == 0) {
+            return Ok(TopicId::from_wire(found.topic_id));
+        }
+        sleep(RETRY_BACKOFF).await;
+    }
+}
+
+/// Retention would delete connectors and offsets. As in Kafka, the worker needs no right to describe configs.
+pub(in crate::worker) async fn check_compaction(admin: &mut Admin, prefix: &str, name: &str) -> anyhow::Result<()> {
+    let results = admin.describe_configs(None, &[(ConfigResourceType::Topic, name.to_owned())]).await?;
     let policy =
         results.iter().flat_map(|result| &result.configs).find(|config| config.name.as_str() == "cleanup.policy");
     if let Some(policy) = policy.and_then(|config| config.value.as_deref()).filter(|policy| policy.trim() != "compact")
