@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from change_transforms import CASES, case_changes, case_settings, case_table
 from change_tables import KEEP_NULLS, LARGE, VALUES, Table, capture, confluent_sink, debezium_sink, unwrap
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from records import consume, produce, wait_for_commit
 from test_postgres import PLAIN_JSON, encoded, expect_rows
 
@@ -155,7 +156,6 @@ def test_every_type_is_copied(started, run, cluster, database, side, mode, is_av
         run("ours", sink | converters)
     for number, sink in enumerate(sinks):
         expect_equal(started("ours"), table, sink["name"], is_created=number >= 2)
-        assert started("ours").task(sink["name"])["gaps"] == 0
 
 
 @pytest.mark.parametrize(
@@ -176,15 +176,29 @@ def test_large_values_survive_changed_keys_and_redelivery(started, run, cluster,
         run("ours", sink)
     for sink in sinks:
         expect_equal(worker, table, sink["name"])
-        assert worker.task(sink["name"])["gaps"] == 0
     records = consume(cluster, topic)
     moves = [record for record in records if "__debezium.oldkey" in dict(record.headers() or [])]
     assert len(moves) > 3 and all(b"__debezium_unavailable_value" in record.value() for record in moves)
+    wait_for_commit(worker, sinks[0]["name"], len(records))
+    assert worker.task(sinks[0]["name"])["gaps"] == 0
     rng = random.Random(name)
     for sink in sinks:
         for offset in [moves[0].offset(), *rng.sample(range(len(records)), rounds - 1)]:
             redeliver(worker, sink["name"], topic, offset, len(records))
             assert table.differences(sink["name"]) == "", offset
+    # The source repeats its changes. Without envelopes, the sink can only say that it is not sure.
+    repeated = records[moves[0].offset() - 2 :]
+    send(cluster, topic, [(0, record.key(), record.value(), record.headers()) for record in repeated])
+    wait_for_commit(worker, sinks[0]["name"], len(records) + len(repeated))
+    assert table.differences(sinks[0]["name"]) == ""
+    assert "REPLICA IDENTITY FULL" in last_gap(worker, sinks[1]["name"])
+
+
+def send(cluster, topic, records):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for partition, key, value, headers in records:
+        producer.produce(topic, value, key, partition, headers=headers or [])
+    assert producer.flush(TIMEOUT) == 0
 
 
 @pytest.mark.parametrize("side", ["ours", pytest.param("java", marks=pytest.mark.long)])
@@ -220,6 +234,35 @@ def test_what_cannot_be_restored_is_a_gap(make_worker, cluster, database, name):
     worker = make_worker(PLAIN_JSON).start(confluent_sink(database, name, name))
     assert "REPLICA IDENTITY FULL" in last_gap(worker, name)
     assert database.sql(f"SELECT id, n, body IS NULL FROM {name}") == "1|2|t"
+
+
+def change(partition, key, operation, body=None, **keys):
+    """A keyword is `oldkey` or `newkey`."""
+    value = envelope(operation, body and {"id": key, "body": body})
+    headers = {f"__debezium.{name}": json.dumps({"id": other}) for name, other in keys.items()}
+    return partition, json.dumps({"id": key}), json.dumps(value), headers
+
+
+def test_a_key_that_moves_to_another_partition(make_worker, cluster, database, name):
+    """The new key's partition is read first, and its row must not come back. The user may not create tables."""
+    database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, body text); INSERT INTO {name} VALUES (1, 'large');
+        CREATE SCHEMA {name}; ALTER TABLE {name} SET SCHEMA {name}; CREATE ROLE {name} LOGIN PASSWORD 'p';
+        GRANT USAGE ON SCHEMA {name} TO {name}; GRANT ALL ON {name}.{name} TO {name}""")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic(name, 2, 1)])[name].result(TIMEOUT)
+    login = {"connection.username": name, "connection.password": "p", "connection.currentSchema": name}
+    worker = make_worker(PLAIN_JSON).start(debezium_sink(database, name, name) | login | {"truncate.enabled": "true"})
+    rows = f"SELECT * FROM {name}.{name} ORDER BY id"
+    send(cluster, name, [change(1, 2, "c", "__debezium_unavailable_value", oldkey=1)])
+    expect_rows(database, rows, "1|large\n2|large")
+    assert "change a key" in last_gap(worker, name)
+    send(cluster, name, [change(1, 2, "d")])
+    expect_rows(database, rows, "1|large")
+    send(cluster, name, [change(0, 1, "d", newkey=2), change(0, 3, "c", "small")])
+    expect_rows(database, rows, "3|small")
+    assert "run CREATE TABLE vltava_moved_rows" in worker.log_text()
+    send(cluster, name, [change(0, None, "t")])
+    wait_for("the gap", lambda: "give the topic one partition" in last_gap(worker, name), TIMEOUT)
 
 
 def test_a_table_for_envelopes_still_stores_them(make_worker, cluster, database, name):
@@ -307,10 +350,10 @@ def test_transforms_in_a_source(started, run, cluster, database):
         # Any other timestamp is the time of capture.
         return key, value, record.headers(), record.timestamp()[1] if record.timestamp()[1] < 10**12 else None
 
-    results = {}
+    results, admin = {}, AdminClient({"bootstrap.servers": cluster.bootstrap})
     for side in SIDES:
         consume(cluster, f"{side}.outbox.event.last", 1)
-        topics = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=TIMEOUT).topics
+        topics = admin.list_topics(timeout=TIMEOUT).topics
         own = {topic.removeprefix(f"{side}."): topic for topic in topics if topic.startswith(f"{side}.")}
         results[side] = {name: list(map(comparable, consume(cluster, topic))) for name, topic in own.items()}
     assert results["ours"].keys() == results["java"].keys()

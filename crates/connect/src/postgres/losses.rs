@@ -12,7 +12,7 @@ pub(super) enum Loss {
     AmbiguousTime,
     /// A placeholder for a row that the table lacks.
     MissingValue,
-    /// A placeholder after a change of the key, whose old row was not saved for that change.
+    /// A placeholder after a change of the key, whose old row may not be the one that the sink has found.
     UncertainValue,
     SkippedTruncation,
     UnorderedTruncation,
@@ -72,7 +72,7 @@ impl Loss {
             ),
             Self::UncertainValue => format!(
                 "{count} records, the first at {first}, change a key and leave out an unchanged value, which may now \
-                 be out of date because vltava_moved_rows had not kept the old row for this change; {REMEDY}"
+                 be wrong because the sink cannot tell what the old row held at that change; {REMEDY}"
             ),
             Self::SkippedTruncation => format!(
                 "{count} truncations, the first at {first}, were skipped; set truncate.enabled=true to apply them"

@@ -29,11 +29,17 @@ pub(super) const RETENTION: Setting = Setting::with_default(
 const TABLE: &str = "vltava_moved_rows (target text, old_key text, origin text, place bigint, time_ms bigint, \
     expires timestamptz NOT NULL, content jsonb NOT NULL, PRIMARY KEY (target, old_key, origin, place, time_ms))";
 
-/// The delete of this change if it was saved, and else the latest delete of the same key.
+/// The delete of this change if it was saved, and else the latest delete of the same key. The last column tells whether
+/// that key had other values at an earlier delete.
 const FIND: &str = "SELECT origin = $3 AND place BETWEEN $4 AND $5 AS is_same_change, \
-        ARRAY(SELECT content ->> name FROM unnest($6::text[]) WITH ORDINALITY u(name, n) ORDER BY n) \
-    FROM vltava_moved_rows WHERE target = $1 AND old_key = $2 AND content ?& $6::text[] \
+        ARRAY(SELECT content ->> name FROM unnest($6::text[]) WITH ORDINALITY u(name, n) ORDER BY n), \
+        EXISTS (SELECT FROM vltava_moved_rows earlier WHERE target = $1 AND old_key = $2 AND origin = $3 \
+            AND earlier.place < saved.place AND earlier.content <> saved.content) \
+    FROM vltava_moved_rows saved WHERE target = $1 AND old_key = $2 AND content ?& $6::text[] \
     ORDER BY is_same_change DESC, time_ms DESC, place DESC LIMIT 1";
+
+/// The origin of the changes whose place is in the source's log.
+const LOG: &str = "lsn";
 
 /// A tombstone and transaction markers can lie between the delete and the create.
 const MAX_OFFSET_DISTANCE: i64 = 16;
@@ -128,7 +134,10 @@ impl MovedRows {
             {
                 let values = found.try_get(1)?;
                 if found.try_get(0)? {
-                    return Ok(Some(Found { values, is_certain: self.storage == Some(Storage::Durable) }));
+                    // A source that repeats a change gives it new offsets, and the key may have another row by then.
+                    let may_be_repeated = name != LOG && found.try_get(2)?;
+                    let is_certain = self.storage == Some(Storage::Durable) && !may_be_repeated;
+                    return Ok(Some(Found { values, is_certain }));
                 }
                 saved = Some(values);
             }
@@ -195,9 +204,7 @@ impl Origin {
         let envelope = Envelope::of(&record.value);
         let number = |name| if let Value::Int(number) = envelope?.source(name)? { Some(*number) } else { None };
         match number("lsn") {
-            Some(place) => {
-                Self { name: "lsn".to_owned(), place, max_distance: 0, time_ms: number("ts_ms").unwrap_or(0) }
-            }
+            Some(place) => Self { name: LOG.to_owned(), place, max_distance: 0, time_ms: number("ts_ms").unwrap_or(0) },
             None => Self {
                 name: format!("{}/{}", record.topic, record.partition.unwrap_or(-1)),
                 place: record.offset.map_or(-1, |offset| offset.0),

@@ -5,8 +5,7 @@ use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use md5::{Digest as _, Md5};
 
-use super::parameters::hex;
-use crate::{Config, ConfigError, Kind, Setting, Value};
+use crate::{Config, ConfigError, Kind, Setting, Value, cdc};
 
 pub(super) const SETTING: Setting = Setting::with_default(
     "unavailable.value.placeholder",
@@ -24,20 +23,11 @@ pub(super) struct Placeholder {
 
 impl Placeholder {
     pub(super) fn new(config: &Config) -> Result<Self, ConfigError> {
-        let given = config.text(SETTING.name)?;
-        let bytes = match given.strip_prefix("hex:") {
-            Some(digits) => from_hex(digits).ok_or_else(|| config.invalid(SETTING.name, "write pairs of digits"))?,
-            None => given.as_bytes().to_vec(),
-        };
+        let bytes = cdc::placeholder(config)?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let hstore = serde_json::json!({ text.as_str(): text }).to_string();
-        let strings = [
-            text.clone(),
-            BASE64_STANDARD.encode(&bytes),
-            BASE64_URL_SAFE.encode(&bytes),
-            hstore,
-            name_based_uuid(&bytes),
-        ];
+        let uuid = cdc::uuid(Md5::digest(&bytes).into(), 3);
+        let strings = [text.clone(), BASE64_STANDARD.encode(&bytes), BASE64_URL_SAFE.encode(&bytes), hstore, uuid];
         Ok(Self { bytes, text, strings })
     }
 
@@ -63,17 +53,4 @@ impl Placeholder {
             _ => false,
         }
     }
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok());
-    bytes.collect::<Option<Vec<_>>>().filter(|bytes| !bytes.is_empty())
-}
-
-/// Version 3 of RFC 9562 without a namespace, as Java's `UUID.nameUUIDFromBytes`.
-fn name_based_uuid(name: &[u8]) -> String {
-    let mut digest = Md5::digest(name).to_vec();
-    (digest[6], digest[8]) = (digest[6] & 0x0f | 0x30, digest[8] & 0x3f | 0x80);
-    let digits = hex(&digest).split_off("\\x".len());
-    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
 }
