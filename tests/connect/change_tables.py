@@ -136,7 +136,8 @@ class Table:
             self.ids.remove(key)
             return f"DELETE FROM {self.name} {where}"
         if choice < 0.35 and other in self.ids:
-            return f"{update}, id = 0 {where} {update}, id = {key} WHERE id = {other}; {update}, id = {other} WHERE id = 0;"
+            swap = [(key, 0), (other, key), (0, other)]
+            return "".join(f"{update}, id = {new} WHERE id = {old};" for old, new in swap)
         if choice < 0.6 and other not in self.ids:
             self.ids ^= {key, other}
             return f"{update}, id = {other} {where}"

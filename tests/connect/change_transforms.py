@@ -4,6 +4,7 @@ from change_tables import constant
 
 PACKAGE = "io.debezium.transforms"
 MODE = "delete.tombstone.handling.mode"
+KEEP = "replace.null.with.default=false"
 
 UNWRAP = [
     "",
@@ -11,7 +12,7 @@ UNWRAP = [
     f"{MODE}=delete-to-tombstone add.headers=op,source.table:t",
     f"{MODE}=rewrite replace.null.with.default=true",
     f"{MODE}=rewrite-with-tombstone replace.null.with.default=false add.fields=op,table add.headers=op,db,txId",
-    "add.fields=op:o,source.lsn,schema,snapshot,id,absent add.fields.prefix=x_ add.headers=total_order",
+    "add.fields=op:o,source.lsn,schema,connector,id,absent add.fields.prefix=x_ add.headers=total_order",
     "add.fields=table add.fields.prefix= add.headers=table add.headers.prefix=",
     f"{MODE}=rewrite replace.null.with.default=false route.by.field=place",
     "drop.fields.header.name=CASE drop.fields.from.key=true",
@@ -24,12 +25,13 @@ OLD_UNWRAP = {
     "drop.tombstones=false": f"{MODE}=delete-to-tombstone",
     "delete.handling.mode=none": f"{MODE}=tombstone",
     "delete.handling.mode=rewrite": f"{MODE}=rewrite replace.null.with.default=false",
-    "delete.handling.mode=rewrite drop.tombstones=false": f"{MODE}=rewrite-with-tombstone replace.null.with.default=false",
+    "delete.handling.mode=rewrite drop.tombstones=false": f"{MODE}=rewrite-with-tombstone {KEEP}",
 }
 
 ROUTER = [
     "ByLogicalTableRouter topic.regex=(.*)[0-9]+ topic.replacement=$1_all",
-    "ByLogicalTableRouter topic.regex=.+ topic.replacement=all key.field.name=k key.field.regex=.*(.) key.field.replacement=s$1",
+    "ByLogicalTableRouter topic.regex=.+ topic.replacement=all key.field.name=k "
+    "key.field.regex=.*(.) key.field.replacement=s$1",
     "ByLogicalTableRouter topic.regex=.+ topic.replacement=plain key.enforce.uniqueness=false",
 ]
 
