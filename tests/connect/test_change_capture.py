@@ -212,7 +212,8 @@ def test_values_are_not_changed_silently(worker, cluster, source, name):
     reconfigure(worker, source, name, {})
     expect_failure(worker, name, "column public.t.n", "decimal.handling.mode=string")
     lossy = {"decimal.handling.mode": "double", "time.precision.mode": "connect"}
-    lossy |= {"value.converter": "JsonConverter", "value.converter.replace.null.with.default": "true"}
+    lossy |= {"value.converter": "JsonConverter", "value.converter.schemas.enable": "false"}
+    lossy |= {"value.converter.replace.null.with.default": "true"}
     reconfigure(worker, source, name, lossy)
     wait_for_offset(worker, name)
     source.sql("INSERT INTO t VALUES (2, 12345678901234567890.1, '{{1},{2}}', NULL, '1970-01-01 00:00:00.0015')")
