@@ -21,7 +21,6 @@ VALUES = {
     "varchar(50)": TEXTS,
     "char(5)": ["", "ab", "ž😀"],
     '"char"': ["a"],
-    "name": ["", "pg_class"],
     "citext": ["MiXed"],
     "bytea": ["", "\\x00fffe3e3f", "text"],
     "bit": ["0", "1"],

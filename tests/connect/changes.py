@@ -52,13 +52,15 @@ def wait_for_offset(worker: Worker, name: str, lsn: int = 0) -> None:
     """Until the snapshot and the changes before `lsn` are committed."""
 
     def is_there() -> bool:
+        task = worker.task(name)
+        assert task.get("state") != "FAILED" or task.get("restart_at_ms"), "the task has failed for good"
         stored = offset(worker, name)
         return stored.get("lsn", -1) >= lsn and stored.get("snapshot_completed", True)
 
     try:
         wait_for(f"{name} to reach {lsn}", is_there, TIMEOUT, interval=0.1)
     except AssertionError as error:
-        raise AssertionError(f"{error}: {worker.task(name)}") from None
+        raise AssertionError(f"{error}: {worker.task(name)}".replace("\\n", "\n")) from None
 
 
 def catch_up(worker: Worker, database: Database, name: str) -> None:

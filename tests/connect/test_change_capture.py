@@ -1,13 +1,17 @@
 """What change capture refuses or reports, so that nothing is lost without a word."""
 
 import json
+import random
 
+import change_cases
 import pytest
 from changes import PLAIN_JSON, capture, catch_up, offset, read, set_offset, switch, wait_for_offset, wal_end
 from database import Database
+from records import consume
 
 from harness.connect import TIMEOUT
-from harness.processes import wait_for
+from harness.processes import Cluster, wait_for
+from schemas.rest import SETTINGS as REGISTRY_SETTINGS
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);"
 
@@ -237,6 +241,7 @@ def test_extreme_values_are_exact(worker, cluster, source, name):
         ("interval", "1000000 days 0.000001 seconds", 86_400_000_000_000_001),
         ("money", "92233720368547758.07", "f/////////8="),
         ("numeric(3, -2)", "12300", "ew=="),
+        ("name", "abc", "abc"),
         ("interval[]", "{1 day}", [86_400_000_000]),
     ]
     columns = ", ".join(f"c{index} {kind}" for index, (kind, _, _) in enumerate(cases))
@@ -286,6 +291,18 @@ def test_a_new_key_keeps_its_toast_values(worker, cluster, source, name):
     expect_failure(worker, name, "key column other", "REPLICA IDENTITY FULL")
 
 
+def test_an_update_of_a_row_that_the_snapshot_has_not_read_is_whole(worker, cluster, source, name):
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, n numeric(1), note text);
+                  INSERT INTO t SELECT 1, 'NaN', string_agg(md5(n::text), '') FROM generate_series(1, 500) n""")
+    reconfigure(worker, source, name, {})
+    expect_failure(worker, name, "a row of the snapshot of public.t")
+    source.sql("UPDATE t SET n = NULL")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    assert events(cluster, name) == [(operation, 1, None, source.sql("SELECT note FROM t")) for operation in "ur"]
+
+
+@pytest.mark.long
 def test_partitions_row_filters_and_inheritance(worker, cluster, source, name):
     source.sql("""
         CREATE TABLE t (id int PRIMARY KEY, hidden int) PARTITION BY HASH (id);
@@ -305,6 +322,7 @@ def test_partitions_row_filters_and_inheritance(worker, cluster, source, name):
     expect_warnings(worker, name, 'ADD TABLE "public"."parent"')
 
 
+@pytest.mark.long
 def test_snapshot_modes_and_heartbeats(worker, cluster, source, name):
     source.sql(f"{TABLE} CREATE TABLE beats (id serial PRIMARY KEY)")
     beats = {"heartbeat.interval.ms": 200, "heartbeat.action.query": "INSERT INTO beats DEFAULT VALUES"}
@@ -323,6 +341,7 @@ def test_snapshot_modes_and_heartbeats(worker, cluster, source, name):
     assert events(cluster, f"{name}_initial_only") == [("r", 1)]
 
 
+@pytest.mark.long
 def test_rights_and_certificates(worker, cluster, database, source, name, tmp_path):
     source.sql(f"""{TABLE} CREATE ROLE {name} LOGIN PASSWORD 'a'; ALTER TABLE t ENABLE ROW LEVEL SECURITY""")
     (tmp_path / "root.crt").write_bytes(database.certificate.read_bytes())
@@ -347,3 +366,33 @@ def test_rights_and_certificates(worker, cluster, database, source, name, tmp_pa
     wait_for_offset(worker, name)
     assert events(cluster, name) == [("r", 1)]
     assert '"a"' not in json.dumps(worker.call("GET", f"/connectors/{name}/config")[1])
+
+
+@pytest.fixture(scope="module")
+def registry_url(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("registry"), 1, **REGISTRY_SETTINGS)
+    try:
+        yield cluster.start(180).broker(1).registry_url
+    finally:
+        cluster.destroy()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("converter", "left_out"),
+    # JSON has no NaN, and Protobuf no null in a list.
+    [("AvroConverter", ""), ("JsonSchemaConverter", ".* (real|float8).*"), ("ProtobufConverter", r".*\[\]")],
+)
+def test_every_type_passes_the_registrys_converters(worker, cluster, database, registry_url, converter, left_out):
+    name, generator = converter.lower(), random.Random(1)
+    source = database.create(name)
+    source.sql(change_cases.tables(generator))
+    settings = {"schema.name.adjustment.mode": "avro", "field.name.adjustment.mode": "avro"}
+    settings["column.exclude.list"] = left_out
+    for part in ("key.converter", "value.converter"):
+        settings |= {part: converter, f"{part}.schema.registry.url": registry_url}
+    reconfigure(worker, source, name, settings)
+    wait_for_offset(worker, name)
+    source.sql(change_cases.changes(generator))
+    catch_up(worker, source, name)
+    assert {record.value()[0] for record in consume(cluster, f"{name}.public.a_types", 26) if record.value()} == {0}

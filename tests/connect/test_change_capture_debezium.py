@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 
 import change_cases
 import pytest
@@ -29,6 +30,8 @@ MODES = {
         "decimal.handling.mode": "double",
         "time.precision.mode": "connect",
         "binary.handling.mode": "base64",
+        # In this mode Debezium writes null for an unchanged bytea.
+        "column.exclude.list": "public.d_toast.* bytea",
         "tombstones.on.delete": "false",
         "skip.messages.without.change": "true",
         "unavailable.value.placeholder": "same",
@@ -39,6 +42,7 @@ MODES = {
     "nanoseconds": {
         "time.precision.mode": "nanoseconds",
         "binary.handling.mode": "base64-url-safe",
+        "column.exclude.list": "public.d_toast.* bytea",
         "money.fraction.digits": "4",
         "schema.name.adjustment.mode": "avro_unicode",
         "field.name.adjustment.mode": "avro_unicode",
@@ -85,8 +89,21 @@ def comparable(change, prefix):
     for holder, name in blanked:
         holder[name] = type(holder.get(name)).__name__
     if payload.get("data_collections"):
+        for collection in payload["data_collections"]:
+            # For logical messages, Debezium writes the address of a Java object.
+            collection["data_collection"] = re.sub(".*@.*", "LOGICAL_DECODING_MESSAGE", collection["data_collection"])
         payload["data_collections"].sort(key=str)
     return record
+
+
+def in_key_order(changes):
+    """Debezium's snapshot has the order of the table's pages. The markers of the first and last rows stay in place."""
+    count = sum(bool(change.value) and change.value["payload"].get("op") == "r" for change in changes)
+    markers = [change.value["payload"]["source"]["snapshot"] for change in changes[:count]]
+    rows = sorted(changes[:count], key=lambda change: str(change.key))
+    for row, marker in zip(rows, markers, strict=True):
+        row.value["payload"]["source"]["snapshot"] = marker
+    return rows + changes[count:]
 
 
 def differences(ours, theirs, path=""):
@@ -122,12 +139,11 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
         source.sql(f"INSERT INTO g_keyless VALUES ({step}, 'end')")
         for name, worker in workers.items():
             wait_for_offset(worker, name, end)
-    source.sql("CHECKPOINT")
     for name, worker in workers.items():
         switch(worker, name, "stop")
 
     ours, theirs = (
-        {topic: [comparable(change, name) for change in changes] for topic, changes in read(cluster, name).items()}
+        {topic: [comparable(change, name) for change in in_key_order(each)] for topic, each in read(cluster, name).items()}
         for name in workers
     )
     if "heartbeat.interval.ms" in MODES[mode]:

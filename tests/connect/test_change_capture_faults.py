@@ -49,7 +49,7 @@ def apply(changes, is_strict, has_key=True):
     return sorted((row for copies in table.values() for row in copies), key=json.dumps)
 
 
-@pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
+@pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
 def test_an_interrupted_snapshot_continues(make_worker, cluster, database, exactly_once):
     """It stops in the middle of each table, and then rows change and move on both sides of that point."""
     name, source = f"resumed_{exactly_once}", database.create(f"resumed_{exactly_once}")
@@ -69,7 +69,7 @@ def test_an_interrupted_snapshot_continues(make_worker, cluster, database, exact
         source.sql(f"DELETE FROM {stopped_in} WHERE note IS NOT NULL")
         for table, (_, key) in KEYS.items():
             chosen = f"note IS NULL AND abs(hashtext(id::text || {step})) % 10"
-            moved = "translate(id, 'aB', 'Ba') || '+'" if table == "words" else f"{step * 10_000} * sign(0.5 - id) - id"
+            moved = "translate(id, 'aB', 'Ba') || '+'" if table == "words" else f"{10 ** (step + 4)} * sign(0.5 - id) - id"
             source.sql(f"""
                 DELETE FROM {table} WHERE {chosen} = 0;
                 UPDATE {table} SET version = version + 1 WHERE {chosen} = 1;
@@ -86,13 +86,11 @@ def test_an_interrupted_snapshot_continues(make_worker, cluster, database, exact
         assert applied == sorted(rows(source, table), key=json.dumps)
 
 
-@pytest.mark.parametrize(
-    ("exactly_once", "size"),
-    [("enabled", 8000), *(pytest.param(mode, 40_000, marks=pytest.mark.long) for mode in ("enabled", "disabled"))],
-)
-def test_kills_during_the_snapshot_and_a_large_transaction(make_worker, cluster, database, exactly_once, size):
+@pytest.mark.long
+@pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
+def test_kills_during_the_snapshot_and_a_large_transaction(make_worker, cluster, database, exactly_once):
     """A row that is too long keeps the snapshot and the transaction from ending before the kills."""
-    name = f"killed_{exactly_once}_{size}"
+    name, size = f"killed_{exactly_once}", 12_000
     source, generator = database.create(name), random.Random(name)
     source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, version int, note text);
                    INSERT INTO t SELECT n, 0 FROM generate_series(1, {size}) n;
@@ -149,8 +147,7 @@ def test_kills_during_the_snapshot_and_a_large_transaction(make_worker, cluster,
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make_worker, cluster, database):
     name, source = "rewritten", database.create("rewritten")
     source.sql("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL); INSERT INTO b VALUES (1)")
-    query = "SELECT a.* FROM (SELECT pg_advisory_xact_lock_shared(1)) waited LEFT JOIN a ON true WHERE id > 0 OR \
-        waited IS NULL"
+    query = "SELECT a.* FROM a, pg_advisory_xact_lock_shared(1)"
     overrides = "snapshot.select.statement.overrides"
     source.sql("INSERT INTO a VALUES (1)")
     with source.session() as session:

@@ -112,7 +112,7 @@ impl Definition {
         previous: Option<&Self>,
     ) -> anyhow::Result<Self> {
         let current = Self::read_without_types(connection, relation.oid, relation.name.clone()).await?;
-        let mut definition = current.as_of(relation, previous);
+        let mut definition = current.rewind(relation, previous);
         definition.read_types(connection).await?;
         Ok(definition)
     }
@@ -140,7 +140,7 @@ impl Definition {
         Ok(())
     }
 
-    fn as_of(self, relation: &Relation, previous: Option<&Self>) -> Self {
+    fn rewind(self, relation: &Relation, previous: Option<&Self>) -> Self {
         let known = || std::iter::once(&self).chain(previous);
         let columns = relation.columns.iter().map(|sent| {
             let is_same = |column: &&Column| column.name == sent.name && column.type_oid == sent.type_oid;

@@ -1,5 +1,7 @@
 //! Creates and checks the publication. It must exist before the slot, which reads the catalog as of each change.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, bail, ensure};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use serde::Deserialize;
@@ -102,7 +104,7 @@ impl Publication {
         if captured.is_empty() {
             batch.warn("no table matches the include and exclude lists; a pattern must match all of schema.table");
         }
-        self.review(connection, options, &tables, batch).await
+        self.review(connection, options, batch).await
     }
 
     pub(super) async fn published(&self, connection: &mut Connection) -> anyhow::Result<Vec<Published>> {
@@ -213,13 +215,13 @@ impl Publication {
     }
 
     /// Warns of what an existing publication breaks or leaves out. Stopping would only retain WAL.
-    async fn review(
+    pub(super) async fn review(
         &self,
         connection: &mut Connection,
         options: &Options,
-        tables: &[Listed],
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
+        let tables = catalog::tables(connection).await?;
         let (name, broken) = (escape_identifier(&self.name), self.broken_tables(connection).await?);
         if !broken.is_empty() {
             batch.warn(identity_warning(&broken));
@@ -233,8 +235,7 @@ impl Publication {
                  {name} SET (publish = 'insert, update, delete, truncate');"
             ));
         }
-        let published: std::collections::BTreeSet<_> =
-            self.published(connection).await?.iter().map(|table| table.oid).collect();
+        let published: BTreeSet<_> = self.published(connection).await?.iter().map(|table| table.oid).collect();
         let is_sent = |table: &&Listed| published.contains(&table.oid) && options.captures(&table.name);
         let sent: Vec<_> = tables.iter().filter(is_sent).collect();
         let is_related = |a: &Listed, b: &Listed| a.ancestors.contains(&b.oid) || b.ancestors.contains(&a.oid);

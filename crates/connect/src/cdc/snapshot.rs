@@ -137,7 +137,7 @@ impl Snapshot {
         if is_complete {
             session.offset.cursor = None;
             session.commit(batch);
-        } else if let Some(row) = self.resumable_row() {
+        } else if let Some(row) = self.resumable_row().filter(|_| budget.is_used()) {
             session.offset = row.offset(&session.offset);
             session.cover(batch);
         }

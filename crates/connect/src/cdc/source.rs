@@ -22,6 +22,9 @@ use crate::{Config, ConfigError, Offsets, Setting, Source, SourceBatch};
 
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Tables are created, and publications altered, while the connector runs.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
 const MIN_SERVER_VERSION: u32 = 120_000;
 
 const KEEPS_NULLS: &str = "value.converter.replace.null.with.default";
@@ -59,6 +62,7 @@ struct Capture {
     /// The end of the latest offset that the worker has committed in this run.
     committed: Lsn,
     heartbeat_at: Instant,
+    reviewed_at: Instant,
 }
 
 /// Limits a batch's memory, and the time until the worker can commit or stop.
@@ -142,7 +146,11 @@ impl ChangeSource {
         if !session.is_taking_over || session.offset.progress.partial.is_none() {
             session.commit(batch);
         }
-        Ok((Capture { session, snapshot, stream: None, committed: Lsn(0), heartbeat_at: Instant::now() }, monitor))
+        let now = Instant::now();
+        Ok((
+            Capture { session, snapshot, stream: None, committed: Lsn(0), heartbeat_at: now, reviewed_at: now },
+            monitor,
+        ))
     }
 }
 
@@ -219,6 +227,7 @@ impl Session {
         batch: &mut SourceBatch,
     ) -> anyhow::Result<Option<Offset>> {
         let (slot, end) = (&self.options.slot, offset.progress.end);
+        let trusted_start = state.and_then(SlotState::start).filter(|_| slot.is_trusted && mismatch.is_none());
         let (cause, refusal) = match (mismatch, Loss::find(state, end)) {
             (Some(cause), _) => {
                 let drop = state.map(|_| format!("run {} then ", slot.drop_statement())).unwrap_or_default();
@@ -232,7 +241,7 @@ impl Session {
             batch.report_gap(format!("{cause}; a new snapshot follows, which lacks the deletes since then"));
             return Ok(None);
         }
-        let end = state.and_then(SlotState::start).filter(|_| slot.is_trusted).ok_or(refusal)?;
+        let end = trusted_start.ok_or(refusal)?;
         batch.report_gap(format!("{cause}; the task continues at {end}, because of offset.mismatch.strategy"));
         let progress = Progress { end, ..Progress::default() };
         Ok(Some(Offset { progress, cursor: offset.cursor.map(|_| Cursor::default()), history: None }))
@@ -262,6 +271,10 @@ impl Capture {
         match (&mut self.snapshot, &mut self.stream) {
             (_, Some(stream)) => {
                 stream.replication.confirm(self.committed);
+                if self.reviewed_at.elapsed() >= REVIEW_INTERVAL {
+                    session.options.publication.review(&mut session.sql, &session.options, batch).await?;
+                    self.reviewed_at = Instant::now();
+                }
                 if stream.poll(session, batch).await? {
                     (self.stream, session.is_taking_over) = (None, false);
                 } else if !stream.is_resuming() {
@@ -269,11 +282,14 @@ impl Capture {
                 }
             }
             (Some(snapshot), None) if session.offset.progress.end < snapshot.lsn => {
-                let unread = match session.offset.cursor.as_ref().filter(|cursor| cursor.is_exact) {
-                    Some(cursor) => Some(snapshot.unread(&session.options, cursor).await?),
-                    None => None,
-                };
-                self.stream = Some(Stream::open(session, Some(CatchUp { end: snapshot.lsn, unread })).await?);
+                let cursor = session.offset.cursor.as_ref().expect("a snapshot has a cursor");
+                let mut catch_up = CatchUp { end: snapshot.lsn, unread: None, first_incomplete: None };
+                if cursor.is_exact {
+                    catch_up.unread = Some(snapshot.unread(&session.options, cursor).await?);
+                } else if session.options.snapshot_mode != SnapshotMode::Always {
+                    catch_up.first_incomplete = Some(cursor.table);
+                }
+                self.stream = Some(Stream::open(session, Some(catch_up)).await?);
             }
             (Some(snapshot), None) => {
                 if snapshot.poll(session, batch).await? {
@@ -313,6 +329,10 @@ impl Budget {
     pub(super) const fn spend(&mut self, bytes: usize, fields: usize) {
         self.messages += 1;
         self.bytes += bytes + fields * Self::FIELD_BYTES;
+    }
+
+    pub(super) const fn is_used(&self) -> bool {
+        self.messages > 0
     }
 
     pub(super) const fn is_spent(&self, batch: &SourceBatch) -> bool {

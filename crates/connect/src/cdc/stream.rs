@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use futures::FutureExt as _;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use vltava_host::clock;
 
 use super::catalog::Definition;
@@ -25,6 +25,13 @@ use crate::{Position, SourceBatch};
 /// An offset that advances without records is reported this often, so that other databases' WAL costs few commits.
 const IDLE_OFFSET_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The server sends each message by itself. Letting some gather saves wake-ups and small batches.
+const LINGER: Duration = Duration::from_millis(1);
+
+/// A commit is in the WAL before other sessions see it: briefly, or until a synchronous standby has answered.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
+const VISIBILITY_INTERVAL: Duration = Duration::from_millis(10);
+
 pub(super) struct Stream {
     pub(super) replication: Replication,
     /// By OID. `None` for a table that is not captured.
@@ -42,7 +49,10 @@ pub(super) struct Stream {
 /// Brings the rows that were read before up to the position of a new snapshot.
 pub(super) struct CatchUp {
     pub(super) end: Lsn,
+    /// For an exact cursor, the rows whose changes are left out.
     pub(super) unread: Option<Unread>,
+    /// Otherwise, the tables from this OID on can have updates of rows that no record has introduced.
+    pub(super) first_incomplete: Option<u32>,
 }
 
 impl Stream {
@@ -69,12 +79,20 @@ impl Stream {
     /// Returns whether the stream has caught up with the snapshot.
     pub(super) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
         let (mut budget, mut has_caught_up, started) = (Budget::default(), false, Instant::now());
+        let mut has_lingered = false;
         // For each record, its message's position, and the progress before it if it is the message's first.
         let mut marks: Vec<(Lsn, Option<Progress>)> = Vec::new();
         while !has_caught_up && !budget.is_spent(batch) {
             let frame = match self.replication.next().now_or_never() {
                 Some(frame) => frame?,
-                None if !batch.records.is_empty() || started.elapsed() >= POLL_TIMEOUT => break,
+                None if started.elapsed() >= POLL_TIMEOUT => break,
+                None if !batch.records.is_empty() => {
+                    if std::mem::replace(&mut has_lingered, true) {
+                        break;
+                    }
+                    sleep(LINGER).await;
+                    continue;
+                }
                 None => match timeout(POLL_TIMEOUT, self.replication.next()).await {
                     Ok(frame) => frame?,
                     Err(_) => break,
@@ -95,7 +113,8 @@ impl Stream {
                 self.on_message(lsn, message, session, batch).await?;
             }
             if marks.len() < batch.records.len() {
-                marks.push((lsn, Some(before)));
+                // Records that are sent again lie before the offset, which must not be rewritten ahead of them.
+                marks.push((lsn, (before != session.offset.progress).then_some(before)));
                 marks.resize(batch.records.len(), (lsn, None));
             }
         }
@@ -272,6 +291,7 @@ impl Stream {
             *entry = None;
             return Ok(());
         }
+        wait_until_visible(&mut session.sql, self.current).await?;
         let previous = entry.as_ref().map(|table| &table.definition);
         let definition = Definition::of_relation(&mut session.sql, relation, previous).await?;
         if previous == Some(&definition) {
@@ -329,8 +349,10 @@ impl Stream {
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        if let Some(new) = new.as_mut().filter(|new| creates && table.positions().any(|at| new[at] == Cell::Unchanged))
-        {
+        let first_incomplete = self.catch_up.as_ref().and_then(|catch_up| catch_up.first_incomplete);
+        let is_new = creates || first_incomplete.is_some_and(|first| first <= oid);
+        if let Some(new) = new.as_mut().filter(|new| is_new && table.positions().any(|at| new[at] == Cell::Unchanged)) {
+            wait_until_visible(&mut session.sql, self.current).await?;
             reread = read_unchanged(&mut session.sql, table, new, batch).await?;
             reread
                 .iter()
@@ -363,7 +385,19 @@ fn cell_count(message: &Message<'_>) -> usize {
     [old, new].into_iter().flatten().map(Vec::len).sum()
 }
 
-/// A placeholder means "as before", but a new key has no earlier value. So its unchanged TOAST values are read from the
+/// Waits until queries see the effects of the transaction that is being streamed. Its lock is released after that.
+async fn wait_until_visible(connection: &mut Connection, current: Option<Partial>) -> anyhow::Result<()> {
+    let Some(Partial { transaction, .. }) = current else { return Ok(()) };
+    let query = format!("SELECT 1 FROM pg_locks WHERE transactionid = '{transaction}' AND mode = 'ExclusiveLock'");
+    let deadline = Instant::now() + VISIBILITY_TIMEOUT;
+    while connection.row(&query).await?.is_some() {
+        ensure!(Instant::now() < deadline, "transaction {transaction} still waits for synchronous_standby_names");
+        sleep(VISIBILITY_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// A placeholder means "as before", but a new row has no earlier value. So its unchanged TOAST values are read from the
 /// table. If the row has changed or gone since, a later record says so.
 async fn read_unchanged(
     connection: &mut Connection,
@@ -386,7 +420,7 @@ async fn read_unchanged(
         Ok(values) => Ok(positions.into_iter().zip(values.unwrap_or_default()).collect()),
         // Class 42: the table or a column is gone, or the user may not read it.
         Err(error) if error.downcast_ref::<ServerError>().is_some_and(|error| error.code.starts_with("42")) => {
-            batch.report_gap(format!("a row of {} with a new key lacks its TOAST values: {error}", definition.name));
+            batch.report_gap(format!("a new row of {} lacks its TOAST values: {error}", definition.name));
             Ok(Vec::new())
         }
         Err(error) => Err(error),

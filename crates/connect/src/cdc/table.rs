@@ -11,6 +11,7 @@ use super::events::envelope_schema;
 use super::options::{Mask, Options};
 use super::pgoutput::Cell;
 use super::publication::identity_statements;
+use super::temporal::Temporal;
 use super::types::Codec;
 use super::values::fill;
 use crate::{Data, Field, Fields, Schema, SourceBatch, Type, Value};
@@ -66,6 +67,9 @@ impl Table {
                 continue;
             }
             match Member::new(&definition, position, options.mask(name, &column.name), options) {
+                Some(Member { mask: Some(Mask::Asterisks(_)), schema, .. }) if schema.kind != Type::String => {
+                    bail!("column {name}.{} is not text, and cannot be masked; use column.exclude.list", column.name)
+                }
                 Some(member) => members.push(member),
                 None => batch.warn(format!(
                     "column {name}.{} is left out, because its type is unknown; set include.unknown.datatypes=true",
@@ -181,7 +185,7 @@ impl Table {
             }
         };
         Ok(match (cell, member.mask) {
-            (_, Some(Mask::Asterisks(count))) if schema.kind == Type::String => Value::String("*".repeat(count)),
+            (_, Some(Mask::Asterisks(count))) => Value::String("*".repeat(count)),
             (Cell::Text(text), mask) => {
                 let mut rounding = None;
                 let value = codec.read(text, schema, &mut rounding)?;
@@ -195,8 +199,12 @@ impl Table {
                 }
                 Value::Null
             }
-            (Cell::Absent, _) if schema.optional => Value::Null,
-            (Cell::Absent, _) => schema.default.clone().unwrap_or_else(|| codec.zero(schema)),
+            (Cell::Absent, _) if !self.column(member).is_required => Value::Null,
+            (Cell::Absent, _) => schema.default.clone().unwrap_or_else(|| match codec {
+                // As a column's default, this zero has decimal places. Here Debezium writes none.
+                Codec::Temporal(Temporal::ZonedTimestamp { .. }) => Value::String("1970-01-01T00:00:00Z".to_owned()),
+                _ => codec.zero(schema),
+            }),
             (Cell::Null, _) => bail!("null in a column that is NOT NULL"),
             (Cell::Unchanged, _) => {
                 let advice = || {

@@ -163,8 +163,10 @@ impl Codec {
                 let fields = [("dimensions", Schema::new(Type::Int16)), ("vector", vector)];
                 documented(structure("io.debezium.data.SparseDoubleVector", fields), "Sparse double vector")
             }
-            // Debezium's arrays of enums have required elements, so a null element would stop it.
-            Self::Array(element) => Schema::new(Type::Array(Arc::new(element.schema().with_optional(true)))),
+            Self::Array(element) => {
+                let is_optional = !matches!(**element, Self::Enum(_) | Self::Unknown(_));
+                Schema::new(Type::Array(Arc::new(element.schema().with_optional(is_optional))))
+            }
         }
     }
 }

@@ -95,7 +95,8 @@ impl Codec {
         while !rest.is_empty() {
             values.push(match element(&mut rest).context("invalid array")? {
                 Some(item) => self.read(&item, schema, rounding)?,
-                None => Value::Null,
+                None if schema.optional => Value::Null,
+                None => bail!("the array has a null, which the schema of its elements does not allow"),
             });
             rest = rest.strip_prefix(',').unwrap_or(rest);
         }
