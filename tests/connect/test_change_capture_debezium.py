@@ -142,10 +142,11 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
     for name, worker in workers.items():
         switch(worker, name, "stop")
 
-    ours, theirs = (
-        {topic: [comparable(change, name) for change in in_key_order(each)] for topic, each in read(cluster, name).items()}
-        for name in workers
-    )
+    def records(name):
+        topics = read(cluster, name).items()
+        return {topic: [comparable(change, name) for change in in_key_order(changes)] for topic, changes in topics}
+
+    ours, theirs = map(records, workers)
     if "heartbeat.interval.ms" in MODES[mode]:
         for name, topics in zip(workers, (ours, theirs), strict=True):
             topics["heartbeat"] = [comparable(read(cluster, "__debezium-heartbeat")[name][0], name)]
@@ -155,7 +156,6 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
         for pair in zip(ours[topic], theirs[topic], strict=False)
         for difference in differences(*pair, topic)
     }
-    open(f"/tmp/cdc-diff-{mode}", "w").write("\n".join(found))
     assert {topic: len(ours[topic]) for topic in ours} == {topic: len(theirs[topic]) for topic in theirs}
     assert not found, "\n".join(found)
     assert len(ours["public.a_types"]) > 15

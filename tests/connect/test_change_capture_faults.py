@@ -1,4 +1,4 @@
-"""Change capture when its snapshot or its stream is interrupted. The records, applied in order, must equal the tables."""
+"""Interrupted snapshots and streams of change capture. The records, applied in order, must equal the tables."""
 
 import json
 import random
@@ -69,7 +69,8 @@ def test_an_interrupted_snapshot_continues(make_worker, cluster, database, exact
         source.sql(f"DELETE FROM {stopped_in} WHERE note IS NOT NULL")
         for table, (_, key) in KEYS.items():
             chosen = f"note IS NULL AND abs(hashtext(id::text || {step})) % 10"
-            moved = "translate(id, 'aB', 'Ba') || '+'" if table == "words" else f"{10 ** (step + 4)} * sign(0.5 - id) - id"
+            mirrored = f"{10 ** (step + 4)} * sign(0.5 - id) - id"
+            moved = "translate(id, 'aB', 'Ba') || '+'" if table == "words" else mirrored
             source.sql(f"""
                 DELETE FROM {table} WHERE {chosen} = 0;
                 UPDATE {table} SET version = version + 1 WHERE {chosen} = 1;

@@ -1,7 +1,7 @@
 //! Change capture for PostgreSQL, with the settings, records and offsets of Debezium's connector.
 //!
-//! The `source` checks the `slot` and the `publication`, reads a `snapshot`, and then follows the `stream`. Both turn rows
-//! in PostgreSQL's text format into `events`, by a `table` that is built from the `catalog`.
+//! The `source` checks the `slot` and the `publication`, reads a `snapshot`, and then follows the `stream`. Both turn
+//! rows in PostgreSQL's text format into `events`, by a `table` that is built from the `catalog`.
 //!
 //! Invariant: up to an `offset`, the topics hold the state at the offset's WAL position of exactly those rows that
 //! precede its snapshot cursor. After an interrupted snapshot, the stream first brings these rows up to the position

@@ -218,7 +218,7 @@ impl Session {
         Ok(Some(Snapshot::new(replication, position, &options, cursor).await?))
     }
 
-    /// The offset from which the slot can continue, or none for a new snapshot. Skips changes only if a setting says so.
+    /// The offset from which the slot can continue, or none for a new snapshot. Only a setting allows a gap.
     fn reconcile(
         &self,
         offset: Offset,
