@@ -16,6 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsConnector;
 
 use super::connection::{Connection, Socket};
+use crate::postgres::predecessor::Predecessor;
 use crate::postgres::tls::Trust;
 use crate::{Config, ConfigError};
 
@@ -47,6 +48,7 @@ pub(super) struct Endpoint {
     requires_tls: bool,
     /// The client's certificate and key.
     identity: Option<(PathBuf, PathBuf)>,
+    pub(super) predecessor: Option<Predecessor>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,6 +85,7 @@ impl Endpoint {
             trust,
             requires_tls,
             identity,
+            predecessor: Predecessor::new(config)?,
         })
     }
 
@@ -91,6 +94,9 @@ impl Endpoint {
             let mut connection = Connection::new(self.open().await?);
             self.log_in(&mut connection, protocol).await?;
             connection.execute(SESSION).await?;
+            if let Some(predecessor) = self.predecessor.as_ref().filter(|_| protocol == Protocol::Replication) {
+                connection.execute(&predecessor.mark_statement()).await?;
+            }
             anyhow::Ok(connection)
         };
         let outcome = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;

@@ -33,4 +33,6 @@ mod temporal;
 mod types;
 mod values;
 
+pub(crate) use options::placeholder;
 pub(crate) use source::ChangeSource;
+pub(crate) use values::uuid;

@@ -37,8 +37,8 @@ pub(super) struct Options {
     pub(super) placeholder: Vec<u8>,
     /// Whether a value that its field cannot hold becomes null.
     pub(super) nulls_invalid_values: bool,
-    /// Whether the converter is known not to replace null by a field's default.
-    pub(super) keeps_nulls: bool,
+    /// The converter's `replace.null.with.default`, if it is given.
+    pub(super) replaces_nulls: Option<bool>,
     pub(super) heartbeat_interval: Option<Duration>,
     pub(super) heartbeat_query: Option<String>,
     schemas: Filter,
@@ -99,7 +99,7 @@ impl Options {
             placeholder: placeholder(config)?,
             nulls_invalid_values: config
                 .choice("event.converting.failure.handling.mode", &[("fail", false), ("warn", true), ("skip", true)])?,
-            keeps_nulls: false,
+            replaces_nulls: None,
             heartbeat_interval,
             heartbeat_query,
             schemas: Filter::new(config, "schema")?,
@@ -153,7 +153,7 @@ fn queries(config: &Config) -> Result<BTreeMap<String, String>, ConfigError> {
     config.list(NAME).into_iter().map(query).collect()
 }
 
-fn placeholder(config: &Config) -> Result<Vec<u8>, ConfigError> {
+pub(crate) fn placeholder(config: &Config) -> Result<Vec<u8>, ConfigError> {
     const NAME: &str = "unavailable.value.placeholder";
     let text = config.text(NAME)?;
     let bytes = text.strip_prefix("hex:").map_or_else(|| Some(text.into()), from_hex);

@@ -18,6 +18,7 @@ use super::slot::{self, Loss, START_OVER, Server, SlotState};
 use super::snapshot::{self, Snapshot};
 use super::stream::{CatchUp, Stream};
 use crate::converter::{self, Converter};
+use crate::postgres::predecessor;
 use crate::{Config, ConfigError, Offsets, Setting, Source, SourceBatch};
 
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -27,7 +28,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 
 const MIN_SERVER_VERSION: u32 = 120_000;
 
-const KEEPS_NULLS: &str = "value.converter.replace.null.with.default";
+const REPLACES_NULLS: &str = "value.converter.replace.null.with.default";
 
 pub(crate) struct ChangeSource {
     config: Config,
@@ -119,7 +120,7 @@ impl ChangeSource {
     async fn start(&mut self, batch: &mut SourceBatch) -> anyhow::Result<(Capture, Option<Monitor>)> {
         let mut options = Options::new(&self.config)?;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
-        options.keeps_nulls = converters.flag(KEEPS_NULLS) == Ok(false);
+        options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
         let options = Arc::new(options);
         let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
         let mut sql = options.endpoint.connect(Protocol::Sql).await?;
@@ -187,6 +188,9 @@ impl Session {
             self.sql.value("SHOW wal_level", 0).await? == "logical",
             "wal_level is not logical; run ALTER SYSTEM SET wal_level = logical; and restart the database"
         );
+        if let Some(predecessor) = &options.endpoint.predecessor {
+            self.sql.execute(&predecessor.end_statement()).await.context(predecessor::CANNOT_END)?;
+        }
         let mut replication = options.endpoint.connect(Protocol::Replication).await?;
         let server = Server::identify(&mut replication).await?;
         let mut state = options.slot.idle_state(&mut self.sql).await?;

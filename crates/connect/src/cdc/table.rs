@@ -24,7 +24,7 @@ pub(super) struct Table {
     row: Projection,
     placeholder: Vec<u8>,
     nulls_invalid_values: bool,
-    keeps_nulls: bool,
+    replaces_nulls: Option<bool>,
 }
 
 /// A struct's schema and its empty fields. Copying them is faster than hashing their names for each record.
@@ -101,7 +101,7 @@ impl Table {
             definition,
             placeholder: options.placeholder.clone(),
             nulls_invalid_values: options.nulls_invalid_values,
-            keeps_nulls: options.keeps_nulls,
+            replaces_nulls: options.replaces_nulls,
         })
     }
 
@@ -193,13 +193,16 @@ impl Table {
                 if let Some(Mask::Truncate(length)) = mask { truncate(value, length) } else { value }
             }
             (Cell::Null, _) if schema.optional => {
-                if schema.default.is_some() && !self.keeps_nulls {
+                if schema.default.is_some() && self.replaces_nulls == Some(true) {
                     let text = "its nulls become its default, unless value.converter.replace.null.with.default=false";
                     warn(Notice::NullWithDefault, &|| text.to_owned());
                 }
                 Value::Null
             }
-            (Cell::Absent, _) if !self.column(member).is_required => Value::Null,
+            // Kafka's converter would write the default here, and ours takes a row's null at its word.
+            (Cell::Absent, _) if !self.column(member).is_required => {
+                schema.default.clone().filter(|_| self.replaces_nulls != Some(false)).unwrap_or_default()
+            }
             (Cell::Absent, _) => schema.default.clone().unwrap_or_else(|| match codec {
                 // As a column's default, this zero has decimal places. Here Debezium writes none.
                 Codec::Temporal(Temporal::ZonedTimestamp { .. }) => Value::String("1970-01-01T00:00:00Z".to_owned()),

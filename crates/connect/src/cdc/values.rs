@@ -133,7 +133,7 @@ pub(super) fn to_hex(bytes: &[u8]) -> String {
     text
 }
 
-pub(super) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
+pub(crate) fn uuid(mut bytes: [u8; 16], version: u8) -> String {
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | version << 4, bytes[8] & 0x3f | 0x80);
     [&bytes[..4], &bytes[4..6], &bytes[6..8], &bytes[8..10], &bytes[10..]].map(to_hex).join("-")
 }

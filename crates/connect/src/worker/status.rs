@@ -6,10 +6,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use vltava_host::clock;
 
 /// Further topics are used, but not listed.
-const MAX_TRACKED_TOPICS: usize = 10_000;
+pub(super) const MAX_TRACKED_TOPICS: usize = 10_000;
 
 /// Further warnings of a running task are only logged.
 const MAX_WARNINGS: usize = 200;
@@ -19,7 +20,8 @@ const MAX_WARNINGS: usize = 200;
 pub(super) struct Status(Mutex<Report>);
 
 /// Times are in milliseconds since 1970.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
     /// Why the task is not running, if it failed.
     pub(crate) failure: Option<String>,
@@ -36,24 +38,33 @@ pub(crate) struct Report {
     pub(crate) last_gap: Option<(i64, String)>,
     /// About the connector's settings and its input.
     pub(crate) warnings: Vec<String>,
+    #[serde(skip)]
     pub(crate) topics: BTreeSet<Arc<str>>,
-    pub(super) retained_wal: Weak<AtomicU64>,
-}
-
-impl Report {
     /// The WAL that a change-capture source's slot keeps on the database server. Known only while the task runs.
-    pub(crate) fn retained_wal_bytes(&self) -> Option<u64> {
-        self.retained_wal.upgrade().map(|bytes| bytes.load(Ordering::Relaxed))
-    }
+    pub(crate) retained_wal_bytes: Option<u64>,
+    /// The gauge behind `retained_wal_bytes`.
+    #[serde(skip)]
+    pub(super) retained_wal: Weak<AtomicU64>,
 }
 
 impl Status {
     pub(super) fn report(&self) -> Report {
-        self.0.lock().clone()
+        let report = self.0.lock().clone();
+        Report {
+            retained_wal_bytes: report.retained_wal.upgrade().map(|bytes| bytes.load(Ordering::Relaxed)),
+            ..report
+        }
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
         change(&mut self.0.lock());
+    }
+
+    pub(super) fn set_warnings(&self, connector: &str, warnings: Vec<String>) {
+        for warning in &warnings {
+            tracing::warn!(connector, "{warning}");
+        }
+        self.update(|report| report.warnings = warnings);
     }
 
     pub(super) fn clear_failure(&self) {

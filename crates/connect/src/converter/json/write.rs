@@ -59,6 +59,7 @@ pub(super) fn value(out: &mut BytesMut, of: &Value, schema: Option<&Schema>, opt
             list(out, *b"[]", items, |out, item| value(out, item, schema, options))?;
         }
         (Value::Object(values), Some(Type::Struct(fields))) => {
+            let options = options.for_fields_of(schema);
             list(out, *b"{}", fields.iter().enumerate(), |out, (index, field)| {
                 key(out, &field.name);
                 // The values are usually in the schema's order, which saves hashing their names.
@@ -66,7 +67,8 @@ pub(super) fn value(out: &mut BytesMut, of: &Value, schema: Option<&Schema>, opt
                     Some((name, member)) if Arc::ptr_eq(name, &field.name) || *name == field.name => member,
                     _ => values.get(&field.name).unwrap_or(&Value::Null),
                 };
-                value(out, member, Some(&field.schema), options).with_context(|| format!("field {:?}", field.name))
+                value(out, member, Some(&field.schema), options(&field.schema))
+                    .with_context(|| format!("field {:?}", field.name))
             })?
         }
         (Value::Object(entries), None | Some(Type::Map { .. })) => {
