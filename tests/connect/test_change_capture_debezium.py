@@ -47,6 +47,8 @@ MODES = {
         "schema.name.adjustment.mode": "avro_unicode",
         "field.name.adjustment.mode": "avro_unicode",
         "skipped.operations": "d",
+        # In this mode Debezium fails on a delete from a table with a NOT NULL timestamp.
+        "table.exclude.list": "public.b_required",
         "header.converter": JSON_CONVERTER,
     },
     "filters": {
@@ -86,6 +88,11 @@ def comparable(change, prefix):
             blanked += [(source, name) for name in ("ts_ms", "ts_us", "ts_ns")]
         if payload["op"] == "r":
             blanked += [(source, name) for name in ("txId", "lsn", "sequence")]
+        if payload["op"] == "d" and source["table"] == "b_required":
+            # The path that Debezium makes up for an old row does not say whether it is closed.
+            for value in payload["before"].values():
+                if isinstance(value, dict) and "extensions" in value:
+                    value["extensions"].pop("closed", None)
     for holder, name in blanked:
         holder[name] = type(holder.get(name)).__name__
     if payload.get("data_collections"):
