@@ -90,7 +90,8 @@ def measure(
         worker = Worker(directory / name, cluster.bootstrap, settings)
     else:
         worker = DebeziumWorker(directory / name, cluster.bootstrap, settings, CONNECT_JVM)
-    topic, admin = f"{name}.public.{table}", AdminClient({"bootstrap.servers": cluster.bootstrap})
+    topic = f"{name}.public.{table}"
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic(topic, 1)])[topic].result()
     cluster.leader(topic)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused"})
