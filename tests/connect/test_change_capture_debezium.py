@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 
 import change_cases
 import pytest
@@ -29,6 +30,8 @@ MODES = {
         "decimal.handling.mode": "double",
         "time.precision.mode": "connect",
         "binary.handling.mode": "base64",
+        # In this mode Debezium writes null for an unchanged bytea.
+        "column.exclude.list": "public.d_toast.* bytea",
         "tombstones.on.delete": "false",
         "skip.messages.without.change": "true",
         "unavailable.value.placeholder": "same",
@@ -39,10 +42,13 @@ MODES = {
     "nanoseconds": {
         "time.precision.mode": "nanoseconds",
         "binary.handling.mode": "base64-url-safe",
+        "column.exclude.list": "public.d_toast.* bytea",
         "money.fraction.digits": "4",
         "schema.name.adjustment.mode": "avro_unicode",
         "field.name.adjustment.mode": "avro_unicode",
         "skipped.operations": "d",
+        # In this mode Debezium fails on a delete from a table with a NOT NULL timestamp.
+        "table.exclude.list": "public.b_required",
         "header.converter": JSON_CONVERTER,
     },
     "filters": {
@@ -82,11 +88,29 @@ def comparable(change, prefix):
             blanked += [(source, name) for name in ("ts_ms", "ts_us", "ts_ns")]
         if payload["op"] == "r":
             blanked += [(source, name) for name in ("txId", "lsn", "sequence")]
+        if payload["op"] == "d" and source["table"] == "b_required":
+            # The path that Debezium makes up for an old row does not say whether it is closed.
+            for value in payload["before"].values():
+                if isinstance(value, dict) and "extensions" in value:
+                    value["extensions"].pop("closed", None)
     for holder, name in blanked:
         holder[name] = type(holder.get(name)).__name__
     if payload.get("data_collections"):
+        for collection in payload["data_collections"]:
+            # For logical messages, Debezium writes the address of a Java object.
+            collection["data_collection"] = re.sub(".*@.*", "LOGICAL_DECODING_MESSAGE", collection["data_collection"])
         payload["data_collections"].sort(key=str)
     return record
+
+
+def in_key_order(changes):
+    """Debezium's snapshot has the order of the table's pages. The markers of the first and last rows stay in place."""
+    count = sum(bool(change.value) and change.value["payload"].get("op") == "r" for change in changes)
+    markers = [change.value["payload"]["source"]["snapshot"] for change in changes[:count]]
+    rows = sorted(changes[:count], key=lambda change: str(change.key))
+    for row, marker in zip(rows, markers, strict=True):
+        row.value["payload"]["source"]["snapshot"] = marker
+    return rows + changes[count:]
 
 
 def differences(ours, theirs, path=""):
@@ -122,14 +146,14 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
         source.sql(f"INSERT INTO g_keyless VALUES ({step}, 'end')")
         for name, worker in workers.items():
             wait_for_offset(worker, name, end)
-    source.sql("CHECKPOINT")
     for name, worker in workers.items():
         switch(worker, name, "stop")
 
-    ours, theirs = (
-        {topic: [comparable(change, name) for change in changes] for topic, changes in read(cluster, name).items()}
-        for name in workers
-    )
+    def records(name):
+        topics = read(cluster, name).items()
+        return {topic: [comparable(change, name) for change in in_key_order(changes)] for topic, changes in topics}
+
+    ours, theirs = map(records, workers)
     if "heartbeat.interval.ms" in MODES[mode]:
         for name, topics in zip(workers, (ours, theirs), strict=True):
             topics["heartbeat"] = [comparable(read(cluster, "__debezium-heartbeat")[name][0], name)]
@@ -139,7 +163,6 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
         for pair in zip(ours[topic], theirs[topic], strict=False)
         for difference in differences(*pair, topic)
     }
-    open(f"/tmp/cdc-diff-{mode}", "w").write("\n".join(found))
     assert {topic: len(ours[topic]) for topic in ours} == {topic: len(theirs[topic]) for topic in theirs}
     assert not found, "\n".join(found)
     assert len(ours["public.a_types"]) > 15
