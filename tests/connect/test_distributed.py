@@ -114,6 +114,7 @@ def test_a_worker_answers_under_a_name_of_its_own_address(make_worker, name):
     assert worker.call("GET", "/connectors", Host=f"{machine}:8083")[0] == (200 if is_own else 403)
 
 
+@pytest.mark.long
 def test_a_lost_workers_tasks_wait_for_its_return_and_then_move(make_worker, cluster, tmp_path, name):
     settings = {"exactly.once.source.support": "enabled", "scheduled.rebalance.max.delay.ms": 600_000, **STRINGS}
     workers = start_group(make_worker, name, 2, settings)
@@ -143,7 +144,7 @@ def test_a_lost_workers_tasks_wait_for_its_return_and_then_move(make_worker, clu
     assert lines(cluster, name, 3) == ["1", "2", "3"]
 
 
-@pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
+@pytest.mark.parametrize("exactly_once", ["disabled", pytest.param("enabled", marks=pytest.mark.long)])
 def test_a_paused_workers_records_do_not_follow_its_successors(make_worker, cluster, tmp_path, exactly_once):
     """The first worker holds a record in its producer when it is paused."""
     name = f"paused-{exactly_once}"
@@ -205,6 +206,7 @@ def test_a_source_takes_its_producer_id_from_the_cluster_that_it_writes_to(make_
         other.destroy()
 
 
+@pytest.mark.long
 def test_a_long_error_reaches_other_workers_and_a_deleted_topic_ends_them(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id int)")
     workers = start_group(make_worker, name, 2)

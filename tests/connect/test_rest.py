@@ -67,7 +67,7 @@ def test_a_connectors_life(make_worker, cluster, tmp_path, name):
 
 def test_plugins_validation_loggers_and_bad_requests(make_worker, tmp_path):
     worker = make_worker().start()
-    assert [plugin["type"] for plugin in worker.call("GET", "/connector-plugins")[1]] == ["source", "sink"] * 2
+    assert [plugin["type"] for plugin in worker.call("GET", "/connector-plugins")[1]] == ["source", "sink"] * 3
     assert "pk.mode" in [setting["name"] for setting in worker.call("GET", "/connector-plugins/JdbcSink/config")[1]]
     validate = "/connector-plugins/FileStreamSinkConnector/config/validate"
     sink = file_sink("t", tmp_path / "out")
@@ -178,7 +178,7 @@ def test_the_command_line_manages_connectors(make_worker, tmp_path, name):
     assert {"name": odd, "type": "source", "state": "RUNNING", "tasks": ["RUNNING"]} in connect("list")
     wait_for("progress", lambda: connect("status", odd)[0]["records"] == 1, TIMEOUT)
     assert {"name": "topic", "value": name} in connect("config", odd)
-    assert len(connect("plugins")) == 4
+    assert len(connect("plugins")) == 6
     for connector, text in [(odd, "a\na\n"), (f"{name}-sink", "a\na\na\na\n")]:
         for action in ("restart", "pause", "stop"):
             connect(action, connector)
