@@ -199,7 +199,8 @@ def test_the_stream_outlasts_brokers_that_do_not_answer(worker, cluster, source,
     reconfigure(worker, source, name, {})
     catch_up(worker, source, name)
     sender = f"SELECT active_pid FROM pg_replication_slots WHERE slot_name = '{name}'"
-    before, leader = source.sql(sender), cluster.leader(f"{name}.public.t")
+    before = wait_for("the stream", lambda: source.sql(sender), TIMEOUT, interval=0.2)
+    leader = cluster.leader(f"{name}.public.t")
     leader.pause()
     try:
         source.sql("INSERT INTO t SELECT generate_series(2, 50000); SELECT pg_sleep(7)")
@@ -381,8 +382,8 @@ def registry_url(tmp_path_factory):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("converter", "left_out"),
-    # JSON has no NaN, and Protobuf no null in a list.
-    [("AvroConverter", ""), ("JsonSchemaConverter", ".* (real|float8).*"), ("ProtobufConverter", r".*\[\]")],
+    # JSON has no NaN, and Protobuf no null list or element.
+    [("AvroConverter", ""), ("JsonSchemaConverter", ".* (real|float8).*"), ("ProtobufConverter", r".*\[\].*")],
 )
 def test_every_type_passes_the_registrys_converters(worker, cluster, database, registry_url, converter, left_out):
     name, generator = converter.lower(), random.Random(1)
