@@ -1,12 +1,13 @@
-# The image of a broker: one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
+# The image of a broker, a Connect worker or a schema registry:
+# one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
 #   docker build -t vltava -f deploy/Dockerfile .
-# The variant with bash, BusyBox and netcat, for Testcontainers, CMD-SHELL health checks and scripts:
+# The variant with bash, BusyBox, curl and netcat, for Testcontainers, CMD-SHELL health checks and scripts:
 #   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
 # The context has no git history. Add --build-arg VLTAVA_COMMIT=$(git rev-parse --short=7 HEAD) to record the commit.
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
 FROM rust:1.95-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox ca-certificates netcat-openbsd \
+RUN apt-get update && apt-get install --yes --no-install-recommends build-essential busybox ca-certificates curl netcat-openbsd \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
@@ -20,7 +21,7 @@ ENV PATH=/usr/local/bin:/opt/kafka/bin
 ENV VLTAVA_MOUNTED_SETTINGS=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties
 ENV VLTAVA_MOUNTED_JAAS_FILES=/bitnami/kafka/config/kafka_jaas.conf:/opt/bitnami/kafka/config/kafka_jaas.conf
 ENV VLTAVA_DEFAULT_SETTINGS=/etc/vltava/server.properties
-ENV VLTAVA_VOLUME_LOG_DIRS=/var/lib/vltava/data:/var/lib/vltava/vltava-data:/var/lib/kafka/data:/bitnami/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs
+ENV VLTAVA_VOLUME_LOG_DIRS=/var/lib/vltava/data:/var/lib/vltava/vltava-data:/var/lib/kafka/data:/bitnami/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs:/kafka/data/%n
 USER 1000:1000
 WORKDIR /var/lib/vltava
 EXPOSE 9092 9644

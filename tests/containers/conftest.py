@@ -32,6 +32,9 @@ class Compose:
         assert done.returncode == 0, f"{service}: {command}: {done.stdout}{done.stderr}"
         return done.stdout
 
+    def succeeds(self, service: str, *command: str) -> bool:
+        return subprocess.run([*self.command, "exec", "-T", service, *command], capture_output=True, timeout=120).returncode == 0
+
     def wait_ready(self, *services: str) -> None:
         for service in services:
             wait_for(f"{service} to be healthy", lambda: self.health(service) == "healthy", timeout=120)

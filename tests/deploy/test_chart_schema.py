@@ -16,10 +16,11 @@ pytestmark = pytest.mark.skipif(not HELM, reason="needs Helm, which `just kubern
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_the_hooks_and_the_rack_follow_the_schema(version):
-    values = "rack.fromNode=true,tls.secretName=tls,sasl.secretName=admin"
+def test_the_hooks_the_rack_and_the_workers_follow_the_schema(version):
+    values = "rack.fromNode=true,tls.secretName=tls,sasl.secretName=admin,connect.enabled=true,"
+    values += "connect.saslSecretName=worker,connect.usersSecretName=users,connect.secretName=databases"
     rendered = subprocess.check_output([HELM, "template", ROOT / "deploy/helm/vltava", "--set", values], text=True)
     resources = [one for one in yaml.safe_load_all(rendered) if one]
-    assert {"Job", "ClusterRole", "StatefulSet"} <= {one["kind"] for one in resources}
+    assert {"Job", "ClusterRole", "StatefulSet", "Deployment"} <= {one["kind"] for one in resources}
     for resource in resources:
         kubernetes_validate.validate(resource, version, strict=True)

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 pub use acls::{Scope, authorize, is_audited};
+pub(crate) use topic::check_retention;
 pub use topic::{Location, connect, is_known, locate, prepare_write, serve_peer};
 pub(crate) use validation::Validation;
 pub use validation::{Catalog, SchemaUse, Strategy};
@@ -22,6 +23,13 @@ pub use vltava_mirror::Texts;
 pub use vltava_protocol::batch::{Part, SchemaId};
 
 use crate::Broker;
+
+/// The client id of a registry outside the brokers. It selects the registry's rules for `_schemas`, and grants nothing:
+/// such a client needs the usual ACLs.
+pub const CLIENT_ID: &str = "vltava-schema-registry";
+
+/// Tells that client, among the supported features of ApiVersions, that this broker appends its batches conditionally.
+pub const CONDITIONAL_APPEND: &str = "vltava.conditional.append";
 
 #[derive(Default)]
 pub(crate) struct Schemas {

@@ -1,4 +1,4 @@
-//! What the registry needs from the broker that it runs in.
+//! What the registry needs from the broker that it runs in, or from its client of the cluster.
 
 use futures::future::BoxFuture;
 use vltava_acl::{Operation, Requester};

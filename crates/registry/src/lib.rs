@@ -1,6 +1,6 @@
 //! The schema registry: Confluent's REST API, with its state in the topic `_schemas` in Confluent's format.
 //!
-//! Every broker runs one, and none is elected (ADR 15). A change is decided on the state at the end of the log, and appended
+//! Every broker runs one, others may run as clients of the cluster, and none is elected (ADR 15). A change is decided on the state at the end of the log, and appended
 //! only if the log still ends there. A read first catches up with the log.
 //!
 //! - `records`, `state` and `decide` are pure: the format of the log, its replay, and the rules for changes.
@@ -21,6 +21,7 @@ mod prescan;
 mod reader;
 mod records;
 mod server;
+mod startup;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use tokio::sync::Semaphore;
 pub use host::{Host, Leader, LogError};
 pub use server::Listener;
 pub use validation::SubjectName;
+pub use vltava_schema::Level;
 pub use vltava_schema::wire::{Guid, SchemaId};
 
 /// The registry of one broker. Clones share its state.

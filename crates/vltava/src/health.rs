@@ -7,10 +7,17 @@ use vltava_cli::bootstrap::local_cluster::{DEFAULT_HTTP_LISTENER, LocalCluster};
 use vltava_cli::bootstrap::{advice, probe};
 use vltava_types::HostPort;
 
-use crate::{HealthArguments, logging};
+use crate::{HealthArguments, image, logging};
 
 /// Prints the state of a node, or of each broker of a local cluster. Fails if one is unhealthy or does not answer.
 pub fn run(arguments: &HealthArguments) -> anyhow::Result<()> {
+    if arguments.address.is_none()
+        && arguments.data_dir.is_none()
+        && let Some(state) = image::health(arguments.live)?
+    {
+        print(state);
+        return Ok(());
+    }
     let Some(cluster) = find_cluster(arguments)? else {
         let (state, warnings) = check_node(arguments)?;
         print(&state);

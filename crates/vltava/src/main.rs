@@ -12,6 +12,7 @@ mod console;
 mod demo;
 mod health;
 mod http;
+mod image;
 mod kubernetes;
 mod log_command;
 mod logging;
@@ -63,6 +64,14 @@ enum Command {
     SetAside(set_aside_command::SetAsideCommand),
     #[command(flatten)]
     Connect(connect::Command),
+    /// Run a schema registry in a process of its own, as a client of a cluster.
+    #[command(alias = "schema-registry-start")]
+    SchemaRegistry {
+        /// A properties file with the settings of Confluent's registry.
+        file: PathBuf,
+    },
+    #[command(flatten)]
+    Image(image::commands::Command),
     #[command(flatten)]
     Client(Box<commands::Command>),
     /// Save clusters and their credentials under names, and switch between them.
@@ -181,7 +190,8 @@ fn main() -> ExitCode {
     {
         return run_client(async |console| kafka::run(tool, &["--help".to_owned()], console).await);
     }
-    let matches = match connect::script_command_line(&command_line) {
+    let script = connect::script_command_line(&command_line).or_else(|| image::commands::translate(&command_line));
+    let matches = match script {
         Some(words) => program().get_matches_from(words),
         None => program().get_matches(),
     };
@@ -191,8 +201,9 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut program()).exit());
     let outcome = match arguments.command {
         Command::Connect(command) => connect::run(command),
-        Command::Serve(arguments) if arguments.check => settings::check(&arguments),
-        Command::Serve(arguments) => serve::run(&arguments),
+        Command::Serve(arguments) => image::serve(&arguments),
+        Command::SchemaRegistry { file } => settings::read_properties(&file).and_then(schema_registry::separate::run),
+        Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(&arguments)),
         // The demo uses the terminal, so its brokers log to files.
@@ -249,7 +260,7 @@ fn tool_names() -> impl Iterator<Item = &'static str> {
 fn tools_help() -> String {
     let mut names: Vec<&str> = tool_names().collect();
     names.sort_unstable();
-    let rows: Vec<String> = names.chunks(2).map(|row| format!("  {:<34}{}", row[0], row[1..].concat())).collect();
+    let rows: Vec<String> = names.chunks(2).map(|row| format!("  {:<36}{}", row[0], row[1..].concat())).collect();
     format!(
         "Kafka's tools, with Kafka's options and output:\n{}\n\nRun one by its name, or link them with `vltava \
          install-links`:\n  vltava kafka-topics --bootstrap-server localhost:9092 --list",

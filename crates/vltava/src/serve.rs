@@ -10,10 +10,11 @@ use crate::http::{self, Phase};
 use crate::logging::{self, LogFile};
 use crate::signals::Signals;
 use crate::zookeeper::{Discovery, uses_discovery};
-use crate::{schema_registry, settings};
+use crate::{image, schema_registry, settings};
 use tokio::sync::watch;
 use vltava::node::Node;
 use vltava_host::{data_threads, task};
+use vltava_metadata::controller::CreateTopic;
 use vltava_storage::LoadProgress;
 
 /// The time allowed for closing the logs, in addition to the controlled shutdown timeout. The process then exits
@@ -40,13 +41,13 @@ pub fn run(arguments: &ServeArguments) -> anyhow::Result<()> {
             .context("cannot start the data threads (vltava.data.threads); each needs a few open files")?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("broker").enable_all().build()?;
-    let outcome = runtime.block_on(serve(read.config));
+    let outcome = runtime.block_on(serve(read.config, image::topics::requested()));
     // Do not wait for remaining tasks, such as long-polling fetches.
     runtime.shutdown_background();
     outcome
 }
 
-async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
+async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let limit = config.lifecycle.controlled_shutdown_timeout + CLOSE_TIMEOUT;
     let is_broker = config.roles.broker;
@@ -68,6 +69,7 @@ async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
     };
     let discovery = discovery.map(|discovery| task::spawn(discovery.maintain(node.quorum().clone())));
     phase.send_replace(Phase::Up(node.view(), schema_registry::start(&node, registry_listener)));
+    let creation = task::spawn(image::topics::create(topics, node.opened(), node.quorum().clone()));
     if !is_broker {
         // Start scripts wait for this phrase. A broker logs it when it opens to clients.
         tracing::info!("the controller is up: Kafka Server started");
@@ -81,6 +83,7 @@ async fn serve(mut config: BrokerConfig) -> anyhow::Result<()> {
         failure = node.failed() => Some(failure),
     };
     discovery.iter().for_each(task::JoinHandle::abort);
+    creation.abort();
     // Drop the HTTP listener's view of the node, whose references would keep the node's components alive.
     phase.send_replace(Phase::Stopping);
     tokio::select! {

@@ -2,10 +2,10 @@
 
 pub mod bitnami;
 mod data_directory;
-mod environment;
+mod debezium;
+pub mod environment;
 mod image_listeners;
 mod image_secrets;
-mod other_services;
 mod unused_voters;
 
 use std::collections::BTreeMap;
@@ -13,8 +13,8 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
-use vltava_broker::config::{BrokerConfig, ReadConfig};
+use anyhow::{Context as _, bail};
+use vltava_broker::config::{BrokerConfig, ReadConfig, is_removed_setting};
 use vltava_broker::security::Security;
 use vltava_cli::formatted::{self, Formatted};
 use vltava_cli::{properties, providers};
@@ -35,23 +35,20 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
 /// [`read`] for another command that takes a node's file and overrides.
 pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Result<ReadConfig> {
     let mut environment = environment::properties(variables());
+    let is_left_to_variables = is_image_without_file() && named_file.is_none();
+    let debezium =
+        if is_left_to_variables { debezium::properties(&variables().collect(), &environment) } else { BTreeMap::new() };
+    environment.extend(debezium.clone());
     image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
     let mut properties = BTreeMap::new();
     let mut image_log_dir = None;
-    let mut has_own_file = false;
     if let Some(file) = file(named_file.map(Path::to_owned), !environment.is_empty()) {
         properties = read_properties(&file)?;
         if named_file.is_none() && std::env::var_os(IMAGE_SETTINGS).is_some_and(|own| file == own) {
             // The operator did not choose this directory, so a mounted volume may replace it.
             image_log_dir = properties.remove("log.dirs");
-        } else {
-            has_own_file = true;
         }
     }
-    let is_configured_by_variables =
-        std::env::var_os(IMAGE_SETTINGS).is_some() && !has_own_file && overrides.is_empty();
-    let other_service =
-        other_services::mismatch(&variables().collect(), &environment).filter(|_| is_configured_by_variables);
     properties.extend(environment);
     for pair in overrides {
         let (name, value) = split_override(pair)?;
@@ -63,7 +60,13 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
     let variables = bitnami::Variables(&variables);
     let mut warnings = Vec::from_iter(bitnami::tls::fill_in(&mut properties, &variables)?);
     warnings.extend(data_directory::choose(&mut properties, image_log_dir)?);
-    if std::env::var_os(IMAGE_SETTINGS).is_some() {
+    if debezium.contains_key("node.id") {
+        warnings.extend(debezium::keep_stored_node_id(&mut properties));
+    }
+    if is_left_to_variables {
+        warnings.extend(crate::image::role::unused_service(variables.0));
+    }
+    if is_image() {
         let is_confluent_style = std::env::var_os("KAFKA_ZOOKEEPER_CONNECT").is_some();
         warnings.extend(image_listeners::fill_in(&mut properties, is_confluent_style));
     }
@@ -76,14 +79,6 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
             .map_err(|error| anyhow::anyhow!("the settings cannot be used:\n{error}"))
     };
     let mut read = validate(&properties)?;
-    if let Some(mismatch) = other_service {
-        // A container that has run as a broker may hold records, so it stays one.
-        ensure!(
-            data_directory::holds_data(&read.config.metadata_log_dir),
-            "{mismatch}. To run a broker here, give the command `serve --override node.id=1`"
-        );
-        warnings.push(format!("starting a broker because of its existing data, although {mismatch}"));
-    }
     // These depend on the listeners, which are known only now.
     let additions = bitnami::users::additions(&read.config, &variables)?;
     if !additions.properties.is_empty() {
@@ -94,6 +89,28 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
     read.warnings.extend(warnings);
     crate::zookeeper::restore_node_id(&mut read.config);
     Ok(read)
+}
+
+/// Whether this process runs in the container image.
+pub fn is_image() -> bool {
+    std::env::var_os(IMAGE_SETTINGS).is_some()
+}
+
+/// Whether this container has a broker's file, variables or data. Outside the image, `serve` always runs a broker.
+pub fn describes_broker() -> anyhow::Result<bool> {
+    let Some(defaults) = std::env::var_os(IMAGE_SETTINGS).filter(|_| is_image_without_file()) else { return Ok(true) };
+    let variables = variables().collect();
+    let is_setting = |name: &String| broker_config(name).is_some() || is_removed_setting(name);
+    if debezium::describes_broker(&variables) || environment::properties(variables.into_iter()).keys().any(is_setting) {
+        return Ok(true);
+    }
+    let mut properties = BTreeMap::new();
+    data_directory::choose(&mut properties, read_properties(defaults.as_ref())?.remove("log.dirs"))?;
+    Ok(formatted::directories(&properties).iter().any(|directory| data_directory::holds_data(directory)))
+}
+
+fn is_image_without_file() -> bool {
+    is_image() && file(None, true).is_none()
 }
 
 /// `serve --check`: prints the warnings, the static settings and the resulting topic defaults. Secrets are hidden.
@@ -137,6 +154,6 @@ pub fn split_override(pair: &str) -> anyhow::Result<(String, String)> {
 }
 
 /// The environment, without variables that are not Unicode.
-fn variables() -> impl Iterator<Item = (String, String)> {
+pub fn variables() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }

@@ -73,6 +73,27 @@ schemaRegistry:
   # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image of 0.1.2 or later.
   enabled: true
 
+# Distributed Connect workers, with their REST API at port 8083 of the Service <name>-connect. Needs an image after 0.1.3.
+connect:
+  enabled: false
+  replicas: 2
+  # Worker settings by their Kafka names, such as `exactly.once.source.support: enabled`.
+  config: {}
+  # A Secret for connectors, which name its entries as ${secret:/etc/vltava/connect:KEY}.
+  secretName: ""
+  # A Secret whose entry `users` has user=password lines. It turns on the REST API's login, which SASL requires.
+  usersSecretName: ""
+  # With SASL: a Secret with the username and password of the workers' SCRAM-SHA-512 user.
+  saslSecretName: ""
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 1Gi
+  podAnnotations: {}
+  podLabels: {}
+
 # See docs/operate/buckets.md. Needs an image of 0.1.2 or later, and one after 0.1.3 for gs:// and az://.
 tieredStorage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It lets topics set remote.storage.enable=true.

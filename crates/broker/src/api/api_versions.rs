@@ -12,6 +12,7 @@ use vltava_types::ErrorCode;
 
 use crate::api::access::Access;
 use crate::api::{RequestContext, is_served};
+use crate::schemas;
 
 pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 
@@ -35,6 +36,10 @@ pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -
                 make!(SupportedFeatureKey { name, min_version: feature.min_level, max_version: feature.max_level })
             })
             .collect();
+        if context.client_id == Some(schemas::CLIENT_ID) {
+            let name = schemas::CONDITIONAL_APPEND.into();
+            response.supported_features.push(make!(SupportedFeatureKey { name, min_version: 1, max_version: 1 }));
+        }
         let finalized = context.image.features.iter().map(|(name, level)| (name.as_str(), *level));
         response.finalized_features = finalized
             .chain([(features::METADATA_VERSION.name, features::METADATA_VERSION.max_level)])

@@ -19,8 +19,8 @@ use crate::api::audit::changes;
 use crate::api::config_resources::configs;
 use crate::api::refused::{ControllerTimeout, error_fields, mismatched, refuse, unanswered};
 use crate::api::repeats::duplicates;
-use crate::schemas::protection;
-use crate::topic_creation::CLUSTER_METADATA_TOPIC;
+use crate::schemas::{self, protection};
+use crate::topic_creation::{CLUSTER_METADATA_TOPIC, SCHEMAS_TOPIC};
 
 type Outcome = Result<(CreateTopic, CreatedTopicDetail), ControllerError>;
 
@@ -65,6 +65,9 @@ async fn create(
             continue;
         }
         match to_create(context, topic).and_then(|topic| protection::for_creation(context.broker, topic)) {
+            Ok(topic) if topic.name == SCHEMAS_TOPIC && context.client_id == Some(schemas::CLIENT_ID) => {
+                wanted.push(protection::for_registry(context.broker, &topic));
+            }
             Ok(topic) => wanted.push(topic),
             Err(refused) => _ = outcomes.insert(topic.name.to_string(), Err(refused)),
         }

@@ -1,7 +1,13 @@
-//! Refuses the changes of `_schemas` that would lose schemas. On a broker without the registry it is an ordinary topic.
+//! Refuses the changes of `_schemas` that would lose schemas.
+//!
+//! It is an ordinary topic on a broker without the registry, until a registry outside the brokers has marked it.
+
+use std::time::Duration;
 
 use vltava_metadata::configs::split_list;
-use vltava_metadata::controller::{ConfigOperation, ControllerError, CreateTopic};
+use vltava_metadata::controller::{
+    AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse, CreateTopic,
+};
 use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_types::{ErrorCode, TopicId};
@@ -12,8 +18,40 @@ use crate::topic_creation::{SCHEMAS_TOPIC, default_topic};
 const POLICY: &str = "cleanup.policy";
 const DELETABLE: &str = "vltava.schema.registry.deletable";
 
+/// Shorter than the registry's timeout of a request.
+const MARK_TIMEOUT: Duration = Duration::from_secs(3);
+
 pub(crate) fn applies_to(broker: &Broker, topic: &str) -> bool {
-    topic == SCHEMAS_TOPIC && matches!(broker.config.schema_registry(), Ok(Some(_)))
+    let is_marked = || {
+        let image = broker.image();
+        image.topic_id(topic).and_then(|topic_id| deletable(&image, topic_id)) == Some(false)
+    };
+    topic == SCHEMAS_TOPIC && (matches!(broker.config.schema_registry(), Ok(Some(_))) || is_marked())
+}
+
+/// Makes every broker protect the topic, unless an operator has set its config.
+pub(crate) async fn mark(broker: &Broker, image: &ClusterImage, topic_id: TopicId) -> Result<(), String> {
+    if deletable(image, topic_id).is_some() {
+        return Ok(());
+    }
+    let operation = ConfigOperation::Set { name: DELETABLE.to_owned(), value: "false".to_owned() };
+    let resources = vec![(ConfigResource::Topic(topic_id), vec![operation])];
+    let request = AlterConfigs { resources, replace_all: false, validate_only: false };
+    match broker.ask_controller(ControllerRequest::AlterConfigs(request), MARK_TIMEOUT).await {
+        Ok(ControllerResponse::AlterConfigs(decided)) => {
+            decided.into_iter().try_for_each(|(_, outcome)| outcome.map_err(|error| error.message))
+        }
+        Ok(_) | Err(_) => Err("the controller does not answer".to_owned()),
+    }
+}
+
+/// A registry outside the brokers gets the topic that theirs would create. It chooses only the replication factor.
+pub(crate) fn for_registry(broker: &Broker, asked: &CreateTopic) -> CreateTopic {
+    let mut topic = default_topic(&broker.config, SCHEMAS_TOPIC);
+    if asked.replication_factor != -1 {
+        topic.replication_factor = asked.replication_factor;
+    }
+    topic
 }
 
 /// The registry's defaults replace the cluster's.
@@ -37,8 +75,7 @@ pub(crate) fn check_expansion(broker: &Broker, topic: &str) -> Result<(), Contro
 /// An empty registry gives out the ids again, and old records would be decoded with the wrong schemas.
 pub(crate) fn check_deletion(broker: &Broker, image: &ClusterImage, topic_id: TopicId) -> Result<(), ControllerError> {
     let is_registry = image.topic_name(topic_id).is_some_and(|name| applies_to(broker, name));
-    let setting = image.configs.get(&ConfigResource::Topic(topic_id)).and_then(|configs| configs.get(DELETABLE));
-    let is_allowed = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let is_allowed = deletable(image, topic_id) == Some(true);
     if !is_registry || is_allowed || SCHEMA_VERSION.level(image) < 1 {
         return Ok(());
     }
@@ -68,6 +105,11 @@ pub(crate) fn check_configs(
         ConfigOperation::Delete { name } => (name == POLICY).then_some(false),
     });
     require(keeps_records.unwrap_or(!replace_all))
+}
+
+/// The topic's own config, without a default.
+fn deletable(image: &ClusterImage, topic_id: TopicId) -> Option<bool> {
+    Some(image.configs.get(&ConfigResource::Topic(topic_id))?.get(DELETABLE)?.trim().eq_ignore_ascii_case("true"))
 }
 
 fn is_compact(policy: &str) -> bool {

@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_host::task;
+use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateTopics};
 use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_peer::transport::Transport;
@@ -98,7 +99,11 @@ pub async fn prepare_write(broker: &Broker) -> Result<(), String> {
         let refused = broker.topic_creation.create(broker, &names, Instant::now() + CONTROLLER_TIMEOUT).await;
         return refused.values().next().map_or(Ok(()), |code| Err(format!("cannot create _schemas: {code}")));
     };
-    if broker.config.with_image(&image).topic(topic_id).is_deleted {
+    check_retention(broker, &image, topic_id)
+}
+
+pub(crate) fn check_retention(broker: &Broker, image: &ClusterImage, topic_id: TopicId) -> Result<(), String> {
+    if broker.config.with_image(image).topic(topic_id).is_deleted {
         return Err("retention would delete schemas: set cleanup.policy=compact on the topic _schemas".to_owned());
     }
     Ok(())

@@ -46,8 +46,9 @@ pub(super) fn is_live(listener: &str) -> bool {
     get(listener, "/livez").is_ok_and(|state| state == "live")
 }
 
-pub(super) fn accepts_connections(address: &str) -> bool {
-    connect(address).is_ok()
+#[must_use]
+pub fn accepts_connections(listener: &str) -> bool {
+    connect(&reachable(listener)).is_ok()
 }
 
 fn connect(address: &str) -> anyhow::Result<TcpStream> {

@@ -1,4 +1,4 @@
-//! kafka-console-consumer: shows the records of topics.
+//! kafka-console-consumer: shows the records of topics. Confluent's variants decode them with their schemas.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -10,11 +10,13 @@ use vltava_client::{
     TopicPartition,
 };
 use vltava_host::random;
+use vltava_schema::Format;
 use vltava_types::Offset;
 
 use super::client_settings::{deprecated, pairs, read, warn_of_unused};
 use super::formatters::Formatter;
 use super::options::{OptionSpec, Options, flag, value};
+use super::schema_serdes::{DecodeError, Decoder};
 use crate::console::Console;
 use crate::error::Failure;
 use crate::{bootstrap, settings_file};
@@ -58,6 +60,13 @@ const OPTIONS: &[OptionSpec] = &[
     value("group", "consumer group id", "The group to be a member of."),
 ];
 
+/// Each with its replacement.
+const DEPRECATED_OPTIONS: [(&str, &str); 3] = [
+    ("consumer-property", "command-property"),
+    ("property", "formatter-property"),
+    ("consumer.config", "command-config"),
+];
+
 /// What to read.
 #[derive(Debug)]
 enum Source {
@@ -66,18 +75,26 @@ enum Source {
     Partition(String, i32, Start),
 }
 
-pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
+pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to read data from Kafka topics and outputs it to standard output.";
     if let Some(code) = options.help_or_version(console, purpose)? {
         return Ok(code);
     }
     options.require(&["bootstrap-server"])?;
-    deprecated(&options, console, "consumer-property", "command-property")?;
-    deprecated(&options, console, "property", "formatter-property")?;
-    deprecated(&options, console, "consumer.config", "command-config")?;
+    for (old, new) in DEPRECATED_OPTIONS {
+        match format {
+            None => deprecated(&options, console, old, new)?,
+            // Scripts for Confluent's tools use the old names, and parse the output.
+            Some(_) => options.conflict(old, &[new])?,
+        }
+    }
     let source = source(&options)?;
     let formatter = formatter(&options)?;
+    let decoder = match format {
+        Some(_) => Some(Decoder::new(&formatter_properties(&options)?).map_err(Failure::Message)?),
+        None => None,
+    };
     let (config, protocol, security) = config(&options, &source, console)?;
     let limit: Option<u64> = options.number::<i64>("max-messages")?.and_then(|limit| u64::try_from(limit).ok());
     let timeout = options.number::<i64>("timeout-ms")?.and_then(|limit| u64::try_from(limit).ok());
@@ -94,7 +111,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             consumer.assign([(TopicPartition::new(topic, partition), start)]);
         }
     }
-    let mut shown = Shown { formatter, limit, skips_errors: options.has("skip-message-on-error"), count: 0 };
+    let mut shown = Shown { formatter, decoder, limit, skips_errors: options.has("skip-message-on-error"), count: 0 };
     let outcome = show_records(&mut consumer, timeout.map(Duration::from_millis), &mut shown, console).await;
     let closed = consumer.close().await;
     console.out.flush()?;
@@ -108,6 +125,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
 /// The formatter and the count of the records that were printed.
 struct Shown {
     formatter: Formatter,
+    decoder: Option<Decoder>,
     limit: Option<u64>,
     skips_errors: bool,
     count: u64,
@@ -158,7 +176,7 @@ async fn show_records(
             continue;
         }
         last_record = Instant::now();
-        match show(consumer, records, shown, console) {
+        match show(consumer, records, shown, console).await {
             Err(Failure::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
                 console.complain("Unable to write to standard out, closing consumer.")?;
                 return Ok(0);
@@ -170,7 +188,7 @@ async fn show_records(
 }
 
 /// Shows records up to the limit. What is not shown counts as not consumed.
-fn show(
+async fn show(
     consumer: &mut Consumer,
     records: Vec<ConsumerRecord>,
     shown: &mut Shown,
@@ -179,7 +197,18 @@ fn show(
     let mut text = Vec::new();
     let mut outcome = Ok(());
     let mut returned = std::collections::BTreeSet::new();
-    for record in records {
+    for mut record in records {
+        let mut decoded = Ok(());
+        if !shown.is_over()
+            && outcome.is_ok()
+            && let Some(decoder) = &mut shown.decoder
+        {
+            match decoder.decode(&mut record, console).await {
+                Ok(()) => {}
+                Err(DecodeError::Record(problem)) => decoded = Err(problem),
+                Err(DecodeError::Registry(problem)) => outcome = Err(Failure::Message(problem)),
+            }
+        }
         if shown.is_over() || outcome.is_err() {
             let partition = TopicPartition::new(&*record.topic, record.partition);
             if returned.insert((partition.topic.clone(), partition.partition)) {
@@ -188,7 +217,7 @@ fn show(
             continue;
         }
         shown.count += 1;
-        if let Err(problem) = shown.formatter.write(&record, &mut text) {
+        if let Err(problem) = decoded.and_then(|()| shown.formatter.write(&record, &mut text)) {
             if shown.skips_errors {
                 console.complain(format_args!("ERROR Error processing message, skipping this message: {problem}"))?;
             } else {
@@ -246,6 +275,11 @@ fn start(offset: &str) -> Result<Start, Failure> {
 }
 
 pub(super) fn formatter(options: &Options) -> Result<Formatter, Failure> {
+    let class = options.value("formatter")?.unwrap_or("DefaultMessageFormatter");
+    Formatter::named(class, &formatter_properties(options)?).map_err(Failure::Message)
+}
+
+fn formatter_properties(options: &Options) -> Result<Vec<(String, String)>, Failure> {
     let mut properties: Vec<(String, String)> = match options.value("formatter-config")? {
         Some(file) => settings_file::read_settings(file)?.into_iter().collect(),
         None => vec![],
@@ -256,8 +290,7 @@ pub(super) fn formatter(options: &Options) -> Result<Formatter, Failure> {
             properties.push((property.to_owned(), class.to_owned()));
         }
     }
-    let class = options.value("formatter")?.unwrap_or("DefaultMessageFormatter");
-    Formatter::named(class, &properties).map_err(Failure::Message)
+    Ok(properties)
 }
 
 fn config(

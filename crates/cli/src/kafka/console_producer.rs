@@ -1,14 +1,16 @@
-//! kafka-console-producer: sends lines of standard input.
+//! kafka-console-producer: sends lines of standard input. Confluent's variants encode them with a schema.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vltava_client::{ProduceError, Producer, ProducerConfig, ProducerRecord, Security, Settings};
+use vltava_schema::Format;
 
 use super::client_settings::{pairs, read, warn_of_unused};
 use super::line_reader::LineReader;
 use super::options::{OptionSpec, Options, flag, maybe_value, value};
+use super::schema_serdes::Encoder;
 use crate::console::Console;
 use crate::error::Failure;
 use crate::text_file::UTF8_BOM;
@@ -71,7 +73,7 @@ const DEPRECATED_OPTIONS: &[(&str, &str, &str)] = &[
     ("max-partition-memory-bytes", "batch-size", "Apache Kafka 5.0"),
 ];
 
-pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
+pub async fn run(format: Option<Format>, arguments: &[String], console: &mut Console<'_>) -> Result<u8, Failure> {
     let options = Options::parse(OPTIONS, arguments)?;
     let purpose = "This tool helps to read data from standard input and publish it to Kafka.";
     if let Some(code) = options.help_or_version(console, purpose)? {
@@ -81,12 +83,13 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     options.conflict("property", &["reader-property"])?;
     options.conflict("producer-property", &["command-property"])?;
     options.conflict("producer.config", &["command-config"])?;
-    for (old, new, removed_in) in DEPRECATED_OPTIONS.iter().filter(|(old, _, _)| options.has(old)) {
+    for (old, new, removed_in) in DEPRECATED_OPTIONS.iter().filter(|(old, _, _)| format.is_none() && options.has(old)) {
         console.line(format_args!(
             "Warning: --{old} is deprecated and will be removed in {removed_in}. Use --{new} instead."
         ))?;
     }
-    let reader = reader(&options)?;
+    let properties = reader_properties(&options)?;
+    let reader = LineReader::new(options.value("topic")?.unwrap_or_default(), &properties).map_err(Failure::Message)?;
     let mut settings = settings(&options)?;
     if settings.get("transactional.id").is_some() {
         let problem = "this tool does not write transactions; use `vltava produce --transactional-id`";
@@ -97,14 +100,18 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let config = ProducerConfig::from_settings(&mut settings).map_err(message)?;
     warn_of_unused(&settings, console)?;
     bootstrap::fail_if_refused(&config.bootstrap_servers, config.max_block, console).await?;
+    let encoder = match format {
+        Some(format) => Some(Encoder::new(format, reader.topic(), &properties).await.map_err(Failure::Message)?),
+        None => None,
+    };
     let producer = Producer::with_security(config, security);
-    let outcome = send_lines(&producer, &reader, options.has("sync"), console).await;
+    let outcome = send_lines(&producer, &reader, encoder.as_ref(), options.has("sync"), console).await;
     // Deliver the records that were read before an error.
     producer.close(Duration::from_secs(3_600)).await;
     outcome
 }
 
-fn reader(options: &Options) -> Result<LineReader, Failure> {
+fn reader_properties(options: &Options) -> Result<Vec<(String, String)>, Failure> {
     if let Some(class) = options.value("line-reader")?
         && !matches!(class, "LineMessageReader" | "org.apache.kafka.tools.LineMessageReader")
     {
@@ -115,8 +122,7 @@ fn reader(options: &Options) -> Result<LineReader, Failure> {
         None => vec![],
     };
     properties.extend(pairs(options.values("property").chain(options.values("reader-property")))?);
-    let topic = options.value("topic")?.unwrap_or_default();
-    LineReader::new(topic, &properties).map_err(Failure::Message)
+    Ok(properties)
 }
 
 fn settings(options: &Options) -> Result<Settings, Failure> {
@@ -148,6 +154,7 @@ fn settings(options: &Options) -> Result<Settings, Failure> {
 async fn send_lines(
     producer: &Producer,
     reader: &LineReader,
+    encoder: Option<&Encoder>,
     is_sync: bool,
     console: &mut Console<'_>,
 ) -> Result<u8, Failure> {
@@ -171,11 +178,18 @@ async fn send_lines(
             Some(Ok(line)) => line,
         };
         number += 1;
+        if encoder.is_some() && line.trim_ascii().is_empty() {
+            continue;
+        }
         if !has_warned && let Some(problem) = encoding_problem(&line) {
             has_warned = true;
             console.complain(format_args!("WARN line {number} {problem}; all bytes are sent unchanged"))?;
         }
-        let record = match reader.read(&line, number) {
+        let record = reader.read(&line, number).and_then(|record| match encoder {
+            Some(encoder) => encoder.encode(record).map_err(|problem| format!("line {number}: {problem}")),
+            None => Ok(record),
+        });
+        let record = match record {
             Ok(record) => record,
             Err(problem) => break Err(Failure::Message(problem)),
         };

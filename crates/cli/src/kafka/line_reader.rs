@@ -44,6 +44,10 @@ impl LineReader {
         Ok(reader)
     }
 
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
     fn check(&self) -> Result<(), String> {
         let separators = [
             ("headers.delimiter", &self.headers_delimiter),

@@ -30,6 +30,7 @@ mod names;
 pub mod options;
 pub(crate) mod producer_perf_test;
 mod reassign_partitions;
+mod schema_serdes;
 mod server;
 mod share_consumer_perf_test;
 mod share_groups;
@@ -46,6 +47,8 @@ pub use crate::error::Failure;
 
 use std::ffi::OsStr;
 use std::path::Path;
+
+use vltava_schema::Format;
 
 use crate::console::Console;
 
@@ -101,6 +104,12 @@ tools! {
     StreamsApplicationReset = "kafka-streams-application-reset",
     ConsoleShareConsumer = "kafka-console-share-consumer",
     ShareConsumerPerfTest = "kafka-share-consumer-perf-test",
+    AvroConsoleProducer = "kafka-avro-console-producer",
+    AvroConsoleConsumer = "kafka-avro-console-consumer",
+    ProtobufConsoleProducer = "kafka-protobuf-console-producer",
+    ProtobufConsoleConsumer = "kafka-protobuf-console-consumer",
+    JsonSchemaConsoleProducer = "kafka-json-schema-console-producer",
+    JsonSchemaConsoleConsumer = "kafka-json-schema-console-consumer",
 }
 
 impl Tool {
@@ -134,8 +143,14 @@ impl Tool {
 pub async fn run(tool: Tool, arguments: &[String], console: &mut Console<'_>) -> u8 {
     let outcome = match tool {
         Tool::Topics => topics::run(arguments, console).await,
-        Tool::ConsoleProducer => console_producer::run(arguments, console).await,
-        Tool::ConsoleConsumer => console_consumer::run(arguments, console).await,
+        Tool::ConsoleProducer => console_producer::run(None, arguments, console).await,
+        Tool::ConsoleConsumer => console_consumer::run(None, arguments, console).await,
+        Tool::AvroConsoleProducer => console_producer::run(Some(Format::Avro), arguments, console).await,
+        Tool::AvroConsoleConsumer => console_consumer::run(Some(Format::Avro), arguments, console).await,
+        Tool::ProtobufConsoleProducer => console_producer::run(Some(Format::Protobuf), arguments, console).await,
+        Tool::ProtobufConsoleConsumer => console_consumer::run(Some(Format::Protobuf), arguments, console).await,
+        Tool::JsonSchemaConsoleProducer => console_producer::run(Some(Format::Json), arguments, console).await,
+        Tool::JsonSchemaConsoleConsumer => console_consumer::run(Some(Format::Json), arguments, console).await,
         Tool::ConsumerGroups => consumer_groups::run(arguments, console).await,
         Tool::Groups => groups::run(arguments, console).await,
         Tool::Configs => configs::run(arguments, console).await,

@@ -2,7 +2,7 @@
 
 use indexmap::IndexMap;
 
-use super::{Field, Kind, Logical, Schema, Type, TypeId, Value};
+use super::{Field, Kind, Logical, Notation, Schema, Type, TypeId, Value};
 use crate::error::invalid;
 use crate::limits::Budget;
 use crate::wire::Guid;
@@ -10,12 +10,22 @@ use crate::{DataError, Json, Members, SchemaError};
 
 impl Schema {
     pub(crate) fn value_from_json(&self, json: &Json) -> Result<Value, DataError> {
-        Reader { schema: self, budget: &mut Budget::default(), is_default: false }.value(self.root, json, 0)
+        Reader { schema: self, budget: &mut Budget::default(), notation: Notation::Readable }.value(self.root, json, 0)
+    }
+
+    /// Converts the JSON encoding of Avro's specification to binary data. A union need not be wrapped.
+    pub fn encode_as_specified(&self, json: &Json) -> Result<Vec<u8>, DataError> {
+        let mut reader = Reader { schema: self, budget: &mut Budget::default(), notation: Notation::Specified };
+        self.encode(&reader.value(self.root, json, 0)?)
     }
 
     /// The default of a field of this schema, if it has one.
     pub fn default_of(&self, field: &Field, budget: &mut Budget) -> Option<Result<Value, DataError>> {
-        Some(Reader { schema: self, budget, is_default: true }.value(field.type_id, field.default.as_ref()?, 0))
+        Some(Reader { schema: self, budget, notation: Notation::Default }.value(
+            field.type_id,
+            field.default.as_ref()?,
+            0,
+        ))
     }
 
     pub(crate) fn check_defaults(&self) -> Result<(), SchemaError> {
@@ -35,11 +45,14 @@ impl Schema {
 struct Reader<'a> {
     schema: &'a Schema,
     budget: &'a mut Budget,
-    /// A default has no logical types and no wrapped unions, and its unknown fields are ignored.
-    is_default: bool,
+    notation: Notation,
 }
 
 impl Reader<'_> {
+    fn reads_default(&self) -> bool {
+        self.notation == Notation::Default
+    }
+
     fn value(&mut self, id: TypeId, json: &Json, depth: usize) -> Result<Value, DataError> {
         self.budget.value(depth)?;
         match (&self.schema[id].kind, json) {
@@ -70,7 +83,7 @@ impl Reader<'_> {
         {
             self.budget.bytes(text.len())?;
         }
-        match (expected.logical.filter(|_| !self.is_default), json) {
+        match (expected.logical.filter(|_| self.notation == Notation::Readable), json) {
             (Some(Logical::Decimal { .. }), _) => return expected.decimal(&json.to_decimal()?),
             (Some(Logical::Uuid), Json::String(text)) => return Ok(Value::Bytes(text.parse::<Guid>()?.0.to_vec())),
             (Some(time), Json::String(text)) => return time.parse_time(text),
@@ -82,15 +95,17 @@ impl Reader<'_> {
             (Kind::Int, _) => Value::Integer(json.to_integer::<i32>()?.into()),
             (Kind::Long, _) => Value::Integer(json.to_integer()?),
             // Java reads a quoted default of these two types as a number.
-            (Kind::Float, Json::String(text)) if self.is_default => Value::Float(text.parse().map_err(DataError::new)?),
-            (Kind::Double, Json::String(text)) if self.is_default => {
+            (Kind::Float, Json::String(text)) if self.reads_default() => {
+                Value::Float(text.parse().map_err(DataError::new)?)
+            }
+            (Kind::Double, Json::String(text)) if self.reads_default() => {
                 Value::Double(text.parse().map_err(DataError::new)?)
             }
             (Kind::Float, _) => Value::Float(json.to_float()?),
             (Kind::Double, _) => Value::Double(json.to_float()?),
             (Kind::String, Json::String(text)) => Value::String(text.clone()),
             // Java pads a default to the size. Only zeros keep their value then, if the type is a decimal.
-            (Kind::Fixed(size), Json::String(text)) if self.is_default && text.bytes().all(|byte| byte == 0) => {
+            (Kind::Fixed(size), Json::String(text)) if self.reads_default() && text.bytes().all(|byte| byte == 0) => {
                 self.budget.bytes(*size)?;
                 Value::Bytes(vec![0; *size])
             }
@@ -118,7 +133,7 @@ impl Reader<'_> {
         depth: usize,
     ) -> Result<Value, DataError> {
         self.budget.bytes(members.len())?;
-        if !self.is_default
+        if !self.reads_default()
             && let Some(unknown) = members.keys().find(|name| !fields.contains_key(*name))
         {
             return Err(DataError::structural("the schema has no such field").at(unknown));
@@ -127,9 +142,11 @@ impl Reader<'_> {
         for (name, field) in fields {
             let value = match (members.get(name), &field.default) {
                 (Some(member), _) => self.value(field.type_id, member, depth),
-                (None, Some(default)) => Reader { schema: self.schema, budget: self.budget, is_default: true }
-                    .value(field.type_id, default, depth)
-                    .map_err(invalid_default),
+                (None, Some(default)) => {
+                    Reader { schema: self.schema, budget: self.budget, notation: Notation::Default }
+                        .value(field.type_id, default, depth)
+                        .map_err(invalid_default)
+                }
                 (None, None) => Err(DataError::structural("it is missing and has no default")),
             };
             values.push(value.map_err(|error| error.at(name))?);
@@ -145,14 +162,15 @@ impl Reader<'_> {
         let kind = |index: usize| &schema[branches[index]].kind;
         let may_fit = |index: &usize| matches!(kind(*index), Kind::Null) == matches!(json, Json::Null);
         let mut attempts: Vec<_> = (0..branches.len()).filter(may_fit).map(|index| (index, json)).collect();
-        if !self.is_default {
+        if !self.reads_default() {
             // A number goes to the branch that loses the fewest digits.
             attempts
                 .sort_by_key(|(index, _)| (matches!(kind(*index), Kind::Float), matches!(kind(*index), Kind::Double)));
             if let Some((label, inner)) = json.as_object().filter(|members| members.len() == 1).and_then(Members::first)
                 && let Some(index) = branches.iter().position(|branch| schema[*branch].label() == label)
             {
-                attempts.insert(if is_simple { attempts.len() } else { 0 }, (index, inner));
+                let is_shown_plain = is_simple && self.notation == Notation::Readable;
+                attempts.insert(if is_shown_plain { attempts.len() } else { 0 }, (index, inner));
             }
         }
         let mut deepest: Option<DataError> = None;

@@ -97,6 +97,17 @@ pub enum Value {
     Record(Vec<Value>),
 }
 
+/// How a value is written in JSON.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Notation {
+    /// Logical types are text, and an optional value is not wrapped.
+    Readable,
+    /// The JSON encoding of the specification: no logical types, and every union but a null is wrapped.
+    Specified,
+    /// The default of a field: no logical types and no wrapped unions. Unknown fields are ignored.
+    Default,
+}
+
 impl Schema {
     #[must_use]
     pub const fn root(&self) -> TypeId {

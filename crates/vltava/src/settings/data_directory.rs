@@ -1,7 +1,8 @@
 //! Chooses the log directory of a packaged node whose operator has not set one.
 //!
 //! The systemd unit names its default in `VLTAVA_DEFAULT_LOG_DIR`. The image lists in `VLTAVA_VOLUME_LOG_DIRS` where
-//! compose files usually mount a volume. Existing data always takes precedence over an empty directory.
+//! compose files usually mount a volume; `%n` stands for the node's id. Existing data always takes precedence over an
+//! empty directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ pub fn choose(properties: &mut BTreeMap<String, String>, image_default: Option<S
         }
         return Ok(Vec::new());
     }
-    let volumes = std::env::var_os("VLTAVA_VOLUME_LOG_DIRS");
+    let node_id = properties.get("node.id").or_else(|| properties.get("broker.id")).map_or("1", |id| id.trim());
+    let volumes = std::env::var("VLTAVA_VOLUME_LOG_DIRS").ok().map(|volumes| volumes.replace("%n", node_id));
     let default = service_default.or(image_default);
     if default.is_none() && volumes.is_none() {
         return Ok(Vec::new());

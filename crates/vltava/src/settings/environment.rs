@@ -1,6 +1,6 @@
 //! `KAFKA_*` variables, mapped to properties as the official Kafka image maps them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_cli::{properties, text_file};
 use vltava_metadata::configs::broker_config;
@@ -50,6 +50,34 @@ pub fn properties(variables: impl Iterator<Item = (String, String)>) -> BTreeMap
     }
     properties.extend(prefixed);
     properties
+}
+
+/// The properties of another service, whose variables start with `prefix`. Those of its JVM and its log are left out.
+pub fn with_prefix(prefix: &str, variables: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let property = |(variable, value): (&String, &String)| {
+        let name = variable.strip_prefix(prefix)?;
+        let is_for_java = name.starts_with("LOG4J") || name.starts_with("JMX_") || name.ends_with("OPTS");
+        let is_link = if name == "PORT" { value.starts_with("tcp://") } else { is_service_link(name, value) };
+        (!is_for_java && !is_link).then(|| (property_name(name), property_value(value.clone())))
+    };
+    variables.iter().filter_map(property).collect()
+}
+
+/// The value of a variable that is not blank.
+pub fn given<'a>(variables: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    variables.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
+}
+
+/// The addresses of the containers with this port that `docker run --link` has announced, separated by commas.
+pub fn linked(variables: &BTreeMap<String, String>, port: u16) -> Option<String> {
+    let suffix = format!("_PORT_{port}_TCP");
+    // Kubernetes announces every service in the same form, but without the link's name.
+    let address = |(name, value): (&String, &String)| {
+        variables.get(&format!("{}_NAME", name.strip_suffix(&suffix)?))?;
+        value.strip_prefix("tcp://").map(str::to_owned)
+    };
+    let addresses: BTreeSet<String> = variables.iter().filter_map(address).collect();
+    (!addresses.is_empty()).then(|| Vec::from_iter(addresses).join(","))
 }
 
 fn property_name(variable: &str) -> String {

@@ -216,7 +216,7 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* A container that runs one command and exits. */}}
+{{/* What every container but the broker has. */}}
 {{- define "vltava.helperContainer" -}}
 image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -78,6 +78,9 @@ vltava.scram.initial.users: SCRAM-SHA-512={{ $user }},SCRAM-SHA-256={{ $user }}
 {{- define "vltava.defaultSettings" -}}
 default.replication.factor: {{ min 3 .Values.voters }}
 min.insync.replicas: {{ min 2 .Values.voters }}
+{{- if and .Values.console.enabled (.Values.connect).enabled }}
+vltava.console.connect.url: http://{{ include "vltava.name" . }}-connect:8083
+{{- end }}
 {{- if .Values.sasl.secretName }}
 sasl.enabled.mechanisms: SCRAM-SHA-512,SCRAM-SHA-256
 super.users: User:${directory:/etc/vltava/sasl:username}
@@ -89,10 +92,15 @@ super.users: User:${directory:/etc/vltava/sasl:username}
 {{ if .Values.sasl.secretName }}SASL_SSL{{ else if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
-{{/* server.properties. toJson keeps a large number out of exponent notation. */}}
+{{/* server.properties. */}}
 {{- define "vltava.properties" -}}
-{{- $settings := include "vltava.defaultSettings" . | fromYaml }}
-{{- range $source := list .Values.config (include "vltava.managedSettings" . | fromYaml) }}
+{{- include "vltava.propertiesFile" (list (include "vltava.defaultSettings" . | fromYaml) .Values.config (include "vltava.managedSettings" . | fromYaml)) }}
+{{- end }}
+
+{{/* Takes a list of settings, of which later ones win. toJson keeps a large number out of exponent notation. */}}
+{{- define "vltava.propertiesFile" -}}
+{{- $settings := dict }}
+{{- range $source := . }}
 {{- range $key, $value := $source }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
