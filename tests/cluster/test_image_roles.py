@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from harness.kafka import KafkaCluster
 from harness.processes import binary, free_ports, wait_for
 
 IMAGE_SETTINGS = Path(__file__).parents[2] / "deploy/image/server.properties"
@@ -145,3 +146,13 @@ def test_debeziums_broker_creates_its_topics_and_has_its_commands(check, tmp_pat
     # This data is node 1's, like that of a release which ignored NODE_ID.
     done = check({"NODE_ID": "5"})
     assert settings(done)["node.id"] == "1" and "has no effect" in done.stderr
+
+
+@pytest.mark.long
+def test_a_registry_refuses_apache_kafka(tmp_path, request):
+    cluster = KafkaCluster(tmp_path / "kafka")
+    request.addfinalizer(cluster.destroy)
+    file = tmp_path / "registry.properties"
+    file.write_text(f"kafkastore.bootstrap.servers={cluster.start().bootstrap}\nlisteners=http://127.0.0.1:0\n")
+    done = subprocess.run([binary(), "schema-registry", file], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 1 and "Apache Kafka or an older Vltava" in done.stderr, done.stderr

@@ -1,6 +1,5 @@
 """Registries in processes of their own, beside those of the brokers."""
 
-import os
 import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -10,13 +9,12 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from harness import certificates
-from harness.kafka import KafkaCluster
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import SecureCluster
 from schemas.rest import Registry, record
 from schemas.test_concurrency import only_field, persist
 from schemas.test_security import add_acls, tls
-from schemas.tools import write
+from schemas.tools import failure
 from schemas.topics import configure
 
 NO_LISTENER = {"vltava_schema_registry_listener": ""}
@@ -100,8 +98,7 @@ def test_brokers_without_a_registry_create_and_protect_the_topic(make_cluster, s
     assert [configs[name].value for name in ("cleanup.policy", "vltava.durability")] == ["compact", "flush"]
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
         admin.delete_topics(["_schemas"])["_schemas"].result(60)
-    with pytest.raises(AssertionError, match="POLICY_VIOLATION"):
-        write(cluster, "_schemas", [b"{}"])
+    assert "other writers could replace its schemas" in failure(cluster, "produce", "_schemas", "--key", "k", lines="{}\n")
 
 
 def test_a_topic_that_would_lose_schemas_takes_none(make_cluster, separate):
@@ -159,11 +156,3 @@ def test_the_image_runs_and_probes_a_registry(cluster, tmp_path, request):
     wait_for("the health check", lambda: succeeds("health", "--ready"), 60)
     process.terminate()
     assert process.wait(60) == 0
-
-
-def test_apache_kafka_is_refused(long, tmp_path, separate, request):
-    if not long or "TOOLS_CLASS_PATH" not in os.environ:
-        pytest.skip("starts a JVM: needs --long and Kafka's jars")
-    cluster = KafkaCluster(tmp_path / "kafka")
-    request.addfinalizer(cluster.destroy)
-    assert "Apache Kafka or an older Vltava" in separate(cluster.start()).failure()

@@ -1,7 +1,7 @@
 FROM vltava:shell AS postgres
 COPY postgres /
 USER 0
-RUN install -d -o 1000 -g 1000 /var/run/postgresql && install -d -o 1000 -g 1000 -m 700 /var/lib/postgresql/data
+RUN mkdir -p /var/run/postgresql /var/lib/postgresql/data && chown 1000:1000 /var/run/postgresql /var/lib/postgresql/data
 USER 1000:1000
 ENV PATH=@SERVER@/bin:/usr/local/bin:/bin PGDATA=/var/lib/postgresql/data
 HEALTHCHECK NONE
