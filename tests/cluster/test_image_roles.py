@@ -11,7 +11,8 @@ from harness.processes import binary, free_ports, wait_for
 IMAGE_SETTINGS = Path(__file__).parents[2] / "deploy/image/server.properties"
 TOPICS = {"CONFIG_STORAGE_TOPIC": "configs", "OFFSET_STORAGE_TOPIC": "offsets"}
 DEBEZIUM_WORKER = TOPICS | {"BOOTSTRAP_SERVERS": "broker:9092"}
-WORKER = {f"CONNECT_{name}": value for name, value in (DEBEZIUM_WORKER | {"GROUP_ID": "g", "STATUS_STORAGE_TOPIC": "s"}).items()}
+WORKER = {f"CONNECT_{name}": value for name, value in DEBEZIUM_WORKER.items()}
+WORKER |= {"CONNECT_GROUP_ID": "g", "CONNECT_STATUS_STORAGE_TOPIC": "s"}
 REGISTRY = {"SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS": "PLAINTEXT://broker:9092"}
 JVM = {"KAFKA_HEAP_OPTS": "-Xmx1g", "KAFKA_JMX_PORT": "9101", "KAFKA_OPTS": "-Dx=y", "KAFKA_DEBUG": "true"}
 VOTERS = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}
@@ -41,7 +42,8 @@ def settings(done):
 
 @pytest.mark.parametrize("command", ["serve", "start", "/etc/confluent/docker/run"])
 @pytest.mark.parametrize(("variables", "role"), [
-    ({}, "Broker"), (WORKER | JVM, "Connect worker"), (DEBEZIUM_WORKER | JVM, "Connect worker"), (REGISTRY | JVM, "Schema registry"),
+    ({}, "Broker"), (WORKER | JVM, "Connect worker"), (DEBEZIUM_WORKER | JVM, "Connect worker"),
+    (REGISTRY | JVM, "Schema registry"),
 ])
 def test_the_variables_select_the_role(check, variables, role, command):
     done = check(variables, command=command)
@@ -71,7 +73,7 @@ def test_debeziums_worker_has_its_images_defaults_and_precedence(check):
 
 
 @pytest.mark.parametrize(("variables", "advice"), [
-    ({"KAFKA_REST_BOOTSTRAP_SERVERS": "broker:9092"}, "a REST proxy, which this image does not run. Keep its own image"),
+    ({"KAFKA_REST_BOOTSTRAP_SERVERS": "broker:9092"}, "a REST proxy, which this image does not run. Keep its own"),
     ({"KSQL_BOOTSTRAP_SERVERS": "broker:9092"}, "ksqlDB"),
     (WORKER | REGISTRY, "A container runs one service"),
     (WORKER | {"CONNECT_GROUP_ID": ""}, "set CONNECT_GROUP_ID"),
@@ -111,7 +113,8 @@ def test_a_container_with_data_stays_a_broker(check, tmp_path):
 @pytest.mark.parametrize(("variables", "expected"), [
     (VOTERS | {"NODE_ID": "2", "NODE_ROLE": "combined"},
      {"node.id": "2", "process.roles": "broker,controller", "listeners": "PLAINTEXT://:9092,CONTROLLER://:9093"}),
-    (VOTERS | {"NODE_ID": "2", "NODE_ROLE": "controller"}, {"process.roles": "controller", "listeners": "CONTROLLER://:9093"}),
+    (VOTERS | {"NODE_ID": "2", "NODE_ROLE": "controller"},
+     {"process.roles": "controller", "listeners": "CONTROLLER://:9093"}),
     (VOTERS | {"BROKER_ID": "4", "NODE_ROLE": "broker"}, {"node.id": "4", "listeners": "PLAINTEXT://:9092"}),
     ({"NODE_ID": "2", "KAFKA_NODE_ID": "3"}, {"node.id": "3"}),
     ({"ZOOKEEPER_CONNECT": "zookeeper:2181", "ADVERTISED_HOST_NAME": "kafka", "ADVERTISED_PORT": "29092"},
@@ -132,7 +135,8 @@ def test_debeziums_broker_creates_its_topics_and_has_its_commands(check, tmp_pat
     }
 
     def run(*arguments):
-        return subprocess.run([binary(), *arguments], env=environment, capture_output=True, text=True, timeout=120, check=False)
+        command = [binary(), *arguments]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
 
     assert "no broker answers" in run("cub", "kafka-ready", "-b", address, "1", "0").stderr
     broker = subprocess.Popen([binary(), "start"], env=environment, cwd=tmp_path)

@@ -33,7 +33,8 @@ class Compose:
         return done.stdout
 
     def succeeds(self, service: str, *command: str) -> bool:
-        return subprocess.run([*self.command, "exec", "-T", service, *command], capture_output=True, timeout=120).returncode == 0
+        done = subprocess.run([*self.command, "exec", "-T", service, *command], capture_output=True, timeout=120)
+        return done.returncode == 0
 
     def wait_ready(self, *services: str) -> None:
         for service in services:

@@ -8,9 +8,11 @@ import re
 import shutil
 import subprocess
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
 from test_compose_console import COMPOSE, ask
 
 from harness.processes import wait_for
@@ -88,7 +90,8 @@ def test_debeziums_tutorial_shows_the_snapshot_and_then_each_change(stack, file,
     register(project, SOURCE)
     expected = [("r", "Alena"), ("r", "Bohumil"), ("u", "Anna"), ("d", "Bohumil")]
     assert changes(project, 2, broker) == expected[:2]
-    sql(project, "UPDATE inventory.customers SET name = 'Anna' WHERE id = 1; DELETE FROM inventory.customers WHERE id = 2")
+    sql(project, "UPDATE inventory.customers SET name = 'Anna' WHERE id = 1")
+    sql(project, "DELETE FROM inventory.customers WHERE id = 2")
     assert changes(project, 4, broker) == expected
     watched = project.run("run", "--rm", "-T", "--no-deps", "-e", f"KAFKA_BROKER={broker}:9092", broker,
                           "watch-topic", "-a", "-k", CUSTOMERS, "--max-messages", "1")
@@ -118,7 +121,7 @@ def test_the_worker_creates_topics_where_the_broker_does_not(stack):
     register(project, SOURCE | {f"topic.creation.{name}": value for name, value in groups.items()})
     for topic, partitions in {CUSTOMERS: 5, "dbserver1.inventory.products": 10}.items():
         describe = ["/kafka/bin/kafka-topics.sh", "--bootstrap-server", "kafka:9092", "--describe", "--topic", topic]
-        wait_for(topic, lambda: project.succeeds("kafka", *describe), PATIENCE, 0.5)  # noqa: B023
+        wait_for(topic, partial(project.succeeds, "kafka", *describe), PATIENCE, 0.5)
         assert f"PartitionCount: {partitions}\t" in project.exec("kafka", *describe)
     assert sorted(changes(project, 2, "kafka")) == [("r", "Alena"), ("r", "Bohumil")]
 
@@ -132,16 +135,17 @@ def test_changes_in_avro_are_read_with_confluents_tool(stack):
                     service="schema-registry", tool="/usr/bin/kafka-avro-console-consumer", broker="kafka:9092")
     key, value = map(json.loads, lines[0].split("\t"))
     assert key == {"id": 1}
-    assert value["after"] == {f"{CUSTOMERS}.Value": {"id": 1, "name": "Alena", "email": {"string": "alena@example.com"}}}
+    row = {"id": 1, "name": "Alena", "email": {"string": "alena@example.com"}}
+    assert value["after"] == {f"{CUSTOMERS}.Value": row}
 
 
 def test_the_outbox_routes_events_by_their_aggregate(stack):
     project = stack("outbox.yml")
     database = ("order-db", "postgresuser", "orderdb")
     sql(project, """CREATE TABLE inventory.outboxevent (id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
-                        aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL, type varchar(255) NOT NULL,
-                        payload varchar(8000));
-                    INSERT INTO inventory.outboxevent VALUES (DEFAULT, 'Order', '7', 'OrderCreated', 'canoe')""", *database)
+                        aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL,
+                        type varchar(255) NOT NULL, payload varchar(8000))""", *database)
+    sql(project, "INSERT INTO inventory.outboxevent VALUES (DEFAULT, 'Order', '7', 'OrderCreated', 'canoe')", *database)
     register(project, SOURCE | {
         "database.hostname": "order-db", "database.user": "postgresuser", "database.password": "postgrespw",
         "database.dbname": "orderdb", "table.include.list": "inventory.outboxevent", "tombstones.on.delete": "false",
@@ -172,10 +176,12 @@ def test_confluents_stack_has_a_registry_a_worker_and_their_tools(stack):
     ("vltava:shell", "bash -c 'dub wait broker 29092 60 && /docker-entrypoint.sh start'"),
 ])
 def test_a_start_script_keeps_the_role(compose, tmp_path, image, command):
-    text = re.sub(r"image: \S+", f"image: {image}", (HERE / "stacks/all-in-one.yml").read_text().split("  create-topics:")[0])
+    services = yaml.safe_load((HERE / "stacks/all-in-one.yml").read_text())["services"]
+    del services["create-topics"]
+    for name, service in services.items():
+        service |= {"image": image, "command": "start" if name == "broker" else command}
     file = tmp_path / "compose.yml"
-    file.write_text(text.replace("    hostname:", f"    command: {command}\n    hostname:") if "dub" not in command
-                    else text.replace("    depends_on:", f"    command: {command}\n    depends_on:"))
+    file.write_text(json.dumps({"services": services}))
     project = compose(file)
     assert rest(project, "/connectors") == []
     project.wait_ready("schema-registry")
@@ -192,7 +198,8 @@ def test_the_example_copies_one_database_to_another(stack, tmp_path):
 
     def wait_equal():
         tables = ["psql", "-U", "shop", "-c", "TABLE customers; TABLE orders"]
-        wait_for("the copy", lambda: project.succeeds("target", *tables) and rows("target") == rows("source"), PATIENCE, 0.5)
+        wait_for("the tables", lambda: project.succeeds("target", *tables), PATIENCE, 0.5)
+        wait_for("the copy", lambda: rows("target") == rows("source"), PATIENCE, 0.5)
 
     wait_equal()
     sql(project, "UPDATE customers SET city = 'Brno'; DELETE FROM customers WHERE id = 1; "

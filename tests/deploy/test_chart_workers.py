@@ -36,7 +36,8 @@ def render(values):
 def test_workers_are_off_by_default_and_leave_the_brokers_alone():
     without, with_workers = render({}), render({"connect": {"enabled": True}})
     assert {name: with_workers[name] for name in without} == without
-    assert with_workers.keys() - without.keys() == {f"{kind}/vltava-connect" for kind in ("ConfigMap", "Service", "Deployment")}
+    added = {f"{kind}/vltava-connect" for kind in ("ConfigMap", "Service", "Deployment")}
+    assert with_workers.keys() - without.keys() == added
     labels = with_workers["Deployment/vltava-connect"]["spec"]["template"]["metadata"]["labels"]
     selecting = [name for name, one in with_workers.items()
                  if one["kind"] == "Service" and one["spec"]["selector"].items() <= labels.items()]
@@ -50,7 +51,7 @@ def test_the_console_finds_the_workers():
 
 def test_a_worker_gets_neither_the_brokers_key_nor_the_super_user():
     volumes = render(SECURED)["Deployment/vltava-connect"]["spec"]["template"]["spec"]["volumes"]
-    secrets = {volume["secret"]["secretName"]: volume["secret"].get("items") for volume in volumes if "secret" in volume}
+    secrets = {one["secret"]["secretName"]: one["secret"].get("items") for one in volumes if "secret" in one}
     assert secrets == {"databases": None, "users": None, "worker": None, "tls": [{"key": "ca.crt", "path": "ca.crt"}]}
 
 
@@ -68,7 +69,8 @@ def test_unusable_values_are_refused(values, connect, message):
 
 
 def test_a_worker_runs_with_the_rendered_settings(tmp_path, request):
-    cluster = SecureCluster(tmp_path / "cluster", vltava_scram_initial_users="SCRAM-SHA-512=[name=worker,password=secret]")
+    user = "SCRAM-SHA-512=[name=worker,password=secret]"
+    cluster = SecureCluster(tmp_path / "cluster", vltava_scram_initial_users=user)
     request.addfinalizer(cluster.destroy)
     cluster.start()
     (port,) = free_ports(1)
@@ -81,11 +83,13 @@ def test_a_worker_runs_with_the_rendered_settings(tmp_path, request):
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(content)
-    worker = subprocess.Popen([binary(), "connect-distributed", tmp_path / "worker.properties"], env={"POD_IP": "127.0.0.1"})
+    command = [binary(), "connect-distributed", tmp_path / "worker.properties"]
+    worker = subprocess.Popen(command, env={"POD_IP": "127.0.0.1"})
     request.addfinalizer(lambda: (worker.kill(), worker.wait()))
 
     def get(path, **headers):
-        with urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)) as response:
+        url = f"http://127.0.0.1:{port}{path}"
+        with urllib.request.urlopen(urllib.request.Request(url, headers=headers)) as response:
             return json.load(response)
 
     wait_for("the readiness probe", lambda: get("/health"), 120)

@@ -12,7 +12,7 @@ COMPOSE = Path(__file__).resolve().parents[2] / "deploy/compose"
                                          ("change-capture.yml", 1)])
 def test_every_broker_publishes_its_console_on_loopback_only(file, count):
     services = yaml.safe_load((COMPOSE / file).read_text())["services"].values()
-    brokers = [service for service in services if "KAFKA_LISTENERS" in service.get("environment", {})]
+    brokers = [service for service in services if "KAFKA_VLTAVA_HTTP_LISTENER" in service.get("environment", {})]
     published = [port for broker in brokers for port in broker["ports"] if port.endswith("9644")]
     assert published == [f"127.0.0.1:{9644 + index}:9644" for index in range(count)]
     for broker in brokers:

@@ -40,13 +40,16 @@ def first(count):
 def test_avro_is_in_the_json_encoding_of_its_specification(tool, cluster, registry):
     # The total is the two bytes 0x31 0x32, not the number 12.
     line = '7|{"note":{"string":"x"},"day":3,"total":"12"}\n'
-    done = tool("avro-console-producer", f"value.schema={PAYMENT}", 'key.schema="long"', "parse.key=true", "key.separator=|",
-                lines=line + "\n8|null\n")
+    done = tool("avro-console-producer", f"value.schema={PAYMENT}", 'key.schema="long"', "parse.key=true",
+                "key.separator=|", lines=line + "\n8|null\n")
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
     schema_id = registry.get(f"/subjects/{tool.topic}-value/versions/1")["id"]
-    assert [message.value() for message in read(cluster, tool.topic)] == [framed(schema_id, b"\x02\x02x\x06\x0412"), None]
-    assert tool("avro-console-consumer", "print.key=true", "key.separator=|", options=first(2)).stdout == line + "8|null\n"
-    assert tool("avro-console-consumer", "print.schema.ids=true", options=first(1)).stdout.endswith(f"}}\t{schema_id}\n")
+    stored = [message.value() for message in read(cluster, tool.topic)]
+    assert stored == [framed(schema_id, b"\x02\x02x\x06\x0412"), None]
+    done = tool("avro-console-consumer", "print.key=true", "key.separator=|", options=first(2))
+    assert done.stdout == line + "8|null\n"
+    done = tool("avro-console-consumer", "print.schema.ids=true", options=first(1))
+    assert done.stdout.endswith(f"}}\t{schema_id}\n")
 
 
 @pytest.mark.parametrize(("name", "schema"), [
@@ -54,12 +57,13 @@ def test_avro_is_in_the_json_encoding_of_its_specification(tool, cluster, regist
     ("json-schema", '{"type": "object", "properties": {"page": {"type": "string"}}}'),
 ], ids=["protobuf", "json"])
 def test_the_other_formats_and_plain_keys(tool, name, schema):
-    done = tool(f"{name}-console-producer", f"value.schema={schema}", "parse.key=true", f"key.serializer={STRINGS}Serializer",
-                lines='a\t{"page": "/home"}\nb\t{"page": 1}\n')
+    done = tool(f"{name}-console-producer", f"value.schema={schema}", "parse.key=true",
+                f"key.serializer={STRINGS}Serializer", lines='a\t{"page": "/home"}\nb\t{"page": 1}\n')
     assert done.returncode == 1 and "line 2: cannot encode the value" in done.stderr, done.stderr
     done = tool(f"{name}-console-consumer", "print.key=true", options=first(1))
     assert done.returncode == 1 and "key.deserializer" in done.stderr, done.stderr
-    done = tool(f"{name}-console-consumer", "print.key=true", f"key.deserializer={STRINGS}Deserializer", options=first(1))
+    done = tool(f"{name}-console-consumer", "print.key=true", f"key.deserializer={STRINGS}Deserializer",
+                options=first(1))
     assert done.stdout == 'a\t{"page":"/home"}\n'
 
 

@@ -98,7 +98,8 @@ def test_brokers_without_a_registry_create_and_protect_the_topic(make_cluster, s
     assert [configs[name].value for name in ("cleanup.policy", "vltava.durability")] == ["compact", "flush"]
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
         admin.delete_topics(["_schemas"])["_schemas"].result(60)
-    assert "other writers could replace its schemas" in failure(cluster, "produce", "_schemas", "--key", "k", lines="{}\n")
+    refusal = failure(cluster, "produce", "_schemas", "--key", "k", lines="{}\n")
+    assert "other writers could replace its schemas" in refusal
 
 
 def test_a_topic_that_would_lose_schemas_takes_none(make_cluster, separate):
