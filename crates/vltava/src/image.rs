@@ -13,6 +13,7 @@ use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
 use vltava_cli::bootstrap::probe;
+use vltava_connect::WorkerConfig;
 use vltava_types::HostPort;
 
 use crate::schema_registry::separate;
@@ -36,7 +37,11 @@ pub fn serve(arguments: &ServeArguments) -> anyhow::Result<()> {
         Role::Broker => serve::run(arguments),
         Role::Worker(worker::Settings { properties, warnings }) => {
             warnings.iter().for_each(|warning| logging::print(format_args!("warning: {warning}")));
-            if arguments.check { print("Connect worker", &properties) } else { connect::distributed::serve(properties) }
+            if !arguments.check {
+                return connect::distributed::serve(properties);
+            }
+            logging::printing_warnings(|| WorkerConfig::distributed(&properties, settings::read_properties))?;
+            print("Connect worker", &properties)
         }
         Role::Registry(properties) if arguments.check => {
             separate::check(properties.clone())?;
