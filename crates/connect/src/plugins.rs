@@ -4,7 +4,8 @@ use futures::future::BoxFuture;
 
 use crate::redelivery::Recoverable;
 use crate::{
-    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, file, postgres,
+    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, cdc, file,
+    postgres,
 };
 
 /// Connector classes by name. As in Kafka, `a.b.XConnector` is also found as `XConnector` and as `X`.
@@ -36,6 +37,8 @@ impl Plugins {
             .with_sink::<file::FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
             .with_source::<postgres::PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
             .with_sink::<postgres::PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
+            .with_source::<cdc::ChangeSource>("io.debezium.connector.postgresql.PostgresConnector")
+            .with_sink::<postgres::DebeziumSink>("io.debezium.connector.jdbc.JdbcSinkConnector")
     }
 
     #[must_use]
@@ -55,7 +58,11 @@ impl Plugins {
     /// A sentence that lists the classes.
     #[must_use]
     pub fn describe(&self) -> String {
-        let names: Vec<_> = self.iter().map(|plugin| short_name(plugin.class)).collect();
+        let mut names = Vec::new();
+        for Plugin { class, .. } in self.iter() {
+            // A short name finds the first class that has it.
+            names.push(if names.contains(&short_name(class)) { class } else { short_name(class) });
+        }
         format!("The available connectors are {}.", names.join(", "))
     }
 
@@ -93,6 +100,8 @@ fn short_name(class: &str) -> &str {
 pub(crate) trait AnySource: Send {
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()>;
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool);
+    fn on_commit(&mut self, offsets: &Offsets);
 }
 
 impl<S: Source> AnySource for S {
@@ -102,6 +111,14 @@ impl<S: Source> AnySource for S {
 
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>> {
         Box::pin(Source::poll(self))
+    }
+
+    fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
+        Source::attach(self, worker, is_exactly_once);
+    }
+
+    fn on_commit(&mut self, offsets: &Offsets) {
+        Source::on_commit(self, offsets);
     }
 }
 
