@@ -189,6 +189,11 @@ def test_a_task_fences_every_offset_partition_before_it_reads_its_offsets(make_w
         assert worker.call("POST", f"/connectors/{source}/restart")[0] == 204
         wait_for("the restart", lambda epoch=epoch: worker.log_text().count(" from byte ") == epoch + 2, TIMEOUT)
 
+    # A former owner's late claim would let the next task fence the wrong producer id.
+    late = {"task-count": 1, "vltava": {"ids": dict.fromkeys(claim["ids"], 10**9), "epoch": 0}}
+    produce(cluster, f"{name}-config", [(f"tasks-fencing-{source}".encode(), json.dumps(late).encode())])
+    wait_for("a new claim", lambda: stored(cluster, f"{name}-config")[f"tasks-fencing-{source}"] != late, TIMEOUT)
+
 
 def test_a_source_takes_its_producer_id_from_the_cluster_that_it_writes_to(make_worker, cluster, tmp_path, name):
     other = Cluster(tmp_path / "other", brokers=1)
@@ -303,12 +308,14 @@ def test_unsafe_topics_and_settings_are_refused(make_worker, cluster, name):
     for created in admin.create_topics(topics).values():
         created.result(TIMEOUT)
     cluster.wait_in_sync(*(topic.topic for topic in topics))
+    start_group(make_worker, name, 1)
     for settings, message in [
         ({"config.storage.topic": f"{name}-two"}, "has 2 partitions, but must have one"),
         ({"offset.storage.topic": f"{name}-deleting"}, "--add-config cleanup.policy=compact"),
         ({"status.storage.topic": f"{name}-offset"}, "offset.storage.topic names the same topic"),
         ({"group.id": ""}, 'Missing required configuration "group.id"'),
         ({"session.timeout.ms": 500}, "cannot join group"),
+        ({"config.storage.topic": f"{name}-other"}, f"have config.storage.topic={name}-config"),
     ]:
         worker = make_worker({**group_settings(name), **QUICK, **settings}, DistributedWorker)
         worker.launch()

@@ -52,6 +52,10 @@ impl SourceOptions {
                 config.invalid("exactly.once.support", "the worker must set exactly.once.source.support=enabled")
             );
         }
+        if worker.group.is_some() && !is_transactional && !clients.producer.enable_idempotence {
+            let risk = "is off, so a paused worker's old records can follow those of its successor; use acks=all";
+            config.note("the producer's idempotence", risk);
+        }
         let is_per_poll = config.choice("transaction.boundary", &[("poll", true), ("interval", false)])?;
         let commit_interval = match config.get(INTERVAL) {
             _ if is_transactional && is_per_poll => Duration::ZERO,

@@ -15,6 +15,7 @@ pub(super) struct Subscription {
     /// The address of its REST API, as `host:port`.
     pub(super) worker_id: String,
     pub(super) config_offset: i64,
+    pub(super) config_topic: String,
     /// Includes the connectors that it is still stopping.
     pub(super) running: BTreeSet<String>,
     /// With the part of the delay that remains. `None` under a new member id.
@@ -27,6 +28,8 @@ pub(super) struct Assignment {
     pub(super) generation: i32,
     /// A worker id.
     pub(super) leader: String,
+    /// The leader's. A member with another belongs to another group.
+    pub(super) config_topic: String,
     pub(super) member_count: usize,
     pub(super) config_offset: i64,
     /// The [`fingerprint`] of all connectors.
@@ -43,6 +46,7 @@ pub(super) struct Round {
     pub(super) generation: i32,
     /// A worker id.
     pub(super) leader: String,
+    pub(super) config_topic: String,
     /// By member id. Not empty.
     pub(super) members: BTreeMap<String, Subscription>,
     /// With the offsets at which they were created.
@@ -71,7 +75,8 @@ pub(super) fn fingerprint<'a>(connectors: impl Iterator<Item = &'a String>) -> u
 }
 
 pub(super) fn assign(round: Round) -> Plan {
-    let Round { generation, leader, members, mut connectors, config_offset, max_delay_ms } = round;
+    let Round { generation, leader, config_topic, mut members, mut connectors, config_offset, max_delay_ms } = round;
+    let strangers = Vec::from_iter(members.extract_if(.., |_, member| member.config_topic != config_topic));
     // A leader that is behind in the config topic must not stop the connectors that it does not know yet.
     for member in members.values().filter(|member| member.config_offset > config_offset) {
         member.running.iter().for_each(|connector| _ = connectors.entry(connector.clone()).or_default());
@@ -113,6 +118,7 @@ pub(super) fn assign(round: Round) -> Plan {
         let assignment = Assignment {
             generation,
             leader: leader.clone(),
+            config_topic: config_topic.clone(),
             member_count: members.len(),
             config_offset,
             fingerprint,
@@ -122,8 +128,10 @@ pub(super) fn assign(round: Round) -> Plan {
         };
         (id.clone(), assignment)
     };
+    let refusal = Assignment { config_topic: config_topic.clone(), ..Assignment::default() };
+    let refusals = strangers.into_iter().map(|(id, _)| (id, refusal.clone()));
     Plan {
-        assignments: members.iter().map(assignment).collect(),
+        assignments: members.iter().map(assignment).chain(refusals).collect(),
         lost: lost.iter().map(|it| (*it).to_owned()).collect(),
     }
 }
@@ -190,8 +198,9 @@ mod tests {
             let Some(leader) = self.members.keys().next().cloned() else { return String::new() };
             self.generation += 1;
             let (generation, members, connectors) = (self.generation, self.members.clone(), self.connectors.clone());
-            let config_offset = generation.into();
-            let plan = assign(Round { generation, leader, members, connectors, config_offset, max_delay_ms: 9 });
+            let (config_topic, config_offset) = (String::new(), generation.into());
+            let plan =
+                assign(Round { generation, leader, config_topic, members, connectors, config_offset, max_delay_ms: 9 });
             for (id, member) in &mut self.members {
                 let assignment = &plan.assignments[id];
                 let is_kept = |connector: &String| assignment.owned.contains(connector) || !plan.has_owner(connector);

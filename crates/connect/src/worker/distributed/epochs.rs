@@ -68,7 +68,7 @@ impl Topics {
         self.configs.read_to_end().await?;
         let last = self.configs.with(|image| image.fencing(connector));
         // No later claim explains this conflict, so the producer ids cannot be trusted.
-        let is_spoiled = (self.epochs.lock().get(connector))
+        let is_spoiled = (self.epochs.lock().remove(connector))
             .is_some_and(|own| own.offset == last.offset && own.has_conflict.load(Ordering::Relaxed));
         let is_usable = |claim: &&Claim| claim.ids.keys().eq(clusters.keys().copied()) && claim.epoch < LAST_EPOCH;
         let claim = match last.claim.as_ref().filter(is_usable) {
@@ -99,6 +99,14 @@ impl Topics {
         });
         self.epochs.lock().insert(connector.to_owned(), epochs[0].clone());
         Ok(epochs)
+    }
+
+    /// True once, if a later record has replaced this worker's claim. Even a claim that has lost a race does that, and
+    /// the next task would then not fence this one. So the task must claim again.
+    pub(super) fn take_replaced_claim(&self, connector: &str) -> bool {
+        let latest = self.configs.with(|image| image.fencing(connector).offset);
+        let mut epochs = self.epochs.lock();
+        epochs.get(connector).is_some_and(|own| own.offset < latest) && epochs.remove(connector).is_some()
     }
 
     /// For an exactly-once source, which Java workers may have run with several tasks. Task 0 fences its own id.

@@ -59,6 +59,16 @@ pub(super) struct Member {
     lease: watch::Sender<Instant>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the workers of group {group} have config.storage.topic={theirs}, and this one has {own}; set another group.id"
+)]
+struct OtherGroup {
+    group: String,
+    theirs: String,
+    own: String,
+}
+
 impl Generation {
     pub(super) fn owns(&self, connector: &str) -> bool {
         self.assignment.owned.contains(connector)
@@ -107,6 +117,9 @@ impl Member {
         let (mut must_join, mut refused_since, mut reported) = (true, None, String::new());
         loop {
             let error = self.serve_coordinator(&mut must_join).await;
+            if error.is::<OtherGroup>() {
+                return error;
+            }
             let api_error = error.downcast_ref::<ApiError>().or_else(|| match error.downcast_ref() {
                 Some(AdminError::Api(error)) => Some(error),
                 _ => None,
@@ -257,6 +270,10 @@ impl Member {
             return Ok(false);
         }
         let assignment: Assignment = vltava_json::from_slice(&synced.assignment).context("invalid assignment")?;
+        if assignment.config_topic != self.topics.configs.topic {
+            let (group, theirs) = (self.topics.group_id.clone(), assignment.config_topic);
+            return Err(OtherGroup { group, theirs, own: self.topics.configs.topic.clone() }.into());
+        }
         tracing::info!(
             generation = assignment.generation,
             workers = assignment.member_count,
@@ -284,7 +301,8 @@ impl Member {
         });
         let config_offset = self.topics.configs.with(|image| image.end_offset);
         let running = self.runners.changes().borrow().keys().cloned().collect();
-        Subscription { worker_id: self.worker_id.clone(), config_offset, running, previous }
+        let config_topic = self.topics.configs.topic.clone();
+        Subscription { worker_id: self.worker_id.clone(), config_offset, config_topic, running, previous }
     }
 
     async fn assign(&self, joined: &JoinGroupResponse) -> anyhow::Result<Plan> {
@@ -303,6 +321,7 @@ impl Member {
         Ok(assignment::assign(Round {
             generation: joined.generation_id,
             leader: self.worker_id.clone(),
+            config_topic: self.topics.configs.topic.clone(),
             members,
             connectors,
             config_offset,

@@ -98,7 +98,7 @@ impl Runners {
                     || (current.restarted_if_failed_at != wanted.restarted_if_failed_at
                         && runner.status.report().failure.is_some())
             });
-            if must_restart {
+            if self.topics.take_replaced_claim(name) || must_restart {
                 self.stop_task(supervisor.take()).await;
                 runner.status.clear_failure();
                 if is_reconfigured {
