@@ -1,5 +1,6 @@
 """Compose projects for the tests, which go with the test, volumes and all."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -55,7 +56,7 @@ def compose(tmp_path):
 
     def up(file: str | Path) -> Compose:
         path = ROOT / file if isinstance(file, str) else file
-        project = Compose(path, f"vltava-test-{len(projects)}")
+        project = Compose(path, f"vltava-test-{os.getpid()}-{len(projects)}")
         projects.append(project)
         project.run("up", "--detach")
         return project
