@@ -206,4 +206,5 @@ def test_the_example_copies_one_database_to_another(stack, tmp_path):
                  "INSERT INTO orders (customer, total) VALUES (3, 0.05)", "source", "shop", "shop")
     wait_equal()
     assert rows("target")[0] == "2|Bohumil|Brno\n3|Cecílie|Brno\n"
-    assert "shop-sink" in ask(9644, "connect", {"name": ""})["connectors"]
+    shown = ask(9644, "connect", {"name": ""})["connectors"]
+    assert {connector["name"] for connector in shown} == {"shop-sink", "shop-source"}
