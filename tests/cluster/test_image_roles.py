@@ -43,7 +43,8 @@ def settings(done):
 @pytest.mark.parametrize("command", ["serve", "start", "/etc/confluent/docker/run"])
 @pytest.mark.parametrize(("variables", "role"), [
     ({}, "Broker"), (WORKER | JVM, "Connect worker"), (DEBEZIUM_WORKER | JVM, "Connect worker"),
-    (REGISTRY | JVM, "Schema registry"),
+    (REGISTRY | JVM, "Schema registry"), (DEBEZIUM_WORKER | {"ZOOKEEPER_CONNECT": "zookeeper:2181"}, "Connect worker"),
+    (WORKER | {"CONNECT_BOOTSTRAP_SERVERS": None, "BOOTSTRAP_SERVERS": "broker:9092"}, "Connect worker"),
 ])
 def test_the_variables_select_the_role(check, variables, role, command):
     done = check(variables, command=command)
@@ -75,6 +76,8 @@ def test_debeziums_worker_has_its_images_defaults_and_precedence(check):
 @pytest.mark.parametrize(("variables", "advice"), [
     ({"KAFKA_REST_BOOTSTRAP_SERVERS": "broker:9092"}, "a REST proxy, which this image does not run. Keep its own"),
     ({"KSQL_BOOTSTRAP_SERVERS": "broker:9092"}, "ksqlDB"),
+    ({"ZOOKEEPER_CLIENT_PORT": "2181"}, "ZooKeeper"),
+    ({"KAFKA_CONNECT_CONFIGURATION": "group.id=g", "KAFKA_CONNECT_TLS": "true"}, "set security.protocol"),
     (WORKER | REGISTRY, "A container runs one service"),
     (WORKER | {"CONNECT_GROUP_ID": ""}, "set CONNECT_GROUP_ID"),
     (TOPICS, "set BOOTSTRAP_SERVERS"),
@@ -119,6 +122,9 @@ def test_a_container_with_data_stays_a_broker(check, tmp_path):
     ({"NODE_ID": "2", "KAFKA_NODE_ID": "3"}, {"node.id": "3"}),
     ({"ZOOKEEPER_CONNECT": "zookeeper:2181", "ADVERTISED_HOST_NAME": "kafka", "ADVERTISED_PORT": "29092"},
      {"advertised.listeners": "PLAINTEXT://kafka:29092", "listeners": "PLAINTEXT://:9092"}),
+    ({"NODE_ID": "ip-10-0-0-1", "NODE_ROLE": "worker"}, {"listeners": "PLAINTEXT://:9092"}),
+    ({"NODE_ID": "2", "NODE_ROLE": "broker"}, {"node.id": "2"}),
+    ({"KAFKA_NODE_ID": "1", "BROKER_ID": "1", "PORT": "8080"}, {"listeners": "PLAINTEXT://:9092"}),
     ({"PORT": "8080", "HOST_NAME": "web"}, {"advertised.listeners": "PLAINTEXT://localhost:9092"}),
 ])
 def test_debeziums_variables_become_broker_settings(check, variables, expected):
@@ -150,6 +156,9 @@ def test_debeziums_broker_creates_its_topics_and_has_its_commands(check, tmp_pat
     # This data is node 1's, like that of a release which ignored NODE_ID.
     done = check({"NODE_ID": "5"})
     assert settings(done)["node.id"] == "1" and "has no effect" in done.stderr
+    meta = tmp_path / "data/meta.properties"
+    meta.write_text(meta.read_text().replace("node.id=1", "node.id=1001"))
+    assert settings(check({"BROKER_ID": "2"}))["node.id"] == "1001"
 
 
 @pytest.mark.long

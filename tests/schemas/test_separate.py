@@ -98,6 +98,9 @@ def test_brokers_without_a_registry_create_and_protect_the_topic(make_cluster, s
     assert [configs[name].value for name in ("cleanup.policy", "vltava.durability")] == ["compact", "flush"]
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
         admin.delete_topics(["_schemas"])["_schemas"].result(60)
+    replacement = ConfigResource("topic", "_schemas", {"cleanup.policy": "compact"})
+    with pytest.raises(KafkaException, match="deletable=false"):
+        admin.alter_configs([replacement])[replacement].result(60)
     refusal = failure(cluster, "produce", "_schemas", "--key", "k", lines="{}\n")
     assert "other writers could replace its schemas" in refusal
 

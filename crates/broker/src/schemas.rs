@@ -24,8 +24,8 @@ pub use vltava_protocol::batch::{Part, SchemaId};
 
 use crate::Broker;
 
-/// The client id of a registry outside the brokers. It selects the registry's rules for `_schemas`, and grants nothing:
-/// such a client needs the usual ACLs.
+/// The client id of a registry outside the brokers. It selects the registry's rules for `_schemas`. Such a client
+/// needs the usual ACLs.
 pub const CLIENT_ID: &str = "vltava-schema-registry";
 
 /// Tells that client, among the supported features of ApiVersions, that this broker appends its batches conditionally.

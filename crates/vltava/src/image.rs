@@ -21,7 +21,18 @@ use crate::{ServeArguments, connect, logging, serve, settings};
 use role::Role;
 
 /// A setting whose name has one of these parts is not printed.
-const SECRET_NAMES: [&str; 7] = ["password", "secret", "jaas", "keystore.key", "user.info", "token", "registry.url"];
+const SECRET_NAMES: [&str; 10] = [
+    "password",
+    "secret",
+    "jaas",
+    "keystore.key",
+    "user.info",
+    "token",
+    "registry.url",
+    ".param.",
+    "license",
+    "access.key",
+];
 
 /// `vltava serve`: runs or checks a broker, or in a container the service that the variables configure.
 pub fn serve(arguments: &ServeArguments) -> anyhow::Result<()> {

@@ -36,8 +36,10 @@ pub fn read(arguments: &ServeArguments) -> anyhow::Result<ReadConfig> {
 pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Result<ReadConfig> {
     let mut environment = environment::properties(variables());
     let is_left_to_variables = is_image_without_file() && named_file.is_none();
-    let debezium =
-        if is_left_to_variables { debezium::properties(&variables().collect(), &environment) } else { BTreeMap::new() };
+    let (mut warnings, mut debezium) = (Vec::new(), BTreeMap::new());
+    if is_left_to_variables {
+        debezium = debezium::properties(&variables().collect(), &environment, &mut warnings);
+    }
     environment.extend(debezium.clone());
     image_secrets::resolve(&mut environment, Path::new(image_secrets::DIRECTORY))?;
     let mut properties = BTreeMap::new();
@@ -58,7 +60,7 @@ pub fn read_from(named_file: Option<&Path>, overrides: &[String]) -> anyhow::Res
     providers::resolve(&mut properties)?;
     let variables = variables().collect();
     let variables = bitnami::Variables(&variables);
-    let mut warnings = Vec::from_iter(bitnami::tls::fill_in(&mut properties, &variables)?);
+    warnings.extend(bitnami::tls::fill_in(&mut properties, &variables)?);
     warnings.extend(data_directory::choose(&mut properties, image_log_dir)?);
     if debezium.contains_key("node.id") {
         warnings.extend(debezium::keep_stored_node_id(&mut properties));
@@ -99,14 +101,19 @@ pub fn is_image() -> bool {
 /// Whether this container has a broker's file, variables or data. Outside the image, `serve` always runs a broker.
 pub fn describes_broker() -> anyhow::Result<bool> {
     let Some(defaults) = std::env::var_os(IMAGE_SETTINGS).filter(|_| is_image_without_file()) else { return Ok(true) };
-    let variables = variables().collect();
-    let is_setting = |name: &String| broker_config(name).is_some() || is_removed_setting(name);
-    if debezium::describes_broker(&variables) || environment::properties(variables.into_iter()).keys().any(is_setting) {
+    if debezium::describes_broker(&variables().collect()) || first_broker_setting().is_some() {
         return Ok(true);
     }
     let mut properties = BTreeMap::new();
     data_directory::choose(&mut properties, read_properties(defaults.as_ref())?.remove("log.dirs"))?;
     Ok(formatted::directories(&properties).iter().any(|directory| data_directory::holds_data(directory)))
+}
+
+/// Of those that `KAFKA_*` variables set.
+pub fn first_broker_setting() -> Option<String> {
+    environment::properties(variables())
+        .into_keys()
+        .find(|name| broker_config(name).is_some() || is_removed_setting(name))
 }
 
 fn is_image_without_file() -> bool {

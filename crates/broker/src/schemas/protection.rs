@@ -26,7 +26,11 @@ pub(crate) fn applies_to(broker: &Broker, topic: &str) -> bool {
         let image = broker.image();
         image.topic_id(topic).and_then(|topic_id| deletable(&image, topic_id)) == Some(false)
     };
-    topic == SCHEMAS_TOPIC && (matches!(broker.config.schema_registry(), Ok(Some(_))) || is_marked())
+    topic == SCHEMAS_TOPIC && (has_registry(broker) || is_marked())
+}
+
+fn has_registry(broker: &Broker) -> bool {
+    matches!(broker.config.schema_registry(), Ok(Some(_)))
 }
 
 /// Makes every broker protect the topic, unless an operator has set its config.
@@ -96,6 +100,14 @@ pub(crate) fn check_configs(
     let ConfigResource::Topic(topic_id) = resource else { return Ok(()) };
     if !image.topic(*topic_id).is_some_and(|topic| applies_to(broker, &topic.name)) {
         return Ok(());
+    }
+    let names_mark =
+        |operation: &ConfigOperation| matches!(operation, ConfigOperation::Set { name, .. } if name == DELETABLE);
+    if replace_all && !has_registry(broker) && !operations.iter().any(names_mark) {
+        let message = format!(
+            "_schemas holds a separate schema registry, so a change of all its configs must keep {DELETABLE}=false."
+        );
+        return Err(ControllerError { code: ErrorCode::PolicyViolation, message });
     }
     let keeps_records = operations.iter().find_map(|operation| match operation {
         ConfigOperation::Set { name, value } | ConfigOperation::Append { name, value } => {

@@ -27,7 +27,7 @@ enum Service {
 }
 
 /// For each service, the variables without which its own image does not start.
-const SERVICES: [(&str, Service); 9] = [
+const SERVICES: [(&str, Service); 12] = [
     ("SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS", Service::Registry),
     ("SCHEMA_REGISTRY_KAFKASTORE_CONNECTION_URL", Service::Registry),
     ("CONNECT_BOOTSTRAP_SERVERS", Service::Worker),
@@ -35,6 +35,9 @@ const SERVICES: [(&str, Service); 9] = [
     (worker::DEBEZIUM_VARIABLE, Service::Worker),
     (worker::STRIMZI_VARIABLE, Service::Worker),
     ("KAFKA_REST_BOOTSTRAP_SERVERS", Service::Other("a REST proxy")),
+    ("KAFKA_REST_ZOOKEEPER_CONNECT", Service::Other("a REST proxy")),
+    ("SCHEMA_REGISTRY_KAFKA_BROKERS", Service::Other("Bitnami's schema registry")),
+    ("ZOOKEEPER_CLIENT_PORT", Service::Other("ZooKeeper")),
     ("KSQL_BOOTSTRAP_SERVERS", Service::Other("ksqlDB")),
     ("CONTROL_CENTER_BOOTSTRAP_SERVERS", Service::Other("Control Center")),
 ];
@@ -86,10 +89,9 @@ impl Service {
 /// A warning for a broker that also has the variables of another service.
 pub fn unused_service(variables: &Variables) -> Option<String> {
     let (variable, service) = services(variables).next()?;
-    Some(format!(
-        "starting a broker because of its settings or existing data, although {variable} is for {}",
-        service.name()
-    ))
+    let cause = settings::first_broker_setting()
+        .map_or_else(|| "its id or existing data".to_owned(), |name| format!("the variable that sets {name}"));
+    Some(format!("starting a broker because of {cause}, although {variable} is for {}", service.name()))
 }
 
 fn services(variables: &Variables) -> impl Iterator<Item = (&'static str, Service)> {

@@ -13,16 +13,18 @@ type Variables = BTreeMap<String, String>;
 pub const DEBEZIUM_VARIABLE: &str = "CONFIG_STORAGE_TOPIC";
 pub const STRIMZI_VARIABLE: &str = "KAFKA_CONNECT_CONFIGURATION";
 
+/// To ignore these would leave the connections without TLS or a login.
+const STRIMZI_SECURITY: [&str; 2] = ["KAFKA_CONNECT_TLS", "KAFKA_CONNECT_SASL_MECHANISM"];
+
 const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
 
 /// Debezium's variables that have a default there. That image lets even the default replace a `CONNECT_*` variable. So
 /// does this one, or the worker would continue with another group or record format.
-const DEBEZIUM_OVERRIDES: [(&str, &str, &str); 6] = [
+const DEBEZIUM_OVERRIDES: [(&str, &str, &str); 5] = [
     ("GROUP_ID", "group.id", "1"),
     ("KEY_CONVERTER", "key.converter", JSON),
     ("VALUE_CONVERTER", "value.converter", JSON),
     ("OFFSET_FLUSH_INTERVAL_MS", "offset.flush.interval.ms", "60000"),
-    ("OFFSET_FLUSH_TIMEOUT_MS", "offset.flush.timeout.ms", "5000"),
     ("SHUTDOWN_TIMEOUT", "task.shutdown.graceful.timeout.ms", "10000"),
 ];
 
@@ -55,9 +57,17 @@ pub struct Settings {
 
 pub fn settings(variables: &Variables) -> anyhow::Result<Settings> {
     let mut properties = environment::with_prefix("CONNECT_", variables);
-    let is_debezium = given(variables, DEBEZIUM_VARIABLE).is_some();
+    let is_given = |name| given(variables, name).is_some();
+    let is_debezium =
+        is_given(DEBEZIUM_VARIABLE) || (is_given("BOOTSTRAP_SERVERS") && !is_given("CONNECT_BOOTSTRAP_SERVERS"));
     let warnings = if is_debezium { apply_debezium(variables, &mut properties) } else { vec![] };
     if let Some(text) = given(variables, STRIMZI_VARIABLE) {
+        for name in STRIMZI_SECURITY {
+            ensure!(
+                given(variables, name).is_none_or(|value| value == "false"),
+                "{name} is not supported; set security.protocol, ssl.* and sasl.* in {STRIMZI_VARIABLE} instead"
+            );
+        }
         properties.extend(vltava_cli::properties::parse(text).context(STRIMZI_VARIABLE)?);
         if let Some(servers) = given(variables, "KAFKA_CONNECT_BOOTSTRAP_SERVERS") {
             properties.insert("bootstrap.servers".to_owned(), servers.to_owned());
