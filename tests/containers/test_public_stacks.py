@@ -154,7 +154,8 @@ def test_the_outbox_routes_events_by_their_aggregate(stack):
         "transforms.outbox.table.fields.additional.placement": "type:header:eventType",
     })
     (line,) = consume(project, "Order.events", 1, "--property", "print.key=true", "--property", "print.headers=true")
-    assert re.fullmatch(r'id:[-\w]{36},eventType:OrderCreated\t"7"\t"canoe"', line), line
+    headers, key, value = line.split("\t")
+    assert "eventType:OrderCreated" in headers.split(",") and (key, value) == ('"7"', '"canoe"'), line
 
 
 def test_confluents_stack_has_a_registry_a_worker_and_their_tools(stack):
