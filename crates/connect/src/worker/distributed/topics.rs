@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_client::admin::ConfigResourceType;
-use vltava_client::{Admin, AdminError, Producer, ProducerRecord};
+use vltava_client::{Admin, AdminError, ClientError, Producer, ProducerRecord};
 use vltava_protocol::messages::WireId as _;
 use vltava_types::{ErrorCode, TopicId};
 
@@ -64,7 +64,14 @@ impl Topics {
     pub(in crate::worker) async fn open(worker: &WorkerConfig) -> anyhow::Result<Self> {
         let group = worker.group.clone().context("these settings are for a standalone worker")?;
         let clients = Arc::new(own_clients(&worker.values)?);
-        let cluster_id = clients.admin().await?.client().metadata(Some(&[]), false).await?.cluster_id;
+        // The brokers may start long after the worker.
+        let mut admin = loop {
+            match clients.admin().await {
+                Err(error) if error.downcast_ref().is_some_and(ClientError::is_retriable) => {}
+                outcome => break outcome?,
+            }
+        };
+        let cluster_id = admin.client().metadata(Some(&[]), false).await?.cluster_id;
         let mut ids = Vec::new();
         for topic in group.topics() {
             create(&clients, topic).await?;
