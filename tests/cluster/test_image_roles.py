@@ -122,7 +122,7 @@ def test_a_container_with_data_stays_a_broker(check, tmp_path):
     ({"NODE_ID": "2", "KAFKA_NODE_ID": "3"}, {"node.id": "3"}),
     ({"ZOOKEEPER_CONNECT": "zookeeper:2181", "ADVERTISED_HOST_NAME": "kafka", "ADVERTISED_PORT": "29092"},
      {"advertised.listeners": "PLAINTEXT://kafka:29092", "listeners": "PLAINTEXT://:9092"}),
-    ({"NODE_ID": "ip-10-0-0-1", "NODE_ROLE": "worker"}, {"listeners": "PLAINTEXT://:9092"}),
+    ({"NODE_ID": "ip-10-0-0-1", "NODE_ROLE": "worker"}, {"advertised.listeners": "PLAINTEXT://localhost:9092"}),
     ({"NODE_ID": "2", "NODE_ROLE": "broker"}, {"node.id": "2"}),
     ({"KAFKA_NODE_ID": "1", "BROKER_ID": "1", "PORT": "8080"}, {"listeners": "PLAINTEXT://:9092"}),
     ({"PORT": "8080", "HOST_NAME": "web"}, {"advertised.listeners": "PLAINTEXT://localhost:9092"}),
@@ -156,7 +156,7 @@ def test_debeziums_broker_creates_its_topics_and_has_its_commands(check, tmp_pat
     # This data is node 1's, like that of a release which ignored NODE_ID.
     done = check({"NODE_ID": "5"})
     assert settings(done)["node.id"] == "1" and "has no effect" in done.stderr
-    meta = tmp_path / "data/meta.properties"
+    (meta,) = tmp_path.rglob("meta.properties")
     meta.write_text(meta.read_text().replace("node.id=1", "node.id=1001"))
     assert settings(check({"BROKER_ID": "2"}))["node.id"] == "1001"
 
