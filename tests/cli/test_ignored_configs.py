@@ -31,10 +31,7 @@ def test_the_tools_the_log_and_the_doctor_name_what_is_ignored(tmp_path):
         assert {line.removeprefix("warning: ") for line in done.stderr.splitlines()} == warnings
         wait_for("the warnings", lambda: all(warning in cluster.broker(1).log_text() for warning in warnings))
 
-        refused = subprocess.run(
-            [binary(), "configs", "set", "broker", "1", "unclean.leader.election.enable=false", "-b", cluster.bootstrap],
-            capture_output=True, text=True, check=False,
-        )
+        refused = shell.run("configs set broker 1 unclean.leader.election.enable=false", None)
         assert "would not prevent unclean elections" in refused.stderr
 
         shell.create("t", "1")

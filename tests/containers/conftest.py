@@ -1,5 +1,6 @@
 """Compose projects for the tests, which go with the test, volumes and all."""
 
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -32,6 +33,10 @@ class Compose:
         assert done.returncode == 0, f"{service}: {command}: {done.stdout}{done.stderr}"
         return done.stdout
 
+    def succeeds(self, service: str, *command: str) -> bool:
+        done = subprocess.run([*self.command, "exec", "-T", service, *command], capture_output=True, timeout=120)
+        return done.returncode == 0
+
     def wait_ready(self, *services: str) -> None:
         for service in services:
             wait_for(f"{service} to be healthy", lambda: self.health(service) == "healthy", timeout=120)
@@ -51,7 +56,7 @@ def compose(tmp_path):
 
     def up(file: str | Path) -> Compose:
         path = ROOT / file if isinstance(file, str) else file
-        project = Compose(path, f"vltava-test-{len(projects)}")
+        project = Compose(path, f"vltava-test-{os.getpid()}-{len(projects)}")
         projects.append(project)
         project.run("up", "--detach")
         return project

@@ -113,6 +113,11 @@ pub fn kafka_streams() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/streams_groups/pom.xml", "kafka-streams")
 }
 
+/// Apache Kafka's Connect worker with Debezium; returns a file with their class path.
+pub fn connect() -> anyhow::Result<PathBuf> {
+    maven_class_path("tests/connect/pom.xml", "connect")
+}
+
 /// Apache Kafka with a plugin for tiered storage; returns a file with its class path.
 pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/tiered/pom.xml", "kafka-tiered")

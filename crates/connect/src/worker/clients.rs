@@ -14,9 +14,13 @@ use vltava_protocol::messages::create_topics_request::{CreatableTopic, Creatable
 use vltava_types::ErrorCode;
 
 use super::accepted;
+use super::distributed::epochs::{Epoch, Guard};
 use crate::{Config, ConfigError, Origin, Properties};
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
+
+pub(super) const POLICY: &str = "connector.client.config.override.policy";
+pub(super) const ALLOWLIST: &str = "connector.client.config.override.allowlist";
 
 /// Larger batches and smaller buffers than Kafka's defaults.
 const PRODUCER_DEFAULTS: &[(&str, &str)] = &[("batch.size", "262144"), ("buffer.memory", "4194304")];
@@ -38,7 +42,7 @@ pub(super) struct Clients {
     pub(super) consumer: ConsumerConfig,
     protocol: GroupProtocol,
     producer_security: Security,
-    consumer_security: Security,
+    pub(super) consumer_security: Security,
     admin: Settings,
     /// The settings that no client knows.
     pub(super) unused: Vec<String>,
@@ -48,7 +52,10 @@ pub(super) struct Clients {
 pub(super) struct CheckedProducer {
     producer: Producer,
     failure: FirstFailure,
+    guard: Option<Box<Guard>>,
 }
+
+pub(super) type Outcome = Result<RecordMetadata, ProduceError>;
 
 /// The first record that was not acknowledged: why, and its size.
 #[derive(Clone, Default)]
@@ -119,8 +126,24 @@ impl Clients {
     }
 
     pub(super) fn checked_producer(&self) -> CheckedProducer {
-        let producer = Producer::with_security(self.producer.clone(), self.producer_security.clone());
-        CheckedProducer { producer, failure: FirstFailure::default() }
+        CheckedProducer { producer: self.producer(), failure: FirstFailure::default(), guard: None }
+    }
+
+    /// A producer that fences those with an earlier epoch, unless its settings turn idempotence off.
+    pub(super) fn fencing_producer(&self, epoch: &Epoch) -> CheckedProducer {
+        let (config, security) = (self.producer.clone(), self.producer_security.clone());
+        let producer = Producer::with_fixed_epoch(config, security, epoch.producer_id, epoch.producer_epoch);
+        CheckedProducer {
+            producer,
+            failure: FirstFailure::default(),
+            guard: Some(Box::new(Guard::new(epoch, self.producers_admin()))),
+        }
+    }
+
+    /// With the producer's brokers and credentials.
+    pub(super) fn producers_admin(&self) -> Admin {
+        let ProducerConfig { bootstrap_servers, connection, max_block, .. } = &self.producer;
+        Admin::with_security(bootstrap_servers, connection.clone(), self.producer_security.clone(), *max_block)
     }
 
     pub(super) async fn transactional_producer(&self, id: String) -> anyhow::Result<TransactionalProducer> {
@@ -132,6 +155,10 @@ impl Clients {
             self.producer_security.clone(),
         )
         .await?)
+    }
+
+    pub(super) fn producer(&self) -> Producer {
+        Producer::with_security(self.producer.clone(), self.producer_security.clone())
     }
 
     /// A consumer without a group.
@@ -150,6 +177,13 @@ impl Clients {
         let mut admin = Admin::from_settings(&mut self.admin.clone())?;
         let reached = admin.reach(|error| tracing::warn!("waiting for a broker at {servers}: {error}")).await;
         reached.with_context(|| format!("cannot connect to a broker at {servers}"))?;
+        Ok(admin)
+    }
+
+    /// As [`Clients::admin`], but it also asks the next broker while one is silent, and does not wait for one to start.
+    pub(super) async fn any_admin(&self) -> anyhow::Result<Admin> {
+        let mut admin = Admin::from_settings(&mut self.admin.clone())?;
+        admin.reach_any(Duration::ZERO).await.context("cannot connect to a broker")?;
         Ok(admin)
     }
 
@@ -180,12 +214,18 @@ impl Clients {
 }
 
 fn check_overrides(worker: &Config, connector: &Config, origin: Origin) -> Result<(), ConfigError> {
-    const POLICY: &str = "connector.client.config.override.policy";
-    const PRINCIPAL: &[&str] = &["security.protocol", "sasl.mechanism", "sasl.jaas.config"];
-    let allowed = worker.choice(POLICY, &[("All", None), ("Principal", Some(PRINCIPAL)), ("None", Some(&[]))])?;
+    const PRINCIPAL: [&str; 3] = ["security.protocol", "sasl.mechanism", "sasl.jaas.config"];
+    let policy = worker.text(POLICY)?.trim_start_matches("org.apache.kafka.connect.connector.policy.");
+    let allowed = match policy.trim_end_matches("ConnectorClientConfigOverridePolicy").to_ascii_lowercase().as_str() {
+        "all" => None,
+        "principal" => Some(PRINCIPAL.map(str::to_owned).to_vec()),
+        "allowlist" => Some(worker.list(ALLOWLIST)),
+        "none" => Some(Vec::new()),
+        _ => return Err(worker.invalid(POLICY, "must be one of: All, Principal, Allowlist, None")),
+    };
     for overrides in OVERRIDE_PREFIXES.map(|prefix| connector.section(prefix)) {
         for name in overrides.values().keys() {
-            if allowed.is_some_and(|allowed| !allowed.contains(&name.as_str())) {
+            if allowed.as_ref().is_some_and(|allowed| !allowed.contains(name)) {
                 return Err(overrides.invalid(name, format!("the worker's {POLICY} does not allow it")));
             }
             if origin == Origin::Rest && (name == "bootstrap.servers" || name.ends_with(".url")) {
@@ -210,16 +250,21 @@ impl CheckedProducer {
     ) -> anyhow::Result<()> {
         self.failure.check()?;
         let (report, size) = (self.failure.report(&record, on_acknowledged), accepted::size(&record));
-        self.producer.produce(record, report).await.map_err(|error| classify(error, size))
+        let check = self.check_of(&record).await?;
+        self.producer
+            .produce(record, move |outcome| report(check(outcome)))
+            .await
+            .map_err(|error| classify(error, size))
     }
 
     /// Waits for the earlier records, and then for this one. The inner error is a refusal of this very record.
     pub(super) async fn send_alone(&self, record: ProducerRecord) -> anyhow::Result<Result<(), ProduceError>> {
         self.flush().await?;
+        let check = self.check_of(&record).await?;
         let outcome = async {
             let acknowledged = self.producer.send(record).await?;
             self.producer.flush().await;
-            acknowledged.await.map(drop)
+            check(acknowledged.await).map(drop)
         };
         match outcome.await {
             Err(error) if !is_refusal(&error) => Err(classify(error, 0)),
@@ -231,6 +276,31 @@ impl CheckedProducer {
     pub(super) async fn flush(&self) -> anyhow::Result<()> {
         self.producer.flush().await;
         self.failure.check()
+    }
+
+    /// Writes a tombstone for `key` to every partition, after which they reject earlier epochs.
+    pub(super) async fn fence(&self, topic: &str, key: &'static str) -> anyhow::Result<()> {
+        let guard = self.guard.as_ref().context("the producer has no epoch")?.of_topic(topic).await?;
+        anyhow::ensure!(!guard.ends.is_empty(), "topic {topic} does not exist yet");
+        for partition in guard.ends.keys() {
+            let (topic, partition, key) = (topic.to_owned(), Some(*partition), Some(key.into()));
+            self.send(ProducerRecord { topic, partition, key, ..ProducerRecord::default() }, || ()).await?;
+        }
+        self.flush().await
+    }
+
+    async fn check_of(
+        &self,
+        record: &ProducerRecord,
+    ) -> anyhow::Result<impl FnOnce(Outcome) -> Outcome + Send + use<>> {
+        let guard = match &self.guard {
+            Some(guard) => Some(guard.of_topic(&record.topic).await?),
+            None => None,
+        };
+        Ok(move |outcome| match guard {
+            Some(guard) => guard.check(outcome),
+            None => outcome,
+        })
     }
 }
 
@@ -294,6 +364,9 @@ mod tests {
         assert_eq!((producer.linger.as_millis(), producer.batch_size), (7, 9));
         assert_eq!((consumer.bootstrap_servers.as_str(), consumer.group_id.as_deref()), ("a:1", Some("connect-c")));
         assert!(clients("Principal", "producer.override.batch.size=9", Origin::File).is_err());
+        let listed = "AllowlistConnectorClientConfigOverridePolicy connector.client.config.override.allowlist=acks";
+        assert!(clients(listed, "producer.override.acks=all", Origin::Rest).is_ok());
+        assert!(clients(listed, "producer.override.batch.size=9", Origin::Rest).is_err());
         assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::File).is_ok());
         assert!(clients("All", "producer.override.bootstrap.servers=b:1", Origin::Rest).is_err());
         assert!(clients("All", "consumer.override.enable.auto.commit=true", Origin::File).is_err());

@@ -1,21 +1,27 @@
 //! What a task reports about itself.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use vltava_host::clock;
 
 /// Further topics are used, but not listed.
-const MAX_TRACKED_TOPICS: usize = 10_000;
+pub(super) const MAX_TRACKED_TOPICS: usize = 10_000;
+
+/// Further warnings of a running task are only logged.
+const MAX_WARNINGS: usize = 200;
 
 /// Lives as long as the connector, across restarts of its task.
 #[derive(Default)]
 pub(super) struct Status(Mutex<Report>);
 
 /// Times are in milliseconds since 1970.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
     /// Why the task is not running, if it failed.
     pub(crate) failure: Option<String>,
@@ -30,18 +36,35 @@ pub(crate) struct Report {
     /// Losses that the task could not prevent.
     pub(crate) gaps: u64,
     pub(crate) last_gap: Option<(i64, String)>,
-    /// About the connector's settings.
+    /// About the connector's settings and its input.
     pub(crate) warnings: Vec<String>,
+    #[serde(skip)]
     pub(crate) topics: BTreeSet<Arc<str>>,
+    /// The WAL that a change-capture source's slot keeps on the database server. Known only while the task runs.
+    pub(crate) retained_wal_bytes: Option<u64>,
+    /// The gauge behind `retained_wal_bytes`.
+    #[serde(skip)]
+    pub(super) retained_wal: Weak<AtomicU64>,
 }
 
 impl Status {
     pub(super) fn report(&self) -> Report {
-        self.0.lock().clone()
+        let report = self.0.lock().clone();
+        Report {
+            retained_wal_bytes: report.retained_wal.upgrade().map(|bytes| bytes.load(Ordering::Relaxed)),
+            ..report
+        }
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
         change(&mut self.0.lock());
+    }
+
+    pub(super) fn set_warnings(&self, connector: &str, warnings: Vec<String>) {
+        for warning in &warnings {
+            tracing::warn!(connector, "{warning}");
+        }
+        self.update(|report| report.warnings = warnings);
     }
 
     pub(super) fn clear_failure(&self) {
@@ -67,6 +90,14 @@ impl Status {
     pub(super) fn on_error(&self, message: String) {
         tracing::warn!("{message}");
         self.update(|report| report.last_error = Some((clock::now().0, message)));
+    }
+
+    pub(super) fn on_warning(&self, message: String) {
+        let warnings = &mut self.0.lock().warnings;
+        if !warnings.contains(&message) {
+            tracing::warn!("{message}");
+            warnings.extend((warnings.len() < MAX_WARNINGS).then_some(message));
+        }
     }
 
     pub(super) fn on_gap(&self, message: String) {

@@ -1,4 +1,4 @@
-//! Kafka's JSON converter. Consecutive records usually share a schema, so its text is written and parsed once.
+//! Kafka's JSON converter. Records share few schemas, so a schema's text is written and parsed once.
 
 mod decimal;
 mod read;
@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 use crate::data::SchemaCache;
 use crate::{Config, ConfigError, Data, Kind, Schema, Setting, Value};
 
+pub(crate) use decimal::unscaled_bytes;
 pub(crate) use write::{holds, type_name};
 
 pub(super) const SETTINGS: &[Setting] = &[
@@ -38,6 +39,8 @@ const MAX_REPORTED_NAME_BYTES: usize = 200;
 /// Encoded records are slices of a buffer of about this size.
 const BUFFER_BYTES: usize = 64 * 1024;
 
+const PLAIN: Options = Options { numeric_decimals: true, replace_null_with_default: false, keeps_captured_nulls: true };
+
 const NO_SCHEMA_PREFIX: &[u8] = br#"{"schema":null,"payload":"#;
 
 pub(super) struct JsonConverter {
@@ -46,7 +49,7 @@ pub(super) struct JsonConverter {
     fixed_schema: Option<Arc<Schema>>,
     options: Options,
     buffer: BytesMut,
-    /// The envelope up to the payload, for the schema last encoded.
+    /// The envelope up to the payload, for each schema in use.
     encoded: SchemaCache<BytesMut>,
     /// The same for the schema last decoded.
     decoded: Option<(String, Option<Arc<Schema>>)>,
@@ -58,6 +61,18 @@ pub(super) struct JsonConverter {
 struct Options {
     numeric_decimals: bool,
     replace_null_with_default: bool,
+    /// In a captured row, a null is replaced only on request.
+    keeps_captured_nulls: bool,
+}
+
+impl Options {
+    /// The options for each field of a struct.
+    fn for_fields_of(self, parent: Option<&Schema>) -> impl Fn(&Schema) -> Self {
+        let keeps_nulls = self.keeps_captured_nulls && parent.is_some_and(crate::change_event::is_row);
+        move |field| {
+            if keeps_nulls && field.optional { Self { replace_null_with_default: false, ..self } } else { self }
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -75,6 +90,7 @@ impl JsonConverter {
         let options = Options {
             numeric_decimals: config.choice("decimal.format", &[("BASE64", false), ("NUMERIC", true)])?,
             replace_null_with_default: config.flag("replace.null.with.default")?,
+            keeps_captured_nulls: config.is_defaulted("replace.null.with.default"),
         };
         let fixed_schema = config.get("schema.content").map(|text| read::schema(text, options, 0)).transpose();
         let fixed_schema = fixed_schema.map_err(|error| config.invalid("schema.content", format!("{error:#}")))?;
@@ -102,7 +118,7 @@ impl JsonConverter {
         }
         let (out, options) = (&mut self.buffer, self.options);
         out.clear();
-        if out.capacity() < BUFFER_BYTES / 16 {
+        if out.capacity() < BUFFER_BYTES / 8 {
             out.reserve(BUFFER_BYTES);
         }
         match &data.schema {
@@ -175,9 +191,13 @@ pub(super) fn is_envelope(bytes: &[u8]) -> bool {
 /// A value as JSON without a schema.
 pub(crate) fn to_text(value: &Value, schema: Option<&Schema>) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::new();
-    let options = Options { numeric_decimals: true, replace_null_with_default: false };
-    write::value(&mut out, value, schema, options)?;
+    write::value(&mut out, value, schema, PLAIN)?;
     Ok(out)
+}
+
+/// Reads what [`to_text`] writes.
+pub(crate) fn from_text(text: &str, schema: Option<&Schema>) -> anyhow::Result<Value> {
+    read::value(text, schema, PLAIN, &|_| {}, 0)
 }
 
 #[cfg(test)]
