@@ -14,6 +14,7 @@ from harness.processes import Cluster, wait_for
 from schemas.rest import SETTINGS as REGISTRY_SETTINGS
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);"
+UNCHANGED = "__debezium_unavailable_value"
 
 
 @pytest.fixture
@@ -41,6 +42,10 @@ def expect_warnings(worker, name, *parts):
     assert [part for part in parts if part not in warnings] == [], warnings
 
 
+def last_gap(worker, name):
+    return worker.task(name)["last_gap"]["message"]
+
+
 def reconfigure(worker, source, name, settings):
     assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, settings))[0] in (200, 201)
 
@@ -62,7 +67,8 @@ def test_settings_that_would_change_records_are_refused(worker, database):
         ("snapshot.mode", "custom", "must be one of"),
         ("column.mask.hash.SHA-256.with.salt.a", "public.t.a", "column.mask.with.N.chars"),
         ("converters", "a", "Java classes"),
-        ("signal.data.collection", "public.signals", "no signals"),
+        ("lsn.flush.mode", "manual", "must be one of"),
+        ("topic.naming.strategy", "com.example.Names", "must be one of"),
         ("slot.name", "a'b", "lower-case"),
         ("table.include.lst", "public.t", "did you mean table.include.list"),
         ("table.include.list", "(", "table.include.list"),
@@ -92,10 +98,24 @@ def test_publishing_breaks_no_table(worker, cluster, source, name):
     source.sql('UPDATE "no key" SET a = 4')
     catch_up(worker, source, name)
     assert events(cluster, name) == [("r", 1), ("c", 2)] and events(cluster, name, "public.no_key") == [("u", 4)]
-    expect_warnings(worker, name, "No snapshot reads")
+    assert "No snapshot reads" in last_gap(worker, name)
+
+    reconfigure(worker, source, f"{name}_2", filtered | {"table.include.list": "public.t"})
+    expect_failure(worker, f"{name}_2", "choose another publication.name")
+    assert source.sql("SELECT count(*) FROM pg_publication_rel") == "2"
 
     reconfigure(worker, source, name, {})
     expect_failure(worker, name, "publication dbz_publication does not exist")
+
+
+@pytest.mark.long
+def test_a_table_that_leaves_the_publication_is_a_gap(worker, source, name):
+    source.sql(TABLE)
+    reconfigure(worker, source, name, {"publication.autocreate.mode": "filtered"})
+    wait_for_offset(worker, name)
+    source.sql("ALTER PUBLICATION dbz_publication DROP TABLE t")
+    wait_for("the minute's review", lambda: worker.task(name)["gaps"], 60 + TIMEOUT, interval=1)
+    assert 'no longer has ONLY "public"."t"' in last_gap(worker, name)
 
 
 def test_a_lost_slot_is_not_replaced_silently(worker, cluster, source, name):
@@ -190,7 +210,36 @@ def test_the_slot_follows_committed_offsets(worker, database, source, name):
     source.sql("INSERT INTO t VALUES (2)")
     expect_failure(worker, name, "max.request.size")
     assert confirmed() <= offset(worker, name)["lsn"] < end
-    assert "retained_wal_bytes" not in worker.task(name)
+    source.sql("CREATE TABLE more AS SELECT generate_series(1, 150000)")
+    wait_for("a failed task's WAL", lambda: worker.task(name).get("retained_wal_bytes", 0) > 8_000_000, TIMEOUT)
+
+
+@pytest.mark.long
+def test_retained_wal_is_measured_during_a_pause_and_after_a_lost_connection(worker, source, name):
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    worker.call("PUT", f"/connectors/{name}/pause")
+    source.sql(f"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                       WHERE datname = '{name}' AND application_name = 'vltava-connect';
+                   CREATE TABLE t AS SELECT generate_series(1, 150000)""")
+    wait_for("the WAL", lambda: worker.task(name).get("retained_wal_bytes", 0) > 8_000_000, TIMEOUT)
+
+
+def test_a_commit_that_waits_for_the_connector_ends(worker, database, source, name):
+    source.sql(TABLE)
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    try:
+        database.sql("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()")
+        worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+        query = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
+        wait_for("the connector to be the standby", lambda: source.sql(query), TIMEOUT, interval=0.2)
+        source.sql("INSERT INTO t VALUES (2)")
+        source.sql("BEGIN; ALTER TABLE t ADD n int DEFAULT 1; INSERT INTO t VALUES (3); COMMIT")
+        assert "last_error" not in worker.task(name)
+        expect_warnings(worker, name, "ALTER SYSTEM SET synchronous_standby_names")
+    finally:
+        database.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()")
 
 
 @pytest.mark.long
@@ -210,6 +259,7 @@ def test_the_stream_outlasts_brokers_that_do_not_answer(worker, cluster, source,
     assert source.sql(sender) == before and len(events(cluster, name)) == 50_000
 
 
+@pytest.mark.long
 def test_values_are_not_changed_silently(worker, cluster, source, name):
     source.sql("""
         CREATE TABLE t (id int PRIMARY KEY, n numeric(30, 1), a int[], d int DEFAULT 7, at timestamp, l pg_lsn);
@@ -225,7 +275,7 @@ def test_values_are_not_changed_silently(worker, cluster, source, name):
     reconfigure(worker, source, name, lossy | {"event.converting.failure.handling.mode": "warn"})
     catch_up(worker, source, name)
     assert events(cluster, name) == [("r", 1, "NaN", None, 7, None), ("c", 2, 1.2345678901234567e19, None, 7, 1)]
-    assert "public.t.a became null" in worker.task(name)["last_gap"]["message"]
+    assert "public.t.a became null" in last_gap(worker, name)
     expect_warnings(worker, name, "double rounds", "drops its microseconds", "replace.null.with.default", "t.l is left")
 
 
@@ -256,6 +306,7 @@ def test_extreme_values_are_exact(worker, cluster, source, name):
     assert [list(event[2:]) for event in events(cluster, name)] == [[expected for _, _, expected in cases]] * 2
 
 
+@pytest.mark.long
 def test_changes_that_are_older_than_the_catalog(worker, cluster, source, name):
     source.sql("""CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, a int, m mood);
                   CREATE TABLE gone (id int PRIMARY KEY);
@@ -277,20 +328,80 @@ def test_changes_that_are_older_than_the_catalog(worker, cluster, source, name):
     expect_warnings(worker, name, "TRUNCATE of public.t was left out")
 
 
-def test_a_new_key_keeps_its_toast_values(worker, cluster, source, name):
+def test_a_new_key_does_not_get_another_rows_toast_values(worker, cluster, source, name):
     source.sql("""CREATE TABLE t (id int PRIMARY KEY, other int, note text);
                   INSERT INTO t SELECT 1, 1, string_agg(md5(n::text), '') FROM generate_series(1, 500) n""")
     reconfigure(worker, source, name, {})
     wait_for_offset(worker, name)
-    source.sql("UPDATE t SET other = 2; UPDATE t SET id = 2")
+    source.sql("BEGIN; UPDATE t SET id = 2; UPDATE t SET id = 3; INSERT INTO t VALUES (2, 2, 'new'); COMMIT")
     catch_up(worker, source, name)
-    note = source.sql("SELECT note FROM t")
-    assert events(cluster, name)[1:] == [("u", 1, 2, "__debezium_unavailable_value"), ("d",), ("c", 2, 2, note)]
+    moves = [("d",), ("c", 2, 1, UNCHANGED), ("d",), ("c", 3, 1, UNCHANGED)]
+    assert events(cluster, name)[1:] == [*moves, ("c", 2, 2, "new")]
 
     # Debezium would send this delete with a null in its key.
     reconfigure(worker, source, name, {"message.key.columns": "public.t:other"})
     source.sql("DELETE FROM t")
     expect_failure(worker, name, "key column other", "REPLICA IDENTITY FULL")
+    skipping = {"message.key.columns": "public.t:other", "event.processing.failure.handling.mode": "warn"}
+    reconfigure(worker, source, name, skipping)
+    catch_up(worker, source, name)
+    assert worker.task(name)["gaps"] == 2 and "key column other" in last_gap(worker, name)
+
+
+def test_keys_that_rows_can_share(worker, cluster, source, name):
+    source.sql("""
+        CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, n int); INSERT INTO t VALUES (1), (2), (3);
+        CREATE TABLE u (a int NOT NULL, b int UNIQUE); CREATE UNIQUE INDEX ON u (a) WHERE b > 0;
+        CREATE TABLE v (a int NOT NULL, b int, UNIQUE (a) INCLUDE (b));
+        INSERT INTO u VALUES (1), (1); INSERT INTO v VALUES (1)""")
+    reconfigure(worker, source, name, {"replica.identity.autoset.values": ".*:FULL"})
+    wait_for_offset(worker, name)
+    source.sql("""UPDATE t SET n = 1; INSERT INTO t VALUES (9); DELETE FROM t WHERE id = 9; UPDATE t SET id = id + 1;
+        BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO t VALUES (2, 2); DELETE FROM t WHERE n = 1; COMMIT""")
+    catch_up(worker, source, name)
+    assert worker.task(name)["gaps"] == 2 and "NOT DEFERRABLE" in last_gap(worker, name)
+    topics = read(cluster, name)
+    assert [change.key for change in topics["public.u"] + topics["public.v"]] == [None, None, {"a": 1}]
+
+
+def test_unchanged_values_of_partitions_and_decimal_arrays(worker, cluster, source, name):
+    source.sql("""
+        CREATE TABLE t (id int PRIMARY KEY, note text) PARTITION BY RANGE (id); ALTER TABLE t REPLICA IDENTITY FULL;
+        CREATE TABLE leaf PARTITION OF t DEFAULT;
+        INSERT INTO t SELECT 1, string_agg(md5(n::text), '') FROM generate_series(1, 500) n;
+        CREATE TABLE d (id int PRIMARY KEY, a numeric(10, 2)[]); ALTER TABLE d ALTER a SET STORAGE EXTERNAL;
+        INSERT INTO d SELECT 1, array_agg(n) FROM generate_series(1, 1000) n""")
+    reconfigure(worker, source, name, {"publish.via.partition.root": "true"})
+    wait_for_offset(worker, name)
+    expect_warnings(worker, name, "public.d.a has no placeholder", "public.leaf gets a snapshot but no changes")
+    source.sql("UPDATE t SET id = 2; UPDATE d SET id = 1")
+    expect_failure(worker, name, "column public.d.a", "decimal.handling.mode=string")
+    expect_warnings(worker, name, 'ALTER TABLE "public"."leaf" REPLICA IDENTITY FULL')
+    reconfigure(worker, source, name, {"decimal.handling.mode": "string"})
+    catch_up(worker, source, name)
+    assert events(cluster, name)[1:] == [("d",), ("c", 2, UNCHANGED)]
+    assert events(cluster, name, "public.d")[1:] == [("u", 1, [UNCHANGED])]
+
+
+@pytest.mark.long
+def test_signals_and_a_partitioned_tables_topic_get_warnings(worker, source, name):
+    source.sql(f"{TABLE} CREATE TABLE p (LIKE t INCLUDING ALL) PARTITION BY RANGE (id)")
+    source.sql("CREATE TABLE leaf PARTITION OF p DEFAULT")
+    settings = {"signal.data.collection": "public.t", "signal.enabled.channels": "source,kafka"}
+    reconfigure(worker, source, name, settings | {"lsn.flush.mode": "connector_and_driver"})
+    wait_for_offset(worker, name)
+    source.sql("INSERT INTO t VALUES (2)")
+    catch_up(worker, source, name)
+    expect_warnings(worker, name, "public.t was ignored", "channels has no effect", "public.p gets a snapshot")
+
+
+def test_an_outbox_snapshot_gets_a_warning(worker, source, name):
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
+                  INSERT INTO t VALUES (1, 'a', 'b', 'c'), (2, 'a', 'b', 'd')""")
+    outbox = {"transforms": "t", "transforms.t.type": "io.debezium.transforms.outbox.EventRouter"}
+    reconfigure(worker, source, name, outbox)
+    wait_for_offset(worker, name)
+    assert worker.log_text().count("may not be in the order of their inserts") == 1
 
 
 def test_an_update_of_a_row_that_the_snapshot_has_not_read_is_whole(worker, cluster, source, name):

@@ -63,6 +63,13 @@ MODES = {
         "snapshot.select.statement.overrides": "public.a_types",
         "snapshot.select.statement.overrides.public.a_types": "SELECT * FROM a_types WHERE id < 4",
     },
+    "types": {
+        # Debezium's snapshot gives an unconstrained numeric another length than its stream does.
+        "snapshot.mode": "no_data",
+        "column.propagate.source.type": "public.a_types.*",
+        "datatype.propagate.source.type": r".+\.TEXT",
+        "topic.naming.strategy": "io.debezium.schema.DefaultTopicNamingStrategy",
+    },
     "microseconds": {"time.precision.mode": "microseconds", "snapshot.mode": "no_data", "heartbeat.interval.ms": 500},
 }
 
@@ -165,9 +172,10 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
     }
     assert {topic: len(ours[topic]) for topic in ours} == {topic: len(theirs[topic]) for topic in theirs}
     assert not found, "\n".join(found)
-    assert len(ours["public.a_types"]) > 15
+    assert len(ours["a_types" if mode == "types" else "public.a_types"]) > 15
 
 
+@pytest.mark.long
 def test_each_continues_from_the_others_offset(debezium, make_worker, cluster, database):
     """Each stops within a transaction, at a record that is too large, whose rows share WAL positions. That transaction
     began before others that committed earlier."""

@@ -145,6 +145,37 @@ def test_kills_during_the_snapshot_and_a_large_transaction(make_worker, cluster,
     assert applied == sorted(rows(source, "t"), key=json.dumps)
 
 
+def test_a_snapshot_query_keeps_its_order_and_is_committed_whole(make_worker, cluster, database, name):
+    source, overrides = database.create(name), "snapshot.select.statement.overrides"
+    source.sql(f"""CREATE TABLE a (id int PRIMARY KEY, other int NOT NULL, note text);
+        CREATE TABLE b (LIKE a INCLUDING ALL);
+        INSERT INTO a SELECT n, n, CASE n WHEN 1 THEN {TOO_LONG} END FROM generate_series(1, 1200) n;
+        INSERT INTO b VALUES (1, 1, {TOO_LONG})""")
+    query = "SELECT note, 1 AS unknown, id FROM a ORDER BY id DESC"
+    worker = start(make_worker, "enabled")
+    worker.create(capture(source, name, {overrides: "public.a", f"{overrides}.public.a": query}))
+    for table in "ab":
+        wait_for(table, lambda table=table: f"public.{table}" in worker.task(name).get("trace", ""), TIMEOUT)
+        source.sql(f"UPDATE {table} SET note = NULL WHERE id = 1")
+        worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    snapshot = [change.value["after"] for change in read(cluster, name)["public.a"] if change.value["op"] == "r"]
+    assert snapshot == [{"id": n, "other": None, "note": None} for n in range(1200, 0, -1)]
+
+
+def test_a_row_that_moves_into_the_part_that_was_read_is_whole(make_worker, cluster, database, name):
+    source, large = database.create(name), "x" * 5000
+    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); ALTER TABLE t ALTER note SET STORAGE EXTERNAL;
+        INSERT INTO t VALUES (5, ''), (6, {TOO_LONG}), (7, '{large}')""")
+    worker = start(make_worker, "enabled")
+    worker.create(capture(source, name))
+    worker.wait_for_failure(name)
+    source.sql("DELETE FROM t WHERE id = 6; UPDATE t SET id = 1 WHERE id = 7; UPDATE t SET id = 2 WHERE id = 1")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], True) == [{"id": 2, "note": large}, {"id": 5, "note": ""}]
+
+
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make_worker, cluster, database):
     name, source = "rewritten", database.create("rewritten")
     source.sql("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL); INSERT INTO b VALUES (1)")

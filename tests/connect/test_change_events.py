@@ -139,7 +139,7 @@ MODES = {
 @pytest.mark.parametrize(
     ("side", "mode", "is_avro"),
     [
-        ("java", "default", False),
+        pytest.param("java", "default", False, marks=pytest.mark.long),
         ("ours", "default", True),
         pytest.param("ours", "default", False, marks=pytest.mark.long),
         *(pytest.param("java", mode, False, marks=pytest.mark.long) for mode in list(MODES)[1:]),
@@ -227,10 +227,10 @@ def test_truncations_and_new_columns_are_followed(started, run, database, side):
     sink = debezium_sink(database, f"{name}.public.{name}", name) | common
     run("ours", sink | {"name": f"{name}_a", "collection.name.format": "${source.table}_a", "truncate.enabled": "true"})
     run("ours", sink | {"name": f"{name}_b", "collection.name.format": "${topic}"})
-    expected = database.sql(f"SELECT id, note, day, bare FROM {name} ORDER BY id")
-    expect_rows(database, f"SELECT * FROM {name}_a ORDER BY id", expected)
+    expect_rows(database, f"SELECT * FROM {name}_a ORDER BY id", "2|||\n3|||1\n4|a|infinity|")
+    assert 'null in the new columns "note", "day",' in last_gap(started("ours"), f"{name}_a")
     expect_rows(database, f"SELECT count(*) FROM {name}_public_{name}", "4")
-    assert "set truncate.enabled=true" in last_gap(started("ours"), f"{name}_b")
+    wait_for("the gap", lambda: "set truncate.enabled=true" in started("ours").log_text(), TIMEOUT)
 
 
 def last_gap(worker, sink):
@@ -257,6 +257,7 @@ def change(partition, key, operation, body=None, **keys):
     return partition, json.dumps({"id": key}), json.dumps(value), headers
 
 
+@pytest.mark.long
 def test_a_key_that_moves_to_another_partition(make_worker, cluster, database, name):
     """The new key's partition is read first, and its row must not come back. The user may not create tables."""
     database.sql(f"""CREATE TABLE {name} (id integer PRIMARY KEY, body text); INSERT INTO {name} VALUES (1, 'large');
@@ -288,6 +289,18 @@ def test_a_table_for_envelopes_still_stores_them(make_worker, cluster, database,
         expect_rows(database, f"SELECT id, after, op FROM {table} ORDER BY id", '1|{"id": 1}|c\n2||d')
 
 
+def test_only_a_captured_row_keeps_its_nulls(make_worker, cluster, database, name):
+    fields = [{"field": "id", "type": "int32"}, {"field": "n", "type": "int32", "optional": True, "default": 5}]
+    values = [
+        {"schema": {"type": "struct", "name": struct, "fields": fields}, "payload": {"id": number, "n": None}}
+        for number, struct in enumerate(["com.acme.Value", "shop.public.orders.Value"])
+    ]
+    send(cluster, name, [(0, None, json.dumps(value), None) for value in values])
+    settings = {"pk.mode": "record_value", "pk.fields": "id", "delete.enabled": "false", "auto.create": "true"}
+    make_worker({}).start(confluent_sink(database, name, name) | settings)
+    expect_rows(database, f"SELECT * FROM {name} ORDER BY id", "0|5\n1|")
+
+
 def test_options_that_are_not_implemented_are_refused(started, database):
     sink = debezium_sink(database, "refused", "refused")
     outbox = {"transforms": "t", "transforms.t.type": "io.debezium.transforms.outbox.EventRouter"}
@@ -305,6 +318,7 @@ def test_options_that_are_not_implemented_are_refused(started, database):
         assert status == 400 and expected in body["message"], settings
 
 
+@pytest.mark.long
 def test_transforms_in_a_sink(started, run, cluster, database):
     """Debezium writes a table for each case, and a file sink of each side transforms the same records."""
     database.sql("".join(case_table(f"read{number}", case) for number, case in enumerate(CASES)))

@@ -64,8 +64,10 @@ pub(crate) fn is_envelope(schema: &Schema) -> bool {
 
 /// Whether this is the schema of a captured row, within an envelope or taken out of it: `prefix.schema.table.Value`.
 /// Its defaults are those of the table's columns, so they say nothing about a null.
+/// Some naming strategies leave out the schema. Such a name counts only in an optional struct, as in an envelope.
 pub(crate) fn is_row(schema: &Schema) -> bool {
-    schema.name.as_deref().and_then(|name| name.strip_suffix(".Value")).is_some_and(|table| table.contains('.'))
+    let table = schema.name.as_deref().and_then(|name| name.strip_suffix(".Value"));
+    table.is_some_and(|table| table.split('.').count() >= if schema.optional { 2 } else { 3 })
 }
 
 pub(crate) fn has_header(record: &Record, name: &str) -> bool {

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
-use std::sync::Weak;
-use std::sync::atomic::AtomicU64;
+
+use futures::stream::BoxStream;
 
 use crate::redelivery::Recoverable;
 use crate::{Config, ConfigError, Offsets, Record, Setting};
@@ -28,6 +28,12 @@ pub trait Source: Send + Sized + 'static {
     /// Only for the built-in sources. Receives the worker's settings before the first poll.
     #[doc(hidden)]
     fn attach(&mut self, _worker: &Config, _is_exactly_once: bool) {}
+
+    /// Only for the built-in sources. Measures the WAL that a database keeps for the connector, also without a task.
+    #[doc(hidden)]
+    fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
+        None
+    }
 }
 
 /// The result of a poll.
@@ -42,8 +48,6 @@ pub struct SourceBatch {
     pub(crate) gaps: Vec<String>,
     /// Logged once each, and shown in the status.
     pub(crate) warnings: Vec<String>,
-    /// A gauge that the source keeps current for as long as it runs.
-    pub(crate) retained_wal_bytes: Option<Weak<AtomicU64>>,
     pub(crate) positions: Positions,
     /// The worker commits the offsets before it polls again.
     pub(crate) needs_commit: bool,

@@ -1,6 +1,7 @@
 //! The connector classes that a worker knows.
 
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 
 use crate::redelivery::Recoverable;
 use crate::{
@@ -102,6 +103,7 @@ pub(crate) trait AnySource: Send {
     fn poll(&mut self) -> BoxFuture<'_, anyhow::Result<SourceBatch>>;
     fn attach(&mut self, worker: &Config, is_exactly_once: bool);
     fn on_commit(&mut self, offsets: &Offsets);
+    fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>>;
 }
 
 impl<S: Source> AnySource for S {
@@ -119,6 +121,10 @@ impl<S: Source> AnySource for S {
 
     fn on_commit(&mut self, offsets: &Offsets) {
         Source::on_commit(self, offsets);
+    }
+
+    fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
+        Source::retained_wal(self)
     }
 }
 

@@ -35,10 +35,15 @@ pub(super) struct Listed {
 #[derive(Clone, PartialEq)]
 pub(super) struct Definition {
     pub(super) name: TableName,
+    pub(super) is_partitioned: bool,
     /// In the order of a row's cells.
     pub(super) columns: Vec<Column>,
-    /// The primary key, or else a unique index.
+    /// The primary key, or else a unique index that tells all rows apart.
     pub(super) key: Vec<String>,
+    /// Whether two rows may have the same key within a transaction.
+    pub(super) is_key_deferrable: bool,
+    /// Those of the table and its leaf partitions that lack `REPLICA IDENTITY FULL`, which partitions do not inherit.
+    pub(super) without_full_identity: Vec<TableName>,
     /// Columns that identify a row, are never null, and are in the old row of every change. Empty if there are none.
     pub(super) row_identity: Vec<String>,
     pub(super) types: Types,
@@ -80,6 +85,7 @@ pub(super) struct SqlType {
 struct Index {
     is_primary: bool,
     is_identity: bool,
+    is_deferrable: bool,
     columns: Vec<String>,
 }
 
@@ -95,6 +101,14 @@ pub(super) async fn tables(connection: &mut Connection) -> anyhow::Result<Vec<Li
         WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND nspname NOT IN ('pg_catalog', 'information_schema') \
         ORDER BY c.oid";
     connection.query(query).await
+}
+
+/// Starts a query in which `parts` has the OIDs of a table and its partitions. It takes no lock on them.
+pub(super) fn with_parts(oid: u32) -> String {
+    format!(
+        "WITH RECURSIVE parts(oid) AS (SELECT {oid}::oid UNION SELECT inhrelid FROM parts \
+            JOIN pg_inherits ON inhparent = parts.oid JOIN pg_class c ON c.oid = inhrelid WHERE relispartition)"
+    )
 }
 
 impl Definition {
@@ -164,7 +178,8 @@ impl Definition {
             None if row_identity.is_empty() => self.renamed_key(relation),
             None => row_identity.clone(),
         };
-        Self { name: relation.name.clone(), columns: columns.collect(), key, row_identity, types: Types::new() }
+        let columns = columns.collect();
+        Self { name: relation.name.clone(), columns, key, row_identity, ..self }
     }
 
     /// A key column that has been renamed since is found by its place and its type.
@@ -180,10 +195,12 @@ impl Definition {
     }
 
     async fn read_without_types(connection: &mut Connection, oid: u32, name: TableName) -> anyhow::Result<Self> {
+        // Given a table, `pg_get_expr` waits for its lock. Only a generated column's expression needs one.
         let columns = format!(
             "SELECT attname AS name, atttypid::int8 AS type_oid, atttypmod AS modifier, \
                 attnotnull OR typnotnull AS is_required, attgenerated <> '' AS is_generated, \
-                pg_get_expr(adbin, adrelid) AS default, concat(format_type(atttypid, atttypmod), \
+                pg_get_expr(adbin, CASE attgenerated WHEN '' THEN 0 ELSE adrelid END) AS default, \
+                concat(format_type(atttypid, atttypmod), \
                 (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation \
                 WHERE oid = attcollation)) AS cast \
             FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
@@ -191,18 +208,37 @@ impl Definition {
             WHERE attrelid = {oid} AND attnum > 0 AND NOT attisdropped ORDER BY attnum"
         );
         let indexes = format!(
-            "SELECT indisprimary AS is_primary, indisreplident AS is_identity, \
+            "SELECT indisprimary AS is_primary, indisreplident AS is_identity, NOT indimmediate AS is_deferrable, \
                 ARRAY(SELECT attname FROM unnest(indkey) WITH ORDINALITY k(number, place) JOIN pg_attribute \
                 ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts ORDER BY place) AS columns \
             FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
-            WHERE indrelid = {oid} AND indisunique AND indisvalid AND indexprs IS NULL \
+            WHERE indrelid = {oid} AND indisunique AND indisvalid AND indexprs IS NULL AND indpred IS NULL \
+                AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND NOT attnotnull \
+                AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) \
             ORDER BY indisprimary DESC, indisreplident DESC, relname"
+        );
+        let partitioned = format!("SELECT 1 FROM pg_partitioned_table WHERE partrelid = {oid}");
+        let parts = format!(
+            "{} \
+            SELECT nspname AS schema, relname AS name FROM parts JOIN pg_class c USING (oid) \
+                JOIN pg_namespace n ON n.oid = relnamespace \
+            WHERE relreplident <> 'f' AND (relkind = 'r' OR c.oid = {oid}) ORDER BY c.oid = {oid}, 1, 2",
+            with_parts(oid)
         );
         let (columns, indexes) = (connection.query(&columns).await?, connection.query::<Index>(&indexes).await?);
         let identity = indexes.iter().find(|index| index.is_identity);
         let identity = identity.or_else(|| indexes.iter().find(|index| index.is_primary));
         let names = |index: Option<&Index>| index.map(|index| index.columns.clone()).unwrap_or_default();
-        Ok(Self { name, columns, key: names(indexes.first()), row_identity: names(identity), types: Types::new() })
+        Ok(Self {
+            name,
+            is_partitioned: connection.row(&partitioned).await?.is_some(),
+            columns,
+            key: names(indexes.first()),
+            is_key_deferrable: indexes.first().is_some_and(|index| index.is_deferrable),
+            without_full_identity: connection.query(&parts).await?,
+            row_identity: names(identity),
+            types: Types::new(),
+        })
     }
 
     async fn read_types(&mut self, connection: &mut Connection) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! PostgreSQL's simple query protocol. `tokio-postgres` lacks the replication mode.
 
+use std::ffi::CStr;
 use std::io;
 
 use anyhow::{Context as _, ensure};
@@ -17,6 +18,7 @@ const READ_BYTES: usize = 128 * 1024;
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 
 pub(super) const DATA_ROW: u8 = b'D';
+const ROW_DESCRIPTION: u8 = b'T';
 pub(super) const READY: u8 = b'Z';
 
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -60,13 +62,13 @@ impl Connection {
     }
 
     pub(super) async fn execute(&mut self, sql: &str) -> anyhow::Result<()> {
-        self.run(sql, |_| {}).await
+        self.run(sql, DATA_ROW, |_| {}).await
     }
 
     /// The first row, if there is one.
     pub(super) async fn row(&mut self, sql: &str) -> anyhow::Result<Option<Vec<Option<String>>>> {
         let mut first = None;
-        self.run(sql, |row| _ = first.get_or_insert(row)).await?;
+        self.run(sql, DATA_ROW, |row| _ = first.get_or_insert(row)).await?;
         let texts = |row: Bytes| Ok(data_row(&row)?.iter().map(|cell| cell.text().map(str::to_owned)).collect());
         first.map(texts).transpose()
     }
@@ -80,7 +82,7 @@ impl Connection {
     /// The rows of a query whose columns are named as the fields of `T`.
     pub(super) async fn query<T: DeserializeOwned>(&mut self, sql: &str) -> anyhow::Result<Vec<T>> {
         let mut rows = Vec::new();
-        self.run(&format!("SELECT row_to_json(result) FROM ({sql}) result"), |row| rows.push(row)).await?;
+        self.run(&format!("SELECT row_to_json(result) FROM ({sql}) result"), DATA_ROW, |row| rows.push(row)).await?;
         let parse = |row: &Bytes| {
             let json = data_row(row)?.first().and_then(Cell::text).context("a catalog query returned null")?;
             Ok(serde_json::from_str(json)?)
@@ -88,14 +90,29 @@ impl Connection {
         rows.iter().map(parse).collect()
     }
 
-    /// The connection stays usable after a [`ServerError`].
-    async fn run(&mut self, sql: &str, mut on_row: impl FnMut(Bytes)) -> anyhow::Result<()> {
+    /// The names of the columns that a query would return.
+    pub(super) async fn column_names(&mut self, sql: &str) -> anyhow::Result<Vec<String>> {
+        const ATTRIBUTE_BYTES: usize = 18;
+        let mut description = Bytes::new();
+        self.run(&format!("SELECT * FROM ({sql}\n) result LIMIT 0"), ROW_DESCRIPTION, |body| description = body)
+            .await?;
+        let (mut names, mut rest) = (Vec::new(), &description[..]);
+        for _ in 0..rest.try_get_u16()? {
+            let name = CStr::from_bytes_until_nul(rest)?.to_str()?;
+            rest = rest.get(name.len() + 1 + ATTRIBUTE_BYTES..).context("a row description is too short")?;
+            names.push(name.to_owned());
+        }
+        Ok(names)
+    }
+
+    /// Passes on the messages with the tag `wanted`. The connection stays usable after a [`ServerError`].
+    async fn run(&mut self, sql: &str, wanted: u8, mut on_message: impl FnMut(Bytes)) -> anyhow::Result<()> {
         self.start(sql).await?;
         let mut outcome = Ok(());
         loop {
             match self.reader.next().await {
                 Ok((READY, _)) => return outcome,
-                Ok((DATA_ROW, row)) => on_row(row),
+                Ok((tag, body)) if tag == wanted => on_message(body),
                 Ok(_) => {}
                 Err(error) if error.is::<ServerError>() => outcome = Err(error),
                 Err(error) => return Err(outcome.err().map_or(error, |cause| anyhow::anyhow!("{cause}"))),

@@ -27,6 +27,7 @@ mod settings;
 mod slot;
 mod snapshot;
 mod source;
+mod source_type;
 mod stream;
 mod table;
 mod temporal;

@@ -1,60 +1,83 @@
 //! Measures the WAL that the slot retains, and notices a database that has stopped answering.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use tokio::time::{sleep, timeout};
 use vltava_host::task::{self, JoinHandle};
 
 use super::catalog::WAL_END;
 use super::connection::Connection;
+use super::endpoint::{Endpoint, Protocol};
 
 const INTERVAL: Duration = Duration::from_secs(2);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Has its own connection and task, so it keeps measuring while the source waits for the brokers.
-pub(super) struct Monitor {
-    retained_bytes: Arc<AtomicU64>,
-    task: JoinHandle<anyhow::Error>,
-}
+/// Has its own connection and task, because the source's connections may rightly be silent for any time.
+pub(super) struct Watchdog(JoinHandle<anyhow::Error>);
 
-impl Monitor {
-    pub(super) fn start(mut connection: Connection, slot: &str) -> Self {
-        let retained_bytes = Arc::new(AtomicU64::new(0));
-        let gauge = Arc::clone(&retained_bytes);
-        let query = format!(
-            "SELECT greatest(0, max({WAL_END} - restart_lsn)) FROM pg_replication_slots WHERE slot_name = '{slot}'"
-        );
-        let task = task::spawn(async move {
+impl Watchdog {
+    pub(super) fn start(mut connection: Connection) -> Self {
+        Self(task::spawn(async move {
             loop {
-                match measure(&mut connection, &query).await {
-                    Ok(bytes) => gauge.store(bytes, Ordering::Relaxed),
-                    Err(error) => return error,
+                if let Err(error) = number(&mut connection, "SELECT 1").await {
+                    return error;
                 }
                 sleep(INTERVAL).await;
             }
-        });
-        Self { retained_bytes, task }
-    }
-
-    pub(super) fn retained_bytes(&self) -> Weak<AtomicU64> {
-        Arc::downgrade(&self.retained_bytes)
+        }))
     }
 
     pub(super) async fn failure(&mut self) -> anyhow::Error {
-        (&mut self.task).await.unwrap_or_else(anyhow::Error::from)
+        (&mut self.0).await.unwrap_or_else(anyhow::Error::from)
     }
 }
 
-impl Drop for Monitor {
+impl Drop for Watchdog {
     fn drop(&mut self) {
-        self.task.abort();
+        self.0.abort();
     }
 }
 
-async fn measure(connection: &mut Connection, query: &str) -> anyhow::Result<u64> {
+/// Endless measurements in bytes, with `None` for each that fails. It connects again after a failure.
+pub(super) fn retained_wal(endpoint: Endpoint, slot: &str) -> BoxStream<'static, Option<u64>> {
+    let query = format!(
+        "SELECT greatest(0, max({WAL_END} - restart_lsn)) FROM pg_replication_slots WHERE slot_name = '{slot}'"
+    );
+    let target = Arc::new((endpoint, query));
+    let measurements = stream::unfold((None, Duration::ZERO), move |(connection, delay)| {
+        let target = Arc::clone(&target);
+        async move {
+            sleep(delay).await;
+            Some(match measure(&target.0, connection, &target.1).await {
+                Ok((bytes, connection)) => (Some(bytes), (Some(connection), INTERVAL)),
+                Err(error) => {
+                    tracing::debug!("cannot measure the retained WAL: {error:#}");
+                    (None, (None, RECONNECT_INTERVAL))
+                }
+            })
+        }
+    });
+    measurements.boxed()
+}
+
+async fn measure(
+    endpoint: &Endpoint,
+    connection: Option<Connection>,
+    query: &str,
+) -> anyhow::Result<(u64, Connection)> {
+    let mut connection = match connection {
+        Some(connection) => connection,
+        None => endpoint.connect(Protocol::Sql).await?,
+    };
+    Ok((number(&mut connection, query).await?, connection))
+}
+
+async fn number(connection: &mut Connection, query: &str) -> anyhow::Result<u64> {
     let answer = timeout(TIMEOUT, connection.value(query, 0)).await;
     Ok(answer.ok().with_context(|| format!("the database has not answered for {TIMEOUT:?}"))??.parse()?)
 }

@@ -11,6 +11,8 @@ pub(super) struct Naming {
     pub(super) heartbeat_topic: Arc<str>,
     pub(super) transaction_topic: Arc<str>,
     delimiter: String,
+    /// Whether a topic's name has the table's schema.
+    has_schema: bool,
     schemas: Adjustment,
     fields: Adjustment,
 }
@@ -31,6 +33,10 @@ impl Naming {
         };
         let adjustments =
             [("none", Adjustment::None), ("avro", Adjustment::Underscore), ("avro_unicode", Adjustment::Unicode)];
+        let strategies = [
+            ("io.debezium.schema.SchemaTopicNamingStrategy", true),
+            ("io.debezium.schema.DefaultTopicNamingStrategy", false),
+        ];
         let (prefix, delimiter) = (part("topic.prefix")?, part("topic.delimiter")?);
         let heartbeat_topic = match config.get("topic.heartbeat.name") {
             Some(_) => part("topic.heartbeat.name")?.into(),
@@ -41,13 +47,15 @@ impl Naming {
             heartbeat_topic,
             transaction_topic: [prefix, part("topic.transaction")?].join(delimiter).into(),
             delimiter: delimiter.to_owned(),
+            has_schema: config.choice("topic.naming.strategy", &strategies)?,
             schemas: config.choice("schema.name.adjustment.mode", &adjustments)?,
             fields: config.choice("field.name.adjustment.mode", &adjustments)?,
         })
     }
 
     pub(super) fn topic(&self, schema: &str, table: &str) -> String {
-        let name = [&self.prefix, schema, table].join(&self.delimiter);
+        let parts: &[&str] = if self.has_schema { &[&self.prefix, schema, table] } else { &[&self.prefix, table] };
+        let name = parts.join(&self.delimiter);
         let legal = |character| if is_topic_character(character) { character } else { '_' };
         java_characters(&name).map(legal).take(MAX_TOPIC_BYTES).collect()
     }

@@ -11,6 +11,7 @@ use super::events::Operation;
 use super::filter::{Filter, Patterns, pattern};
 use super::naming::Naming;
 use super::publication::Publication;
+use super::settings::NO_SIGNALS;
 use super::slot::Slot;
 use super::types::Modes;
 use super::values::from_hex;
@@ -37,6 +38,9 @@ pub(super) struct Options {
     pub(super) placeholder: Vec<u8>,
     /// Whether a value that its field cannot hold becomes null.
     pub(super) nulls_invalid_values: bool,
+    /// Whether a change that cannot become a record is a gap, whatever `errors.tolerance` is.
+    pub(super) skips_invalid_events: bool,
+    pub(super) signal_table: Option<String>,
     /// The converter's `replace.null.with.default`, if it is given.
     pub(super) replaces_nulls: Option<bool>,
     pub(super) heartbeat_interval: Option<Duration>,
@@ -45,6 +49,8 @@ pub(super) struct Options {
     tables: Filter,
     columns: Filter,
     snapshot_tables: Patterns,
+    propagated_columns: Patterns,
+    propagated_types: Patterns,
     key_columns: Vec<Pattern>,
     masks: Vec<(Mask, Patterns)>,
 }
@@ -81,6 +87,13 @@ impl Options {
         if heartbeat_query.is_some() && heartbeat_interval.is_none() {
             config.warn("heartbeat.action.query", "heartbeat.interval.ms is 0");
         }
+        let signal_table = config.get("signal.data.collection").map(str::to_owned);
+        if signal_table.is_some() {
+            config.warn("signal.data.collection", NO_SIGNALS);
+        }
+        // An idle connector advances its offset, so the slot follows the server's WAL in both modes.
+        config.choice("lsn.flush.mode", &[("connector", ()), ("connector_and_driver", ())])?;
+        let failure_modes = [("fail", false), ("warn", true), ("skip", true), ("ignore", true)];
         let skipped = skipped_operations(config)?;
         Ok(Self {
             endpoint: Endpoint::new(config)?,
@@ -99,6 +112,8 @@ impl Options {
             placeholder: placeholder(config)?,
             nulls_invalid_values: config
                 .choice("event.converting.failure.handling.mode", &[("fail", false), ("warn", true), ("skip", true)])?,
+            skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
+            signal_table,
             replaces_nulls: None,
             heartbeat_interval,
             heartbeat_query,
@@ -106,6 +121,8 @@ impl Options {
             tables: Filter::new(config, "table")?,
             columns: Filter::new(config, "column")?,
             snapshot_tables: Patterns::new(config, "snapshot.include.collection.list")?,
+            propagated_columns: Patterns::new(config, "column.propagate.source.type")?,
+            propagated_types: Patterns::new(config, "datatype.propagate.source.type")?,
             key_columns: key_columns(config)?,
             masks: masks(config)?,
         })
@@ -122,6 +139,11 @@ impl Options {
 
     pub(super) fn captures_column(&self, table: &TableName, column: &str) -> bool {
         self.columns.allows(&format!("{table}.{column}"))
+    }
+
+    pub(super) fn propagates_type(&self, table: &TableName, column: &str, type_name: &str) -> bool {
+        self.propagated_columns.matches(&format!("{table}.{column}"))
+            || self.propagated_types.matches(&format!("{table}.{type_name}"))
     }
 
     /// The place of a column in the key that `message.key.columns` gives its table.

@@ -11,7 +11,7 @@ use super::catalog::{self, Listed, TableName};
 use super::connection::Connection;
 use super::events::Operation;
 use super::filter::pattern;
-use super::options::Options;
+use super::options::{Options, SnapshotMode};
 use super::slot::START_OVER;
 use crate::postgres::names::quote;
 use crate::{Config, ConfigError, SourceBatch};
@@ -95,16 +95,23 @@ impl Publication {
             self.name,
             options.slot.drop_statement()
         );
-        if let Some(statements) = self.statements(existing.as_ref(), &tables, &captured)? {
+        if let Some(statements) = self.statements(existing.as_ref(), &tables, &captured, has_offset)? {
             self.apply(connection, &statements).await?;
-            if has_offset {
-                batch.warn(format!("ran {statements} No snapshot reads the rows that an added table already has"));
+            let is_added = |table: &&Listed| {
+                table.is_logged && existing.as_ref().is_some_and(|existing| !existing.members.contains(&table.oid))
+            };
+            if has_offset && captured.iter().any(is_added) {
+                batch.report_gap(format!(
+                    "ran {statements} No snapshot reads the rows of an added table, whose earlier changes are lost"
+                ));
+            } else if has_offset {
+                batch.warn(format!("ran {statements}"));
             }
         }
         if captured.is_empty() {
             batch.warn("no table matches the include and exclude lists; a pattern must match all of schema.table");
         }
-        self.review(connection, options, batch).await
+        Ok(())
     }
 
     pub(super) async fn published(&self, connection: &mut Connection) -> anyhow::Result<Vec<Published>> {
@@ -136,6 +143,7 @@ impl Publication {
         existing: Option<&Existing>,
         tables: &[Listed],
         captured: &[&Listed],
+        has_offset: bool,
     ) -> anyhow::Result<Option<String>> {
         let name = escape_identifier(&self.name);
         let wanted: Vec<_> = captured.iter().copied().filter(|table| table.is_logged).collect();
@@ -175,6 +183,13 @@ impl Publication {
         let dropped = table_list(tables.iter().filter(is_member).filter(is_unwanted));
         // A mistaken pattern must not empty the publication: the changes of that time would be lost.
         ensure!(!wanted.is_empty(), "no table matches the include and exclude lists");
+        if let Some(dropped) = dropped.as_ref().filter(|_| !has_offset) {
+            bail!(
+                "publication {} has other tables, which another connector may capture; choose another \
+                 publication.name, or, if nothing else reads it, run ALTER PUBLICATION {name} DROP TABLE {dropped};",
+                self.name
+            );
+        }
         let alter =
             |(verb, list): (&str, Option<String>)| Some(format!("ALTER PUBLICATION {name} {verb} TABLE {};", list?));
         let statements: Vec<_> = [("ADD", added), ("DROP", dropped)].into_iter().filter_map(alter).collect();
@@ -215,12 +230,14 @@ impl Publication {
     }
 
     /// Warns of what an existing publication breaks or leaves out. Stopping would only retain WAL.
+    /// Returns the OIDs of the published tables, which are `earlier` in the next review.
     pub(super) async fn review(
         &self,
         connection: &mut Connection,
         options: &Options,
+        earlier: &BTreeSet<u32>,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<BTreeSet<u32>> {
         let tables = catalog::tables(connection).await?;
         let (name, broken) = (escape_identifier(&self.name), self.broken_tables(connection).await?);
         if !broken.is_empty() {
@@ -240,7 +257,23 @@ impl Publication {
         let sent: Vec<_> = tables.iter().filter(is_sent).collect();
         let is_related = |a: &Listed, b: &Listed| a.ancestors.contains(&b.oid) || b.ancestors.contains(&a.oid);
         let silent = tables.iter().filter(|table| !published.contains(&table.oid) && options.captures(&table.name));
-        for table in silent.filter(|table| !sent.iter().any(|sent| is_related(sent, table))).take(MAX_NAMED_TABLES) {
+        if let Some(lost) = table_list(silent.clone().filter(|table| earlier.contains(&table.oid))) {
+            batch.report_gap(format!(
+                "publication {name} no longer has {lost}, whose changes are lost until it is added again; give each \
+                 connector its own publication.name"
+            ));
+        }
+        let (related, unrelated): (Vec<&Listed>, Vec<_>) =
+            silent.partition(|table| sent.iter().any(|sent| is_related(sent, table)));
+        let has_rows =
+            |table: &&Listed| options.snapshot_mode != SnapshotMode::NoData && options.snapshots(&table.name);
+        for Listed { name, .. } in related.into_iter().filter(has_rows).take(MAX_NAMED_TABLES) {
+            batch.warn(format!(
+                "the topic of {name} gets a snapshot but no changes, which are published for its partitions or its \
+                 root; leave it out with table.exclude.list, or see publish.via.partition.root"
+            ));
+        }
+        for table in unrelated.into_iter().take(MAX_NAMED_TABLES) {
             let quoted = table.name.quoted();
             let remedy = match table {
                 Listed { is_logged: false, .. } => format!("ALTER TABLE {quoted} SET LOGGED;"),
@@ -251,7 +284,7 @@ impl Publication {
             };
             batch.warn(format!("the changes of {} are not published under that name; run {remedy}", table.name));
         }
-        Ok(())
+        Ok(published)
     }
 
     async fn set_identities(&self, connection: &mut Connection, captured: &[&Listed]) -> anyhow::Result<()> {

@@ -4,8 +4,7 @@ use crate::Kind::{Boolean, List, Long, Password, String};
 use crate::Setting;
 
 const NO_PLUGINS: &str = "Java classes cannot be loaded";
-const NO_SIGNALS: &str = "there are no signals or incremental snapshots";
-const NO_TYPE_PARAMETERS: &str = "schemas do not carry the columns' SQL types";
+pub(super) const NO_SIGNALS: &str = "there are no signals or incremental snapshots";
 const RESTARTS: &str = "a failed task restarts with back-off";
 const FIXED_BATCHES: &str = "batches have a fixed size, and there is no queue";
 const ONE_READER: &str = "the snapshot reads one table after another, in one repeatable-read transaction";
@@ -106,20 +105,41 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::optional("topic.heartbeat.name", String, "The whole name of the heartbeat topic."),
     Setting::with_default("heartbeat.interval.ms", Long, "0", "The time between heartbeats. 0 sends none."),
     Setting::optional("heartbeat.action.query", String, "A statement to run with each heartbeat."),
+    Setting::with_default(
+        "topic.naming.strategy",
+        String,
+        "io.debezium.schema.SchemaTopicNamingStrategy",
+        "With io.debezium.schema.DefaultTopicNamingStrategy, a topic's name lacks the schema.",
+    ),
+    Setting::optional(
+        "column.propagate.source.type",
+        List,
+        "Patterns of the columns whose schemas name their SQL type.",
+    ),
+    Setting::optional("datatype.propagate.source.type", List, "The same by type, as schema.table.type."),
+    Setting::with_default(
+        "event.processing.failure.handling.mode",
+        String,
+        "fail",
+        "With warn or skip, a change that cannot become a record is skipped, and reported as a gap.",
+    ),
+    Setting::with_default(
+        "lsn.flush.mode",
+        String,
+        "connector",
+        "connector or connector_and_driver, which work alike.",
+    ),
+    Setting::optional("signal.data.collection", String, "A table of signals, which are ignored with a warning."),
     Setting::unsupported("database.sslpassword", "", "decrypt the key with openssl pkcs8"),
     Setting::unsupported("database.sslfactory", "", NO_PLUGINS),
     Setting::unsupported("database.initial.statements", "", "use ALTER ROLE ... SET"),
     Setting::unsupported("slot.stream.params", "", "pgoutput gets no other parameters"),
     Setting::unsupported("flush.lsn.source", "true", CONFIRMS),
-    Setting::unsupported("lsn.flush.mode", "connector", CONFIRMS),
     Setting::unsupported("xmin.fetch.interval.ms", "0", "source.xmin is always null"),
     Setting::unsupported("table.ignore.builtin", "true", "system tables cannot be published"),
     Setting::unsupported("include.schema.comments", "false", "schemas do not carry comments"),
-    Setting::unsupported("column.propagate.source.type", "", NO_TYPE_PARAMETERS),
-    Setting::unsupported("datatype.propagate.source.type", "", NO_TYPE_PARAMETERS),
     Setting::unsupported("converters", "", NO_PLUGINS),
     Setting::unsupported("post.processors", "", "for unchanged TOAST values, use REPLICA IDENTITY FULL"),
-    Setting::unsupported("topic.naming.strategy", "io.debezium.schema.SchemaTopicNamingStrategy", "use RegexRouter"),
     Setting::unsupported(
         "sourceinfo.struct.maker",
         "io.debezium.connector.postgresql.PostgresSourceInfoStructMaker",
@@ -131,10 +151,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         NO_PLUGINS,
     ),
     Setting::unsupported("snapshot.query.mode", "select_all", NO_PLUGINS),
-    Setting::unsupported("signal.data.collection", "", NO_SIGNALS),
-    Setting::unsupported("signal.enabled.channels", "source", NO_SIGNALS),
     Setting::unsupported("notification.enabled.channels", "", "there are no notifications"),
-    Setting::unsupported("event.processing.failure.handling.mode", "fail", "set errors.tolerance=all to skip records"),
     Setting::unsupported("guardrail.collections.limit.action", "warn", "the number of tables is not limited"),
     Setting::superseded("slot.drop.on.stop", "the slot is kept; drop it with pg_drop_replication_slot"),
     Setting::superseded("heartbeat.topics.prefix", "topic.heartbeat.prefix names the topic"),
@@ -167,6 +184,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::superseded("database.tcpKeepAlive", NO_TIMEOUT),
     Setting::superseded("database.query.timeout.ms", NO_TIMEOUT),
     Setting::superseded("incremental.snapshot.chunk.size", NO_SIGNALS),
+    Setting::superseded("signal.enabled.channels", NO_SIGNALS),
     Setting::superseded("read.only", NO_SIGNALS),
     Setting::superseded("custom.metric.tags", NO_JMX),
     Setting::superseded("topic.cache.size", "each table keeps its topic's name"),

@@ -9,7 +9,7 @@ use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio::time::{Instant, timeout_at};
 use vltava_host::clock;
 
-use super::catalog::{self, Definition, Listed};
+use super::catalog::{self, Column, Definition, Listed, TableName};
 use super::connection::{Connection, DATA_ROW, READY};
 use super::events::{Operation, Provenance};
 use super::offset::{Cursor, Lsn, Offset};
@@ -23,7 +23,7 @@ use crate::{Position, SourceBatch};
 
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
-const READ_AGAIN: &str = "the key or the columns of a table changed while its snapshot was interrupted, so the \
+const READ_AGAIN: &str = "the key, columns or query of a table changed while its snapshot was interrupted, so the \
     snapshot cannot continue without repeating rows; to allow that, stop the connector and set vltava_snapshot_exact \
     to false in its offset (PATCH /connectors/NAME/offsets)";
 
@@ -49,6 +49,9 @@ struct Scan {
     oid: u32,
     table: Table,
     order: Option<Order>,
+    /// For a table's own query, the place of each column in its result. Such a scan has no order to resume by, so no
+    /// offset covers a part of it.
+    places: Option<Vec<Option<usize>>>,
 }
 
 #[derive(Clone)]
@@ -98,10 +101,18 @@ impl Snapshot {
         if let (Some(table), Some(last)) = (self.tables.front().filter(|table| table.oid == cursor.table), &cursor.last)
         {
             let definition = definition(&mut self.connection, table, self.published.get(&table.oid), options).await?;
-            let order = Order::new(&definition, true).filter(|order| order.checksum() == last.order);
+            let order =
+                Order::new(&definition, true).filter(|order| is_whole(&table) && order.checksum() == last.order);
             split = Some((table.oid, order.context(READ_AGAIN)?, last.key.clone()));
         }
         Ok(Unread { tables, split })
+    }
+
+    /// The first row of a query, as of the snapshot. Call it before the first poll. The snapshot outlasts an error.
+    pub(super) async fn look_up(&mut self, query: &str) -> anyhow::Result<Option<Vec<Option<String>>>> {
+        let row = self.connection.row(&format!("SAVEPOINT look_up; {query}")).await;
+        self.connection.execute("ROLLBACK TO look_up; RELEASE look_up").await?;
+        row
     }
 
     /// Returns whether the snapshot is complete.
@@ -161,9 +172,9 @@ impl Snapshot {
     fn resumable_row(&self) -> Option<Row> {
         let previous = self.previous.as_ref()?;
         let is_tied = |held: &Row| {
-            previous.scan.order.as_ref().is_some_and(Order::has_ties)
-                && previous.scan.oid == held.scan.oid
-                && previous.cursor(true) == held.cursor(true)
+            let has_ties = previous.scan.order.as_ref().is_some_and(Order::has_ties);
+            previous.scan.oid == held.scan.oid
+                && (previous.scan.places.is_some() || (has_ties && previous.cursor(true) == held.cursor(true)))
         };
         (!self.held.as_ref().is_some_and(is_tied)).then(|| previous.clone())
     }
@@ -187,11 +198,16 @@ impl Snapshot {
             _ if starts_table => "first_in_data_collection",
             _ => "true",
         });
-        let (table, cells) = (&row.scan.table, data_row(&row.data)?);
+        let (table, mut cells) = (&row.scan.table, data_row(&row.data)?);
+        if let Some(places) = &row.scan.places {
+            cells =
+                places.iter().filter_map(|place| place.map_or(Some(Cell::Null), |at| cells.get(at).copied())).collect();
+        }
         ensure!(cells.len() == table.definition.columns.len(), "a row of {} lacks columns", table.definition.name);
         if let Err(error) = session.events.create(table, Operation::Read, &cells, batch) {
             let resume = predecessor.map(|row| row.offset(&session.offset).to_offsets(&session.options.naming.prefix));
-            batch.reject(Position::new(format!("a row of the snapshot of {}", table.definition.name), resume), error);
+            let position = Position::new(format!("a row of the snapshot of {}", table.definition.name), resume);
+            session.reject(position, &error, batch);
         }
         self.previous = Some(row);
         Ok(())
@@ -201,35 +217,42 @@ impl Snapshot {
         let listed = self.tables.pop_front().expect("a table is left");
         let (options, published, name) = (&session.options, self.published.get(&listed.oid), &listed.name);
         tracing::info!("the snapshot reads table {name}");
-        let definition = definition(&mut self.connection, &listed, published, options).await?;
-        let order = Order::new(&definition, session.is_exactly_once);
-        let cursor = session.offset.cursor.as_ref().filter(|cursor| cursor.table == listed.oid);
-        let last = cursor.and_then(|cursor| cursor.last.as_ref()).zip(order.as_ref());
-        let after =
-            last.filter(|(last, order)| last.order == order.checksum()).map(|(last, order)| order.after(&last.key));
-        // The stream reports a table that inherits from another under its own name.
-        let relation = format!("{}{}", if listed.is_partitioned { "" } else { "ONLY " }, name.quoted());
-        let (from, filter) = match options.queries.get(&name.to_string()) {
-            Some(query) => (format!("({query}\n) chosen"), None),
-            None => (relation.clone(), published.and_then(|published| published.row_filter.clone())),
-        };
-        let columns: Vec<_> = definition.columns.iter().map(|column| escape_identifier(&column.name)).collect();
-        let [filter, after] = [filter, after].map(|condition| condition.unwrap_or_else(|| "true".to_owned()));
-        let sorting = order.as_ref().map(|order| format!(" ORDER BY {}", order.expressions())).unwrap_or_default();
-        let query = format!("SELECT {} FROM {from} WHERE ({filter}) AND {after}{sorting}", columns.join(", "));
+        let mut definition = definition(&mut self.connection, &listed, published, options).await?;
+        let relation = relation(name, listed.is_partitioned);
         lock(&mut self.connection, &listed, &relation).await?;
+        let (query, order, places) = if let Some(query) = options.queries.get(&name.to_string()) {
+            let returned = self.connection.column_names(query).await;
+            let returned = returned.with_context(|| format!("the snapshot query of {name} is invalid"))?;
+            (query.clone(), None, Some(place_columns(&mut definition, &returned, options, batch)?))
+        } else {
+            let order = Order::new(&definition, session.is_exactly_once);
+            let cursor = session.offset.cursor.as_ref().filter(|cursor| cursor.table == listed.oid);
+            let last = cursor.and_then(|cursor| cursor.last.as_ref()).zip(order.as_ref());
+            let after =
+                last.filter(|(last, order)| last.order == order.checksum()).map(|(last, order)| order.after(&last.key));
+            let filter = published.and_then(|published| published.row_filter.clone());
+            let columns: Vec<_> = definition.columns.iter().map(|column| escape_identifier(&column.name)).collect();
+            let [filter, after] = [filter, after].map(|condition| condition.unwrap_or_else(|| "true".to_owned()));
+            let sorting = order.as_ref().map(|order| format!(" ORDER BY {}", order.expressions())).unwrap_or_default();
+            (
+                format!("SELECT {} FROM {relation} WHERE ({filter}) AND {after}{sorting}", columns.join(", ")),
+                order,
+                None,
+            )
+        };
         let table = Table::new(definition, options, batch)?;
         self.connection.start(&query).await?;
-        self.scan = Some(Arc::new(Scan { oid: listed.oid, table, order }));
+        self.scan = Some(Arc::new(Scan { oid: listed.oid, table, order, places }));
         Ok(())
     }
 }
 
 impl Row {
     fn cursor(&self, is_exact: bool) -> Cursor {
-        let Scan { oid, table, order } = &*self.scan;
+        let Scan { oid, table, order, places } = &*self.scan;
         let last = order.as_ref().and_then(|order| order.bound(&table.definition, &data_row(&self.data).ok()?));
-        Cursor { table: *oid, last, is_exact }
+        // Of a table's own query, only the last row gives an offset.
+        Cursor { table: oid + u32::from(places.is_some()), last, is_exact }
     }
 
     /// The offset from which the snapshot continues after this row.
@@ -242,7 +265,12 @@ impl Row {
 impl Unread {
     /// Whether the snapshot will read all of a table.
     pub(super) fn has_table(&self, oid: u32) -> bool {
-        self.tables.contains(&oid) && self.split.as_ref().is_none_or(|(split, ..)| *split != oid)
+        self.tables.contains(&oid) && !self.splits(oid)
+    }
+
+    /// Whether the snapshot was interrupted within a table.
+    pub(super) fn splits(&self, oid: u32) -> bool {
+        self.split.as_ref().is_some_and(|(split, ..)| *split == oid)
     }
 
     pub(super) async fn has_row(
@@ -259,6 +287,31 @@ impl Unread {
             _ => Ok(self.has_table(oid)),
         }
     }
+}
+
+/// What follows `FROM`. The stream reports a table that inherits from another under its own name.
+pub(super) fn relation(name: &TableName, is_partitioned: bool) -> String {
+    format!("{}{}", if is_partitioned { "" } else { "ONLY " }, name.quoted())
+}
+
+/// Finds the table's columns among those that its own query returns. The others become optional, and are null.
+fn place_columns(
+    definition: &mut Definition,
+    returned: &[String],
+    options: &Options,
+    batch: &mut SourceBatch,
+) -> anyhow::Result<Vec<Option<usize>>> {
+    let (keys, table, mut places) = (key_columns(definition, options), &definition.name, Vec::new());
+    for Column { name, is_required, .. } in &mut definition.columns {
+        let place = returned.iter().position(|returned| returned == name);
+        if place.is_none() {
+            ensure!(!keys.contains(name), "the snapshot query of {table} must return the key column {name}");
+            batch.warn(format!("column {table}.{name} is null in the snapshot, whose query does not return it"));
+            *is_required = false;
+        }
+        places.push(place);
+    }
+    Ok(places)
 }
 
 /// The table with only the columns that are needed, since the user may lack the right to read others.
@@ -286,11 +339,11 @@ async fn lock(connection: &mut Connection, table: &Listed, relation: &str) -> an
     locked
         .with_context(|| format!("cannot read table {name}, which needs: GRANT SELECT ON {} TO ...", name.quoted()))?;
     let query = format!(
-        "WITH RECURSIVE parts(oid) AS (SELECT {oid}::oid UNION SELECT inhrelid FROM parts \
-            JOIN pg_inherits ON inhparent = parts.oid JOIN pg_class c ON c.oid = inhrelid WHERE relispartition) \
+        "{} \
         SELECT to_regclass({}) = {oid}::oid AND bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)) \
             AND count(*) = greatest(1, (SELECT count(*) FROM pg_partition_tree({oid}::oid))) \
         FROM parts JOIN pg_class USING (oid)",
+        catalog::with_parts(*oid),
         escape_literal(&name.quoted())
     );
     let is_same = connection.value(&query, 0).await? == "t";

@@ -1,25 +1,27 @@
 //! The connector: decides at its start where to continue, and then runs the snapshot and the stream.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use futures::stream::BoxStream;
 use tokio::time::{Instant, sleep};
 
 use super::catalog::WAL_END;
 use super::connection::{Connection, ServerError};
 use super::endpoint::Protocol;
 use super::events::Events;
-use super::monitor::Monitor;
+use super::monitor::{self, Watchdog};
 use super::offset::{Cursor, Lsn, Offset, Progress};
 use super::options::{Options, SnapshotMode};
 use super::settings::SETTINGS;
 use super::slot::{self, Loss, START_OVER, Server, SlotState};
 use super::snapshot::{self, Snapshot};
-use super::stream::{CatchUp, Stream};
+use super::stream::{CatchUp, MAY_BE_SYNCHRONOUS, Stream};
 use crate::converter::{self, Converter};
 use crate::postgres::predecessor;
-use crate::{Config, ConfigError, Offsets, Setting, Source, SourceBatch};
+use crate::{Config, ConfigError, Offsets, Position, Setting, Source, SourceBatch};
 
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -36,7 +38,7 @@ pub(crate) struct ChangeSource {
     is_exactly_once: bool,
     prefix: String,
     stored: Option<Offset>,
-    running: Option<(Capture, Option<Monitor>)>,
+    running: Option<(Capture, Option<Watchdog>)>,
 }
 
 /// What the snapshot and the stream share.
@@ -53,9 +55,11 @@ pub(super) struct Session {
     pub(super) is_taking_over: bool,
     /// Starts `source.sequence` until the stream's first commit.
     pub(super) last_commit: Option<Lsn>,
+    /// The OIDs of the published tables at the last review.
+    published: BTreeSet<u32>,
 }
 
-/// With both a snapshot and a stream, the stream is catching up with the snapshot.
+/// While the stream catches up with a snapshot, it holds that snapshot.
 struct Capture {
     session: Session,
     snapshot: Option<Snapshot>,
@@ -87,6 +91,12 @@ impl Source for ChangeSource {
         (self.worker, self.is_exactly_once) = (worker.clone(), is_exactly_once);
     }
 
+    fn retained_wal(&self) -> Option<BoxStream<'static, Option<u64>>> {
+        let options = Options::new(&self.config).ok()?;
+        (options.snapshot_mode != SnapshotMode::InitialOnly)
+            .then(|| monitor::retained_wal(options.endpoint, &options.slot.name))
+    }
+
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
         self.stored = Offset::read(offsets, &self.prefix)?;
         Ok(())
@@ -97,12 +107,11 @@ impl Source for ChangeSource {
         match &mut self.running {
             None => self.running = Some(self.start(&mut batch).await?),
             Some((capture, None)) => capture.poll(&mut batch).await?,
-            Some((capture, Some(monitor))) => {
-                batch.retained_wal_bytes = Some(monitor.retained_bytes());
+            Some((capture, Some(watchdog))) => {
                 tokio::select! {
                     biased;
                     polled = capture.poll(&mut batch) => polled?,
-                    error = monitor.failure() => return Err(error),
+                    error = watchdog.failure() => return Err(error),
                 }
             }
         }
@@ -117,7 +126,7 @@ impl Source for ChangeSource {
 }
 
 impl ChangeSource {
-    async fn start(&mut self, batch: &mut SourceBatch) -> anyhow::Result<(Capture, Option<Monitor>)> {
+    async fn start(&mut self, batch: &mut SourceBatch) -> anyhow::Result<(Capture, Option<Watchdog>)> {
         let mut options = Options::new(&self.config)?;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
@@ -136,12 +145,13 @@ impl ChangeSource {
             is_exactly_once: self.is_exactly_once,
             is_taking_over: stored.as_ref().is_some_and(|offset| offset.history.is_none()),
             last_commit: None,
+            published: BTreeSet::new(),
         };
-        let (snapshot, monitor) = if options.snapshot_mode == SnapshotMode::InitialOnly {
+        let (snapshot, watchdog) = if options.snapshot_mode == SnapshotMode::InitialOnly {
             (session.start_without_slot(stored).await?, None)
         } else {
             let snapshot = session.start_with_slot(stored, batch).await?;
-            (snapshot, Some(Monitor::start(options.endpoint.connect(Protocol::Sql).await?, &options.slot.name)))
+            (snapshot, Some(Watchdog::start(options.endpoint.connect(Protocol::Sql).await?)))
         };
         // Before the first record, so that a restart knows from where the records' changes must be replayed.
         if !session.is_taking_over || session.offset.progress.partial.is_none() {
@@ -150,7 +160,7 @@ impl ChangeSource {
         let now = Instant::now();
         Ok((
             Capture { session, snapshot, stream: None, committed: Lsn(0), heartbeat_at: now, reviewed_at: now },
-            monitor,
+            watchdog,
         ))
     }
 }
@@ -165,6 +175,26 @@ impl Session {
     pub(super) fn commit(&self, batch: &mut SourceBatch) {
         self.cover(batch);
         batch.needs_commit = true;
+    }
+
+    /// A change or a row that cannot become a record.
+    pub(super) fn reject(&self, position: Position, cause: &anyhow::Error, batch: &mut SourceBatch) {
+        if self.options.skips_invalid_events {
+            batch.report_gap(format!("skipped {}: {cause:#}", position.description));
+        } else {
+            batch.reject(position, cause);
+        }
+    }
+
+    async fn review(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        if self.sql.value(&format!("SELECT {MAY_BE_SYNCHRONOUS}"), 0).await? == "t" {
+            batch.warn(
+                "synchronous_standby_names matches this connector, so commits may wait for it instead of a standby; \
+                 name the standbys: ALTER SYSTEM SET synchronous_standby_names = '...'; SELECT pg_reload_conf();",
+            );
+        }
+        self.published = self.options.publication.review(&mut self.sql, &self.options, &self.published, batch).await?;
+        Ok(())
     }
 
     /// `initial_only` needs neither logical decoding nor the right to replicate.
@@ -205,6 +235,7 @@ impl Session {
             self.sql.execute(&options.slot.drop_statement()).await?;
         }
         options.publication.prepare(&mut self.sql, &options, stored.is_some(), batch).await?;
+        self.review(batch).await?;
 
         let cursor = self.first_cursor(stored.as_ref())?;
         if cursor.is_some() {
@@ -276,20 +307,22 @@ impl Capture {
             (_, Some(stream)) => {
                 stream.replication.confirm(self.committed);
                 if self.reviewed_at.elapsed() >= REVIEW_INTERVAL {
-                    session.options.publication.review(&mut session.sql, &session.options, batch).await?;
+                    session.review(batch).await?;
                     self.reviewed_at = Instant::now();
                 }
                 if stream.poll(session, batch).await? {
-                    (self.stream, session.is_taking_over) = (None, false);
+                    (self.snapshot, session.is_taking_over) =
+                        (self.stream.take().and_then(Stream::into_snapshot), false);
                 } else if !stream.is_resuming() {
                     self.beat(batch).await?;
                 }
             }
             (Some(snapshot), None) if session.offset.progress.end < snapshot.lsn => {
                 let cursor = session.offset.cursor.as_ref().expect("a snapshot has a cursor");
-                let mut catch_up = CatchUp { end: snapshot.lsn, unread: None, first_incomplete: None };
+                let snapshot = self.snapshot.take().expect("it was matched");
+                let mut catch_up = CatchUp { snapshot, unread: None, first_incomplete: None };
                 if cursor.is_exact {
-                    catch_up.unread = Some(snapshot.unread(&session.options, cursor).await?);
+                    catch_up.unread = Some(catch_up.snapshot.unread(&session.options, cursor).await?);
                 } else if session.options.snapshot_mode != SnapshotMode::Always {
                     catch_up.first_incomplete = Some(cursor.table);
                 }

@@ -16,8 +16,9 @@ use super::offset::{Lsn, MessageKind, Offset, Partial, Progress};
 use super::pgoutput::{Cell, Change, Message, Relation};
 use super::publication::identity_warning;
 use super::replication::{Frame, Replication};
+use super::settings::NO_SIGNALS;
 use super::slot::Loss;
-use super::snapshot::Unread;
+use super::snapshot::{Snapshot, Unread, relation};
 use super::source::{Budget, POLL_TIMEOUT, Session};
 use super::table::Table;
 use crate::{Position, SourceBatch};
@@ -32,6 +33,10 @@ const LINGER: Duration = Duration::from_millis(1);
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
 const VISIBILITY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Whether `synchronous_standby_names` matches this connector. `sync_state` would be hidden from most users, and is
+/// `async` until the first confirmation.
+pub(super) const MAY_BE_SYNCHRONOUS: &str = "current_setting('synchronous_standby_names') ~* '[*]|vltava-connect'";
+
 pub(super) struct Stream {
     pub(super) replication: Replication,
     /// By OID. `None` for a table that is not captured.
@@ -43,12 +48,14 @@ pub(super) struct Stream {
     /// Debezium gives all records of a change the same offset, so some of the last change's may be missing.
     repeats_last_group: bool,
     catch_up: Option<CatchUp>,
+    /// The tables with deferrable keys in which the open transaction has created a row, and whether a gap was reported.
+    deferred: HashMap<u32, bool>,
     reported: (Progress, Instant),
 }
 
 /// Brings the rows that were read before up to the position of a new snapshot.
 pub(super) struct CatchUp {
-    pub(super) end: Lsn,
+    pub(super) snapshot: Snapshot,
     /// For an exact cursor, the rows whose changes are left out.
     pub(super) unread: Option<Unread>,
     /// Otherwise, the tables from this OID on can have updates of rows that no record has introduced.
@@ -72,6 +79,7 @@ impl Stream {
             handled: progress.partial,
             repeats_last_group: session.is_taking_over,
             catch_up,
+            deferred: HashMap::new(),
             reported: (progress, Instant::now()),
         })
     }
@@ -124,7 +132,7 @@ impl Stream {
             None => Position::new("a heartbeat", Some(base.to_offsets(&prefix))),
         });
         if let Some(catch_up) = self.catch_up.as_ref().filter(|_| has_caught_up) {
-            session.offset.progress = Progress { end: catch_up.end, partial: None, ..session.offset.progress };
+            session.offset.progress = Progress { end: catch_up.snapshot.lsn, partial: None, ..session.offset.progress };
             session.commit(batch);
         }
         let (reported, reported_at) = self.reported;
@@ -136,6 +144,11 @@ impl Stream {
         Ok(has_caught_up)
     }
 
+    /// The snapshot with which the stream has caught up.
+    pub(super) fn into_snapshot(self) -> Option<Snapshot> {
+        self.catch_up.map(|catch_up| catch_up.snapshot)
+    }
+
     /// Whether Debezium's last change may still have to be repeated, which only its own offset says.
     pub(super) fn is_resuming(&self) -> bool {
         self.repeats_last_group && self.handled.is_some()
@@ -144,7 +157,7 @@ impl Stream {
     /// Returns whether the stream has caught up with the snapshot.
     fn on_keepalive(&self, end: Lsn, progress: &mut Progress) -> bool {
         let has_caught_up =
-            self.current.is_none() && self.catch_up.as_ref().is_some_and(|catch_up| catch_up.end <= end);
+            self.current.is_none() && self.catch_up.as_ref().is_some_and(|catch_up| catch_up.snapshot.lsn <= end);
         if self.current.is_none() && progress.partial.is_none() && !has_caught_up {
             progress.end = progress.end.max(end);
         }
@@ -153,9 +166,9 @@ impl Stream {
 
     fn is_beyond_snapshot(&self, lsn: Lsn, message: &Message<'_>) -> bool {
         self.catch_up.as_ref().is_some_and(|catch_up| match message {
-            Message::Begin { commit_lsn, .. } => catch_up.end <= *commit_lsn,
+            Message::Begin { commit_lsn, .. } => catch_up.snapshot.lsn <= *commit_lsn,
             // The position of a logical message is the end of its record.
-            Message::Logical { is_transactional: false, .. } => catch_up.end < lsn,
+            Message::Logical { is_transactional: false, .. } => catch_up.snapshot.lsn < lsn,
             _ => false,
         })
     }
@@ -246,6 +259,7 @@ impl Stream {
         session.offset.progress =
             Progress { end: end.max(session.offset.progress.end), time_us: *time_us, partial: None };
         self.current = None;
+        self.deferred.clear();
         self.repeats_last_group = false;
     }
 
@@ -285,6 +299,9 @@ impl Stream {
             [Operation::Update, Operation::Delete].iter().any(|operation| !options.skipped.contains(operation));
         if needs_identity && relation.identity != 'f' && !relation.columns.iter().any(|column| column.is_identity) {
             batch.warn(identity_warning(std::slice::from_ref(&relation.name)));
+        }
+        if options.signal_table.as_ref().is_some_and(|table| *table == relation.name.to_string()) {
+            batch.warn(format!("a signal in {} was ignored: {NO_SIGNALS}", relation.name));
         }
         let entry = self.tables.entry(relation.oid).or_default();
         if !options.captures(&relation.name) {
@@ -349,11 +366,25 @@ impl Stream {
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        let first_incomplete = self.catch_up.as_ref().and_then(|catch_up| catch_up.first_incomplete);
-        let is_new = creates || first_incomplete.is_some_and(|first| first <= oid);
-        if let Some(new) = new.as_mut().filter(|new| is_new && table.positions().any(|at| new[at] == Cell::Unchanged)) {
-            wait_until_visible(&mut session.sql, self.current).await?;
-            reread = read_unchanged(&mut session.sql, table, new, batch).await?;
+        if table.has_deferrable_key {
+            let is_resumed = self.handled.zip(self.current).is_some_and(|(a, b)| a.transaction == b.transaction);
+            let may_collide = moves || (new.is_none() && (is_resumed || self.deferred.contains_key(&oid)));
+            if creates || may_collide {
+                let is_reported = self.deferred.entry(oid).or_default();
+                if may_collide && !std::mem::replace(is_reported, true) {
+                    batch.report_gap(format!("targets may have lost rows at {lsn}: {}", table.deferrable_key_advice()));
+                }
+            }
+        }
+        // Otherwise an earlier record has the unchanged values, under the old key if that changes.
+        let may_be_unknown = |catch_up: &&mut CatchUp| {
+            catch_up.first_incomplete.is_some_and(|first| first <= oid)
+                || (creates && catch_up.unread.as_ref().is_some_and(|unread| unread.splits(oid)))
+        };
+        if let Some(catch_up) = self.catch_up.as_mut().filter(may_be_unknown)
+            && let Some(new) = new.as_mut().filter(|new| table.positions().any(|at| new[at] == Cell::Unchanged))
+        {
+            reread = read_unchanged(&mut catch_up.snapshot, table, new, batch).await?;
             reread
                 .iter()
                 .for_each(|(position, text)| new[*position] = text.as_deref().map_or(Cell::Absent, Cell::Text));
@@ -369,7 +400,7 @@ impl Stream {
         if let Err(error) = written {
             let position =
                 position(lsn, Some(session.offset.progress), &session.offset, &session.options.naming.prefix);
-            batch.reject(position, error.context(format!("table {}", table.definition.name)));
+            session.reject(position, &error.context(format!("table {}", table.definition.name)), batch);
         }
         Ok(())
     }
@@ -386,9 +417,13 @@ fn cell_count(message: &Message<'_>) -> usize {
 }
 
 /// Waits until queries see the effects of the transaction that is being streamed. Its lock is released after that.
+/// It does not wait for a transaction that may be waiting for this connector.
 async fn wait_until_visible(connection: &mut Connection, current: Option<Partial>) -> anyhow::Result<()> {
     let Some(Partial { transaction, .. }) = current else { return Ok(()) };
-    let query = format!("SELECT 1 FROM pg_locks WHERE transactionid = '{transaction}' AND mode = 'ExclusiveLock'");
+    let query = format!(
+        "SELECT 1 FROM pg_locks WHERE transactionid = '{transaction}' AND mode = 'ExclusiveLock' \
+            AND NOT {MAY_BE_SYNCHRONOUS}"
+    );
     let deadline = Instant::now() + VISIBILITY_TIMEOUT;
     while connection.row(&query).await?.is_some() {
         ensure!(Instant::now() < deadline, "transaction {transaction} still waits for synchronous_standby_names");
@@ -397,10 +432,10 @@ async fn wait_until_visible(connection: &mut Connection, current: Option<Partial
     Ok(())
 }
 
-/// A placeholder means "as before", but a new row has no earlier value. So its unchanged TOAST values are read from the
-/// table. If the row has changed or gone since, a later record says so.
+/// A placeholder means "as before", but an interrupted snapshot may not have read the row. So its unchanged values
+/// are read from the new snapshot. If the key's row has changed or gone by then, a later record says so.
 async fn read_unchanged(
-    connection: &mut Connection,
+    snapshot: &mut Snapshot,
     table: &Table,
     row: &[Cell<'_>],
     batch: &mut SourceBatch,
@@ -412,11 +447,12 @@ async fn read_unchanged(
     let equals = |name: &String| {
         Some(format!("{} = {}", escape_identifier(name), escape_literal(row[definition.position(name)?].text()?)))
     };
-    let conditions: Option<Vec<_>> = definition.row_identity.iter().map(equals).collect();
-    let conditions = conditions.filter(|conditions| !conditions.is_empty()).context("an unchanged value has no key")?;
-    let query =
-        format!("SELECT {} FROM {} WHERE {}", columns.join(", "), definition.name.quoted(), conditions.join(" AND "));
-    match connection.row(&query).await {
+    let key = if definition.row_identity.is_empty() { &definition.key } else { &definition.row_identity };
+    let conditions: Option<Vec<_>> = key.iter().map(equals).collect();
+    let Some(conditions) = conditions.filter(|conditions| !conditions.is_empty()) else { return Ok(Vec::new()) };
+    let from = relation(&definition.name, definition.is_partitioned);
+    let query = format!("SELECT {} FROM {from} WHERE {}", columns.join(", "), conditions.join(" AND "));
+    match snapshot.look_up(&query).await {
         Ok(values) => Ok(positions.into_iter().zip(values.unwrap_or_default()).collect()),
         // Class 42: the table or a column is gone, or the user may not read it.
         Err(error) if error.downcast_ref::<ServerError>().is_some_and(|error| error.code.starts_with("42")) => {

@@ -11,15 +11,22 @@ use super::events::envelope_schema;
 use super::options::{Mask, Options};
 use super::pgoutput::Cell;
 use super::publication::identity_statements;
+use super::source_type;
 use super::temporal::Temporal;
 use super::types::Codec;
 use super::values::fill;
+use crate::change_event::is_row;
 use crate::{Data, Field, Fields, Schema, SourceBatch, Type, Value};
+
+const PAST_PLACEHOLDER: &str = "That helps only later changes. To pass this one, list the column in \
+    column.exclude.list, set decimal.handling.mode=string for decimals, or set \
+    event.converting.failure.handling.mode=warn, which writes null if the column allows it";
 
 pub(super) struct Table {
     pub(super) definition: Definition,
     pub(super) topic: Arc<str>,
     pub(super) envelope: Template,
+    pub(super) has_deferrable_key: bool,
     key: Option<Projection>,
     row: Projection,
     placeholder: Vec<u8>,
@@ -70,7 +77,7 @@ impl Table {
                 Some(Member { mask: Some(Mask::Asterisks(_)), schema, .. }) if schema.kind != Type::String => {
                     bail!("column {name}.{} is not text, and cannot be masked; use column.exclude.list", column.name)
                 }
-                Some(member) => members.push(member),
+                Some(member) => members.push(member.with_source_type(&definition, options)),
                 None => batch.warn(format!(
                     "column {name}.{} is left out, because its type is unknown; set include.unknown.datatypes=true",
                     column.name
@@ -93,7 +100,10 @@ impl Table {
             Projection::new(&definition, schema_name(suffix), members, is_optional, options)
         };
         let row = project("Value", members, true)?;
-        Ok(Self {
+        let table = Self {
+            has_deferrable_key: definition.is_key_deferrable && key_columns(&definition, options) == definition.key,
+            // The converters keep nulls only in what they recognize as a row.
+            replaces_nulls: options.replaces_nulls.or_else(|| (!is_row(&row.template.schema)).then_some(true)),
             key: (!key.is_empty()).then(|| project("Key", key, false)).transpose()?,
             envelope: Template::new(envelope_schema(&schema_name("Envelope"), &row.template.schema)),
             row,
@@ -101,8 +111,18 @@ impl Table {
             definition,
             placeholder: options.placeholder.clone(),
             nulls_invalid_values: options.nulls_invalid_values,
-            replaces_nulls: options.replaces_nulls,
-        })
+        };
+        table.warn_of_risks(batch);
+        Ok(table)
+    }
+
+    pub(super) fn deferrable_key_advice(&self) -> String {
+        format!(
+            "the key of {} is deferrable, so two rows can share it within a transaction, and a target then keeps \
+             neither; make it NOT DEFERRABLE or choose columns that never change with message.key.columns, and take a \
+             new snapshot",
+            self.definition.name
+        )
     }
 
     /// Whether the schema allows the nulls and the enums' labels of a row.
@@ -153,7 +173,30 @@ impl Table {
     }
 
     pub(super) fn identity_statement(&self) -> String {
-        identity_statements(std::slice::from_ref(&self.definition.name))
+        match &self.definition.without_full_identity[..] {
+            [] => identity_statements(std::slice::from_ref(&self.definition.name)),
+            tables => identity_statements(tables),
+        }
+    }
+
+    /// Says what must be altered before a change is logged.
+    fn warn_of_risks(&self, batch: &mut SourceBatch) {
+        if self.has_deferrable_key {
+            batch.warn(self.deferrable_key_advice());
+        }
+        let lacks_placeholder = |Member { codec, schema, .. }: &&Member| {
+            matches!(codec, Codec::Array(_) | Codec::SparseVector)
+                && !self.definition.without_full_identity.is_empty()
+                && codec.placeholder(&self.placeholder, schema).is_none()
+        };
+        for member in self.row.members.iter().filter(lacks_placeholder) {
+            let (table, column, statement) =
+                (&self.definition.name, &self.column(member).name, self.identity_statement());
+            batch.warn(format!(
+                "column {table}.{column} has no placeholder, so an update that leaves a large value unchanged stops \
+                 the task; run {statement}"
+            ));
+        }
     }
 
     fn read(
@@ -218,7 +261,8 @@ impl Table {
                 };
                 let placeholder = codec.placeholder(&self.placeholder, schema);
                 warn(Notice::Placeholder, &advice);
-                placeholder.ok_or_else(|| anyhow!("its type has no placeholder, and {}", advice()))?
+                placeholder
+                    .ok_or_else(|| anyhow!("its type has no placeholder, and {} {PAST_PLACEHOLDER}", advice()))?
             }
         })
     }
@@ -297,6 +341,16 @@ impl Member {
             (None, _) => schema,
         };
         Some(Self { position, codec, schema: Arc::new(schema), mask, has_warned: Default::default() })
+    }
+
+    /// As in Debezium, only the row's schema names SQL types, and not the key's.
+    fn with_source_type(self, definition: &Definition, options: &Options) -> Self {
+        let column = &definition.columns[self.position];
+        let found = definition.types.get(&column.type_oid);
+        if !found.is_some_and(|found| options.propagates_type(&definition.name, &column.name, &found.name)) {
+            return self;
+        }
+        Self { schema: Arc::new(source_type::describe(Schema::clone(&self.schema), column, &definition.types)), ..self }
     }
 }
 

@@ -1,10 +1,7 @@
 //! The statements that create a sink's table and add its columns.
 
 use super::logical;
-use super::parameters::hex;
 use super::statement::{Cell, Plan, columns};
-use crate::data::Text;
-use crate::time::TimeType;
 use crate::{Schema, Type, Value};
 
 impl Plan<'_> {
@@ -21,16 +18,28 @@ impl Plan<'_> {
         format!("CREATE TABLE IF NOT EXISTS {} ({})", self.table, definitions.join(", "))
     }
 
-    /// New columns allow null, which the existing rows get. If a captured column has a default, they get that instead,
-    /// as the source's rows did without a change event.
+    /// New columns allow null, which the existing rows get.
     pub(super) fn add_columns(&self, is_missing: impl Fn(&str) -> bool) -> String {
-        let add = |cell: &Cell<'_>| {
-            let name = cell.sql_type();
-            let default = cell.default_text(&name).map(|text| format!(" DEFAULT {}", string_constant(&text)));
-            format!("ADD COLUMN IF NOT EXISTS {} {name}{}", cell.column, default.unwrap_or_default())
-        };
+        let add = |cell: &Cell<'_>| format!("ADD COLUMN IF NOT EXISTS {} {}", cell.column, cell.sql_type());
         let additions: Vec<_> = self.cells.iter().filter(|cell| is_missing(&cell.column)).map(add).collect();
         format!("ALTER TABLE {} {}", self.table, additions.join(", "))
+    }
+
+    /// The gap that [`Plan::add_columns`] leaves in a table with rows. A schema's default cannot fill it: it may have
+    /// been set after the column was added, and it is zero for an expression.
+    pub(super) fn missed_defaults(&self, is_missing: impl Fn(&str) -> bool) -> Option<String> {
+        let has_default =
+            |cell: &&Cell<'_>| cell.is_captured && cell.schema.is_some_and(|schema| schema.default.is_some());
+        let names = self.cells.iter().filter(has_default).map(|cell| cell.column.as_str());
+        let names: Vec<_> = names.filter(|name| is_missing(name)).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the rows of table {} have null in the new columns {}, where the source's rows may have got a default \
+                 without a change event; copy these values, or update the source's rows",
+                self.table,
+                names.join(", ")
+            )
+        })
     }
 }
 
@@ -43,18 +52,6 @@ impl Cell<'_> {
             }
             Some(schema) => declared_type(schema, &self.value),
             None => inferred_type(&self.value).to_owned(),
-        }
-    }
-
-    fn default_text(&self, sql_type: &str) -> Option<String> {
-        let schema = self.schema.filter(|_| self.is_captured && !self.is_epoch_time)?;
-        let default = schema.default.as_ref()?;
-        let converted = logical::convert(default, Some(schema), sql_type.split('(').next()?).ok()?;
-        match (converted.as_ref().unwrap_or(default), TimeType::of(Some(schema))) {
-            (Value::Null | Value::Array(_) | Value::Object(_) | Value::Map(_), _) => None,
-            (Value::Int(count), Some(time)) => time.text(*count).ok(),
-            (Value::Bytes(bytes), _) => Some(hex(bytes)),
-            (value, _) => Some(Text(value, Some(schema)).to_string()),
         }
     }
 }
@@ -89,9 +86,4 @@ const fn inferred_type(value: &Value) -> &'static str {
         Value::Null | Value::String(_) => "text",
         Value::Array(_) | Value::Object(_) | Value::Map(_) => "jsonb",
     }
-}
-
-/// `ALTER TABLE` takes no parameters. This form means the same whatever `standard_conforming_strings` is.
-fn string_constant(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

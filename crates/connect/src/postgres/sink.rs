@@ -98,8 +98,8 @@ struct Write {
 enum Step {
     /// A skipped record has no writes.
     Write(Vec<Write>, Option<Loss>),
-    /// The table must change first.
-    Alter(String),
+    /// The table must change first, which may leave a gap.
+    Alter(String, Option<String>),
     /// The record reads what the earlier ones write, so they must be committed first.
     Wait,
 }
@@ -289,10 +289,11 @@ impl Session {
                 }
                 // This record begins the next transaction.
                 Ok(Step::Wait) => break,
-                Ok(Step::Alter(_)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
-                Ok(Step::Alter(change)) => {
+                Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
+                Ok(Step::Alter(change, gap)) => {
                     tracing::info!(statement = ?change, "changing the database's schema");
                     self.client.execute_typed(&change, &[]).await.map_err(|error| options.classify(error, 0))?;
+                    self.gaps.extend(gap);
                     if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
                         return Err(anyhow!("this statement had no effect: {change}").into());
                     }
@@ -348,7 +349,7 @@ impl Session {
         let Some(columns) = columns else {
             return match (options.creates_tables, plan.has_row()) {
                 (true, false) => Ok(Step::Write(Vec::new(), None)),
-                (true, true) => Ok(Step::Alter(plan.create_table())),
+                (true, true) => Ok(Step::Alter(plan.create_table(), None)),
                 (false, _) => {
                     let (setting, advice) = (planner.flavor.to_create, options.advice(&route));
                     Err(anyhow!("table {table} does not exist; create it, or set {setting}{advice}").into())
@@ -361,7 +362,17 @@ impl Session {
         });
         if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
             if options.adds_columns && plan.has_row() {
-                return Ok(Step::Alter(plan.add_columns(|name| !has_column(name))));
+                let mut gap = plan.missed_defaults(|name| !has_column(name));
+                // A user who may not read the table gets the gap.
+                if gap.is_some()
+                    && matches!(
+                        self.client.query_typed(&format!("SELECT FROM {table} LIMIT 1"), &[]).await.as_deref(),
+                        Ok([])
+                    )
+                {
+                    gap = None;
+                }
+                return Ok(Step::Alter(plan.add_columns(|name| !has_column(name)), gap));
             }
             let setting = planner.flavor.to_evolve;
             return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::stream::BoxStream;
+
 use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
 use super::sink_options::SinkOptions;
@@ -110,6 +112,12 @@ impl Definition {
         let unused =
             clients.unused.iter().map(|name| format!("{name} is not a setting of this client, and has no effect"));
         Ok(unused.chain(warnings).collect())
+    }
+
+    /// `None` unless the connector has a replication slot.
+    pub(super) fn retained_wal(&self, worker: &Shared) -> Option<BoxStream<'static, Option<u64>>> {
+        let End::Source(source, _) = self.build(worker).ok()?.end else { return None };
+        source.retained_wal()
     }
 
     fn assemble(

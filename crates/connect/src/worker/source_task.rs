@@ -127,12 +127,9 @@ impl SourceTask<'_> {
     }
 
     async fn deliver(&mut self, batch: SourceBatch) -> anyhow::Result<()> {
-        let SourceBatch { records, offsets, rejections, gaps, warnings, retained_wal_bytes, positions, .. } = batch;
+        let SourceBatch { records, offsets, rejections, gaps, warnings, positions, .. } = batch;
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         warnings.into_iter().for_each(|warning| self.context.status.on_warning(self.context.scrub(warning)));
-        if let Some(gauge) = retained_wal_bytes {
-            self.context.status.update(|report| report.retained_wal = gauge);
-        }
         let (count, now, mut last_topic) = (records.len(), clock::now(), None);
         let pending = Vec::with_capacity(count);
         let mut delivery = Delivery { positions, offsets, count, pending, pending_bytes: 0, sent_end: 0 };

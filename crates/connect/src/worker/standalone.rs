@@ -48,6 +48,7 @@ impl Standalone {
                     configure.decide(&self.shared, old.as_ref().map(|it| &it.definition), count)?;
                 let (target, status) = old.map_or_else(|| (initial, Arc::default()), |old| (old.target, old.status));
                 status.set_warnings(name, definition.warnings(&self.shared)?);
+                status.set_retained_wal(definition.retained_wal(&self.shared));
                 Connector { definition, target, status }
             }
             Change::SetState(target) if old.as_ref().is_ok_and(|old| old.target == target) => return Ok(false),

@@ -1,13 +1,15 @@
 //! What a task reports about itself.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vltava_host::clock;
+use vltava_host::task::{self, JoinHandle};
 
 /// Further topics are used, but not listed.
 pub(super) const MAX_TRACKED_TOPICS: usize = 10_000;
@@ -17,7 +19,13 @@ const MAX_WARNINGS: usize = 200;
 
 /// Lives as long as the connector, across restarts of its task.
 #[derive(Default)]
-pub(super) struct Status(Mutex<Report>);
+pub(super) struct Status {
+    report: Arc<Mutex<Report>>,
+    monitor: Mutex<Option<Monitor>>,
+}
+
+/// Keeps `retained_wal_bytes` current until it is dropped.
+struct Monitor(JoinHandle<()>);
 
 /// Times are in milliseconds since 1970.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -40,24 +48,32 @@ pub(crate) struct Report {
     pub(crate) warnings: Vec<String>,
     #[serde(skip)]
     pub(crate) topics: BTreeSet<Arc<str>>,
-    /// The WAL that a change-capture source's slot keeps on the database server. Known only while the task runs.
+    /// The WAL that a change-capture source's slot keeps on the database server.
     pub(crate) retained_wal_bytes: Option<u64>,
-    /// The gauge behind `retained_wal_bytes`.
-    #[serde(skip)]
-    pub(super) retained_wal: Weak<AtomicU64>,
 }
 
 impl Status {
     pub(super) fn report(&self) -> Report {
-        let report = self.0.lock().clone();
-        Report {
-            retained_wal_bytes: report.retained_wal.upgrade().map(|bytes| bytes.load(Ordering::Relaxed)),
-            ..report
-        }
+        self.report.lock().clone()
+    }
+
+    /// Reports these measurements from now on, whatever the state of the task.
+    pub(super) fn set_retained_wal(&self, measurements: Option<BoxStream<'static, Option<u64>>>) {
+        let mut monitor = self.monitor.lock();
+        *monitor = None;
+        self.update(|report| report.retained_wal_bytes = None);
+        *monitor = measurements.map(|mut measurements| {
+            let report = Arc::clone(&self.report);
+            Monitor(task::spawn(async move {
+                while let Some(bytes) = measurements.next().await {
+                    report.lock().retained_wal_bytes = bytes;
+                }
+            }))
+        });
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Report)) {
-        change(&mut self.0.lock());
+        change(&mut self.report.lock());
     }
 
     pub(super) fn set_warnings(&self, connector: &str, warnings: Vec<String>) {
@@ -93,7 +109,7 @@ impl Status {
     }
 
     pub(super) fn on_warning(&self, message: String) {
-        let warnings = &mut self.0.lock().warnings;
+        let warnings = &mut self.report.lock().warnings;
         if !warnings.contains(&message) {
             tracing::warn!("{message}");
             warnings.extend((warnings.len() < MAX_WARNINGS).then_some(message));
@@ -120,5 +136,11 @@ impl Status {
             report.last_error = Some((now, message.clone()));
             report.failure = Some(message);
         });
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }

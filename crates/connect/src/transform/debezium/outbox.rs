@@ -40,6 +40,7 @@ pub(crate) struct EventRouter {
     empty_is_tombstone: bool,
     updates: Updates,
     is_source: bool,
+    has_seen_snapshot: bool,
     converter: Converter,
     /// Reused while it is equal, because converters cache by a schema's address.
     last_schema: Option<Arc<Schema>>,
@@ -118,6 +119,7 @@ impl EventRouter {
             updates: config.choice(UPDATES, &updates)?,
             is_source: arguments.is_source,
             converter: arguments.header_converter()?,
+            has_seen_snapshot: false,
             last_schema: None,
         }))
     }
@@ -190,6 +192,15 @@ impl Transform for EventRouter {
             ("u", Updates::Warn) => tracing::warn!(topic = %record.topic, "{UPDATED}"),
             ("u", Updates::Error) => tracing::error!(topic = %record.topic, "{UPDATED}"),
             ("u", Updates::Fatal) => bail!("{UPDATED}; to skip updates, set {UPDATES}=warn"),
+            ("r", _) if !self.has_seen_snapshot => {
+                self.has_seen_snapshot = true;
+                tracing::warn!(
+                    topic = %record.topic,
+                    "the outbox's snapshot becomes events, which may not be in the order of their inserts; sort it \
+                     with snapshot.select.statement.overrides, or set snapshot.mode=no_data"
+                );
+                return Ok(true);
+            }
             _ => return Ok(true),
         }
         Ok(false)

@@ -104,6 +104,7 @@ impl Runners {
                 if is_reconfigured {
                     // If the settings are invalid here, the task fails with the cause.
                     runner.status.set_warnings(name, wanted.definition.warnings(&self.shared).unwrap_or_default());
+                    runner.status.set_retained_wal(wanted.definition.retained_wal(&self.shared));
                 }
                 supervisor = (wanted.target == TargetState::Running).then(|| {
                     Supervisor::start(Arc::clone(&self.shared), wanted.definition.clone(), Arc::clone(&runner.status))
