@@ -236,7 +236,7 @@ def test_a_commit_that_waits_for_the_connector_ends(worker, database, source, na
         wait_for("the connector to be the standby", lambda: source.sql(query), TIMEOUT, interval=0.2)
         source.sql("INSERT INTO t VALUES (2)")
         source.sql("BEGIN; ALTER TABLE t ADD n int DEFAULT 1; INSERT INTO t VALUES (3); COMMIT")
-        assert "last_error" not in worker.task(name)
+        assert worker.task(name)["last_error"] is None
         expect_warnings(worker, name, "ALTER SYSTEM SET synchronous_standby_names")
     finally:
         database.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()")
@@ -395,6 +395,7 @@ def test_signals_and_a_partitioned_tables_topic_get_warnings(worker, source, nam
     expect_warnings(worker, name, "public.t was ignored", "channels has no effect", "public.p gets a snapshot")
 
 
+@pytest.mark.long
 def test_an_outbox_snapshot_gets_a_warning(worker, source, name):
     source.sql("""CREATE TABLE t (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
                   INSERT INTO t VALUES (1, 'a', 'b', 'c'), (2, 'a', 'b', 'd')""")
