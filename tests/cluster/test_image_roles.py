@@ -125,6 +125,8 @@ def test_a_container_with_data_stays_a_broker(check, tmp_path):
     ({"NODE_ID": "ip-10-0-0-1", "NODE_ROLE": "worker"}, {"advertised.listeners": "PLAINTEXT://localhost:9092"}),
     ({"NODE_ID": "2", "NODE_ROLE": "broker"}, {"node.id": "2"}),
     ({"KAFKA_NODE_ID": "1", "BROKER_ID": "1", "PORT": "8080"}, {"listeners": "PLAINTEXT://:9092"}),
+    ({"KAFKA_LISTENERS": "PLAINTEXT://:19092", "ADVERTISED_HOST_NAME": "kafka"},
+     {"advertised.listeners": "PLAINTEXT://kafka:19092"}),
     ({"PORT": "8080", "HOST_NAME": "web"}, {"advertised.listeners": "PLAINTEXT://localhost:9092"}),
 ])
 def test_debeziums_variables_become_broker_settings(check, variables, expected):

@@ -225,9 +225,10 @@ def test_retained_wal_is_measured_during_a_pause_and_after_a_lost_connection(wor
     wait_for("the WAL", lambda: worker.task(name).get("retained_wal_bytes", 0) > 8_000_000, TIMEOUT)
 
 
-def test_a_commit_that_waits_for_the_connector_ends(worker, database, source, name):
-    source.sql(TABLE)
-    reconfigure(worker, source, name, {})
+def test_a_commit_that_waits_for_the_connector_ends(worker, cluster, database, source, name):
+    source.sql(f"{TABLE} CREATE TABLE g (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED)")
+    heartbeats = {"heartbeat.interval.ms": 500, "heartbeat.action.query": "CREATE TABLE beat (); DROP TABLE beat"}
+    reconfigure(worker, source, name, heartbeats)
     catch_up(worker, source, name)
     try:
         database.sql("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()")
@@ -236,6 +237,12 @@ def test_a_commit_that_waits_for_the_connector_ends(worker, database, source, na
         wait_for("the connector to be the standby", lambda: source.sql(query), TIMEOUT, interval=0.2)
         source.sql("INSERT INTO t VALUES (2)")
         source.sql("BEGIN; ALTER TABLE t ADD n int DEFAULT 1; INSERT INTO t VALUES (3); COMMIT")
+        source.sql("BEGIN; ALTER TABLE g ADD n int; INSERT INTO g VALUES (1); COMMIT")
+        source.sql("""BEGIN; CREATE TABLE late (id int PRIMARY KEY); ALTER TABLE late REPLICA IDENTITY FULL;
+                      INSERT INTO late VALUES (1); COMMIT; INSERT INTO late VALUES (2)""")
+        catch_up(worker, source, name)
+        assert read(cluster, name)["public.late"][-1].key == {"id": 2}
+        assert "may lack their key" in worker.task(name)["last_gap"]["message"]
         assert worker.task(name)["last_error"] is None
         expect_warnings(worker, name, "ALTER SYSTEM SET synchronous_standby_names")
     finally:

@@ -114,21 +114,23 @@ pub(super) fn with_parts(oid: u32) -> String {
 impl Definition {
     /// The table as the connection sees it. It has no columns if it has been dropped.
     pub(super) async fn read(connection: &mut Connection, oid: u32, name: TableName) -> anyhow::Result<Self> {
-        let mut definition = Self::read_without_types(connection, oid, name).await?;
+        let mut definition = Self::read_without_types(connection, oid, name, true).await?;
         definition.read_types(connection).await?;
         Ok(definition)
     }
 
     /// The table as the stream describes it. The catalog may be newer, so it only adds what the stream leaves out.
+    /// Also returns whether the catalog has all its columns.
     pub(super) async fn of_relation(
         connection: &mut Connection,
         relation: &Relation,
         previous: Option<&Self>,
-    ) -> anyhow::Result<Self> {
-        let current = Self::read_without_types(connection, relation.oid, relation.name.clone()).await?;
+    ) -> anyhow::Result<(Self, bool)> {
+        let current = Self::read_without_types(connection, relation.oid, relation.name.clone(), false).await?;
+        let has_columns = relation.columns.iter().all(|sent| current.position(&sent.name).is_some());
         let mut definition = current.rewind(relation, previous);
         definition.read_types(connection).await?;
-        Ok(definition)
+        Ok((definition, has_columns))
     }
 
     pub(super) fn position(&self, column: &str) -> Option<usize> {
@@ -194,12 +196,18 @@ impl Definition {
         self.key.iter().map(|name| earlier_name(name).unwrap_or_else(|| name.clone())).collect()
     }
 
-    async fn read_without_types(connection: &mut Connection, oid: u32, name: TableName) -> anyhow::Result<Self> {
+    async fn read_without_types(
+        connection: &mut Connection,
+        oid: u32,
+        name: TableName,
+        may_wait: bool,
+    ) -> anyhow::Result<Self> {
         // Given a table, `pg_get_expr` waits for its lock. Only a generated column's expression needs one.
+        let generated = if may_wait { "pg_get_expr(adbin, adrelid)" } else { "NULL" };
         let columns = format!(
             "SELECT attname AS name, atttypid::int8 AS type_oid, atttypmod AS modifier, \
                 attnotnull OR typnotnull AS is_required, attgenerated <> '' AS is_generated, \
-                pg_get_expr(adbin, CASE attgenerated WHEN '' THEN 0 ELSE adrelid END) AS default, \
+                CASE attgenerated WHEN '' THEN pg_get_expr(adbin, 0) ELSE {generated} END AS default, \
                 concat(format_type(atttypid, atttypmod), \
                 (SELECT format(' COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation \
                 WHERE oid = attcollation)) AS cast \

@@ -23,10 +23,12 @@ use crate::{Config, ConfigError};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Fixes the text format of values, and lifts the time limits that would end a snapshot. Without `row_security`, a
-/// policy fails the snapshot instead of hiding rows from it.
+/// policy fails the snapshot instead of hiding rows from it. No commit of the connector's waits for a standby, which could be
+/// the connector itself.
 const SESSION: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; \
     SET extra_float_digits = 3; SET bytea_output = 'hex'; SET standard_conforming_strings = on; \
-    SET row_security = off; SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN \
+    SET row_security = off; SET synchronous_commit = local; \
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN \
     ('statement_timeout', 'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
 
 /// The requests of an `Authentication` message.

@@ -21,6 +21,7 @@ pub(super) enum Message<'a> {
 }
 
 /// A table as it was when the following changes were made.
+#[derive(Clone)]
 pub(super) struct Relation {
     pub(super) oid: u32,
     pub(super) name: TableName,
@@ -29,6 +30,7 @@ pub(super) struct Relation {
     pub(super) columns: Vec<RelationColumn>,
 }
 
+#[derive(Clone)]
 pub(super) struct RelationColumn {
     pub(super) is_identity: bool,
     pub(super) name: String,

@@ -338,15 +338,19 @@ async fn lock(connection: &mut Connection, table: &Listed, relation: &str) -> an
     let locked = connection.execute(&format!("SELECT FROM {relation} LIMIT 0")).await;
     locked
         .with_context(|| format!("cannot read table {name}, which needs: GRANT SELECT ON {} TO ...", name.quoted()))?;
-    let query = format!(
+    let is_same = connection.value(&same_files_query(*oid, name), 0).await? == "t";
+    ensure!(is_same, "table {name} was truncated, rewritten or replaced during the snapshot; a restart continues it");
+    Ok(())
+}
+
+/// Whether the snapshot can still read a table.
+pub(super) fn same_files_query(oid: u32, name: &TableName) -> String {
+    format!(
         "{} \
         SELECT to_regclass({}) = {oid}::oid AND bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)) \
             AND count(*) = greatest(1, (SELECT count(*) FROM pg_partition_tree({oid}::oid))) \
         FROM parts JOIN pg_class USING (oid)",
-        catalog::with_parts(*oid),
+        catalog::with_parts(oid),
         escape_literal(&name.quoted())
-    );
-    let is_same = connection.value(&query, 0).await? == "t";
-    ensure!(is_same, "table {name} was truncated, rewritten or replaced during the snapshot; a restart continues it");
-    Ok(())
+    )
 }

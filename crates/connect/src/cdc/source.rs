@@ -39,6 +39,8 @@ pub(crate) struct ChangeSource {
     prefix: String,
     stored: Option<Offset>,
     running: Option<(Capture, Option<Watchdog>)>,
+    /// Follows the gaps that a failed start has found.
+    failure: Option<anyhow::Error>,
 }
 
 /// What the snapshot and the stream share.
@@ -84,7 +86,15 @@ impl Source for ChangeSource {
         let prefix = Options::new(config)?.naming.prefix;
         let worker = Config::new([(converter::HEADER.to_owned(), converter::SIMPLE_HEADER.to_owned())].into());
         Converter::new(converter::HEADER, config, &worker)?;
-        Ok(Self { config: config.clone(), worker, is_exactly_once: false, prefix, stored: None, running: None })
+        Ok(Self {
+            config: config.clone(),
+            worker,
+            is_exactly_once: false,
+            prefix,
+            stored: None,
+            running: None,
+            failure: None,
+        })
     }
 
     fn attach(&mut self, worker: &Config, is_exactly_once: bool) {
@@ -105,7 +115,15 @@ impl Source for ChangeSource {
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
         let mut batch = SourceBatch::default();
         match &mut self.running {
-            None => self.running = Some(self.start(&mut batch).await?),
+            None if let Some(failure) = self.failure.take() => return Err(failure),
+            None => match self.start(&mut batch).await {
+                Ok(running) => self.running = Some(running),
+                Err(failure) if batch.gaps.is_empty() => return Err(failure),
+                // The next start may not find these gaps again.
+                Err(failure) => {
+                    (self.failure, batch) = (Some(failure), SourceBatch { gaps: batch.gaps, ..SourceBatch::default() })
+                }
+            },
             Some((capture, None)) => capture.poll(&mut batch).await?,
             Some((capture, Some(watchdog))) => {
                 tokio::select! {

@@ -18,7 +18,7 @@ use super::publication::identity_warning;
 use super::replication::{Frame, Replication};
 use super::settings::NO_SIGNALS;
 use super::slot::Loss;
-use super::snapshot::{Snapshot, Unread, relation};
+use super::snapshot::{Snapshot, Unread, relation, same_files_query};
 use super::source::{Budget, POLL_TIMEOUT, Session};
 use super::table::Table;
 use crate::{Position, SourceBatch};
@@ -41,6 +41,8 @@ pub(super) struct Stream {
     pub(super) replication: Replication,
     /// By OID. `None` for a table that is not captured.
     tables: HashMap<u32, Option<Table>>,
+    /// The tables that the catalog did not show as they were described. They are read again in the next transaction.
+    unseen: HashMap<u32, Relation>,
     /// The latest message of the open transaction.
     current: Option<Partial>,
     /// The server sends an interrupted transaction from its start. Its messages up to this one are skipped.
@@ -80,6 +82,7 @@ impl Stream {
             repeats_last_group: session.is_taking_over,
             catch_up,
             deferred: HashMap::new(),
+            unseen: HashMap::new(),
             reported: (progress, Instant::now()),
         })
     }
@@ -213,6 +216,11 @@ impl Stream {
             Message::Logical { .. } => MessageKind::Message,
         };
         provenance.lsn = lsn;
+        if kind == MessageKind::Begin {
+            for relation in std::mem::take(&mut self.unseen).values() {
+                self.on_relation(relation, session, batch).await?;
+            }
+        }
         let current = self.current.as_mut().context("a change arrived outside a transaction")?;
         let count = if current.lsn == lsn { current.count } else { 0 } + u64::from(kind != MessageKind::Begin);
         *current = Partial { lsn, count, kind, ..*current };
@@ -308,9 +316,20 @@ impl Stream {
             *entry = None;
             return Ok(());
         }
-        wait_until_visible(&mut session.sql, self.current).await?;
+        let is_visible = wait_until_visible(&mut session.sql, self.current).await?;
         let previous = entry.as_ref().map(|table| &table.definition);
-        let definition = Definition::of_relation(&mut session.sql, relation, previous).await?;
+        let (definition, has_columns) = Definition::of_relation(&mut session.sql, relation, previous).await?;
+        self.unseen.remove(&relation.oid);
+        if !is_visible && !has_columns {
+            self.unseen.insert(relation.oid, relation.clone());
+            if relation.identity == 'f' && definition.key.is_empty() {
+                batch.report_gap(format!(
+                    "records of {} may lack their key, because the transaction that defines it waits for this connector; \
+                     leave the connector out of synchronous_standby_names",
+                    relation.name
+                ));
+            }
+        }
         if previous == Some(&definition) {
             return Ok(());
         }
@@ -384,7 +403,7 @@ impl Stream {
         if let Some(catch_up) = self.catch_up.as_mut().filter(may_be_unknown)
             && let Some(new) = new.as_mut().filter(|new| table.positions().any(|at| new[at] == Cell::Unchanged))
         {
-            reread = read_unchanged(&mut catch_up.snapshot, table, new, batch).await?;
+            reread = read_unchanged(&mut catch_up.snapshot, oid, table, new, batch).await?;
             reread
                 .iter()
                 .for_each(|(position, text)| new[*position] = text.as_deref().map_or(Cell::Absent, Cell::Text));
@@ -417,25 +436,26 @@ fn cell_count(message: &Message<'_>) -> usize {
 }
 
 /// Waits until queries see the effects of the transaction that is being streamed. Its lock is released after that.
-/// It does not wait for a transaction that may be waiting for this connector.
-async fn wait_until_visible(connection: &mut Connection, current: Option<Partial>) -> anyhow::Result<()> {
-    let Some(Partial { transaction, .. }) = current else { return Ok(()) };
-    let query = format!(
-        "SELECT 1 FROM pg_locks WHERE transactionid = '{transaction}' AND mode = 'ExclusiveLock' \
-            AND NOT {MAY_BE_SYNCHRONOUS}"
-    );
+/// Returns false instead if the transaction may be waiting for this connector.
+async fn wait_until_visible(connection: &mut Connection, current: Option<Partial>) -> anyhow::Result<bool> {
+    let Some(Partial { transaction, .. }) = current else { return Ok(true) };
+    let query = format!("SELECT 1 FROM pg_locks WHERE transactionid = '{transaction}' AND mode = 'ExclusiveLock'");
     let deadline = Instant::now() + VISIBILITY_TIMEOUT;
     while connection.row(&query).await?.is_some() {
+        if connection.row(&format!("SELECT 1 WHERE {MAY_BE_SYNCHRONOUS}")).await?.is_some() {
+            return Ok(false);
+        }
         ensure!(Instant::now() < deadline, "transaction {transaction} still waits for synchronous_standby_names");
         sleep(VISIBILITY_INTERVAL).await;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// A placeholder means "as before", but an interrupted snapshot may not have read the row. So its unchanged values
 /// are read from the new snapshot. If the key's row has changed or gone by then, a later record says so.
 async fn read_unchanged(
     snapshot: &mut Snapshot,
+    oid: u32,
     table: &Table,
     row: &[Cell<'_>],
     batch: &mut SourceBatch,
@@ -453,7 +473,17 @@ async fn read_unchanged(
     let from = relation(&definition.name, definition.is_partitioned);
     let query = format!("SELECT {} FROM {from} WHERE {}", columns.join(", "), conditions.join(" AND "));
     match snapshot.look_up(&query).await {
-        Ok(values) => Ok(positions.into_iter().zip(values.unwrap_or_default()).collect()),
+        Ok(Some(values)) => Ok(positions.into_iter().zip(values).collect()),
+        Ok(None) => {
+            let is_same = snapshot.look_up(&same_files_query(oid, &definition.name)).await?;
+            if is_same.is_none_or(|row| row != [Some("t".to_owned())]) {
+                batch.report_gap(format!(
+                    "a new row of {} lacks its TOAST values: the table was rewritten",
+                    definition.name
+                ));
+            }
+            Ok(Vec::new())
+        }
         // Class 42: the table or a column is gone, or the user may not read it.
         Err(error) if error.downcast_ref::<ServerError>().is_some_and(|error| error.code.starts_with("42")) => {
             batch.report_gap(format!("a new row of {} lacks its TOAST values: {error}", definition.name));

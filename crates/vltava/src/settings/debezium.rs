@@ -68,8 +68,18 @@ pub fn properties(variables: &Map, written: &Map, warnings: &mut Vec<String>) ->
             set("port", port);
         }
         let host = get("ADVERTISED_HOST_NAME").or(own("HOST_NAME").filter(|host| *host != "0.0.0.0"));
-        if !has("advertised.") && (host.is_some() || own("ADVERTISED_PORT").is_some()) {
-            let port = get("ADVERTISED_PORT").or(own("PORT")).unwrap_or("9092");
+        let listening = match written.get("listeners") {
+            Some(list) => {
+                let mut listeners = list.split(',').filter_map(HostPort::parse_listener);
+                listeners.find(|(name, _)| name == "PLAINTEXT").map(|(_, address)| address.port.to_string())
+            }
+            None => Some(written.get("port").map(String::as_str).or(own("PORT")).unwrap_or("9092").to_owned()),
+        };
+        if let Some(listening) = listening
+            && !has("advertised.")
+            && (host.is_some() || own("ADVERTISED_PORT").is_some())
+        {
+            let port = get("ADVERTISED_PORT").unwrap_or(&listening);
             set("advertised.listeners", &format!("PLAINTEXT://{}", HostPort::join(host.unwrap_or_default(), port)));
         }
     }

@@ -313,6 +313,13 @@ impl Member {
             };
             members.insert(member.member_id.to_string(), subscription);
         }
+        // A newcomer of another group must not refuse the workers of this one.
+        let own = &self.topics.configs.topic;
+        let is_established = |member: &&Subscription| member.previous.is_some() && member.config_topic != *own;
+        if let Some(other) = members.values().find(is_established).filter(|_| self.last.lock().is_none()) {
+            let (group, theirs) = (self.topics.group_id.clone(), other.config_topic.clone());
+            return Err(OtherGroup { group, theirs, own: own.clone() }.into());
+        }
         // If the leader is still behind afterwards, it starts another rebalance once it has caught up.
         let _ = timeout(self.topics.group.sync_timeout, self.topics.configs.read_to_end()).await;
         let (connectors, config_offset) = self.topics.configs.with(|image| {
