@@ -424,7 +424,7 @@ mod tests {
             .with_defaults(crate::postgres::PostgresSink::SETTINGS);
         let value = field
             .map_or(Value::Null, |field| Value::object([("id".into(), Value::Int(1)), (field.into(), Value::Int(2))]));
-        let mut record = Record::new("a.b".into(), Data { schema: None, value });
+        let mut record = Record::new("a.b".into(), crate::Data { schema: None, value });
         record.key.value = Value::Int(1);
         let sql = |planner: Planner| {
             let table = planner.table(&record.topic)?;
