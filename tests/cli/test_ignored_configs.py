@@ -39,8 +39,8 @@ def test_the_tools_the_log_and_the_doctor_name_what_is_ignored(tmp_path):
         configs = {row["config"]: row["value"] for row in shell.rows("configs describe topic t --all")}
         assert (configs["retention.ms"], configs["unclean.leader.election.enable"]) == ("5000", "false")
 
-        notes = shell.run("doctor").stdout
+        notes = shell.run("doctor", None).stdout
         assert all(name in notes for name in advice), notes
         for command in re.findall(r"vltava (configs unset .*?) --bootstrap-server \S+", notes):
             shell.run(command)
-        assert "no effect" not in shell.run("doctor").stdout
+        assert "no effect" not in shell.run("doctor", None).stdout

@@ -67,6 +67,9 @@ KAFKA_TOOLS = {
     "kafka-share-consumer-perf-test": "--topic t --num-records 1 --timeout 2000", "kafka-streams-groups": "--list",
 }
 OTHER_KAFKA_TOOLS = {"kafka-storage", "kafka-server-start", "kafka-server-stop", "kafka-delegation-tokens"}
+# These reach the brokers through the code of the console producer and consumer.
+OTHER_KAFKA_TOOLS |= {f"kafka-{schema}-console-{role}" for schema in ("avro", "protobuf", "json-schema")
+                      for role in ("producer", "consumer")}
 
 
 def command_lines(path: tuple[str, ...] = ()) -> list[str]:
