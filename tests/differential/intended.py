@@ -72,6 +72,11 @@ SETTINGS: list[Intended] = [
         subject="setting", path="starts", kafka="False", vltava="True",
         case=r"group\.share\.[a-z.]+\.(ms|limit|locks|sessions)=[1-9]\d*",
     ),
+    Intended(
+        reason="Earlier releases start with these values. The bounds of streams groups apply to a group's own configs.",
+        subject="setting", path="starts", kafka="False", vltava="True",
+        case=r"group\.streams\.[a-z.]+\.(ms|replicas)=[1-9]\d*",
+    ),
 ]
 
 # Requests and responses.

@@ -85,7 +85,7 @@ impl Connection {
         self.run(&format!("SELECT row_to_json(result) FROM ({sql}) result"), DATA_ROW, |row| rows.push(row)).await?;
         let parse = |row: &Bytes| {
             let json = data_row(row)?.first().and_then(Cell::text).context("a catalog query returned null")?;
-            Ok(serde_json::from_str(json)?)
+            Ok(vltava_json::from_str(json)?)
         };
         rows.iter().map(parse).collect()
     }

@@ -131,7 +131,7 @@ impl Offset {
         let is_in_snapshot = stored.snapshot.is_some_and(|kind| kind == "INITIAL" || kind == true)
             && stored.snapshot_completed != Some(true)
             && stored.last_snapshot_record != Some(true);
-        let key = stored.vltava_snapshot_key.as_deref().map(serde_json::from_str).transpose()?;
+        let key = stored.vltava_snapshot_key.as_deref().map(vltava_json::from_str).transpose()?;
         let cursor = Cursor {
             table: stored.vltava_snapshot_table.unwrap_or(0),
             last: stored.vltava_snapshot_order.zip(key).map(|(order, key)| Bound { order, key }),

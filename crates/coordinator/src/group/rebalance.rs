@@ -73,7 +73,7 @@ impl GroupCoordinator {
         if self.consumer_group(&request.group_id).is_some_and(|group| !group.is_empty()) {
             return self.join_consumer_group(token, caller, request, new_member, now);
         }
-        let is_unknown_member = member_id.is_empty();
+        let (is_unknown_member, is_replacement) = (member_id.is_empty(), self.epoch_group(&request.group_id).is_some());
         if !self.live.contains_key(request.group_id.as_str()) {
             if !is_unknown_member {
                 return answer(token, join_error(member_id, ErrorCode::UnknownMemberId));
@@ -93,7 +93,6 @@ impl GroupCoordinator {
                 step.join_existing_member(token, caller, request);
             }
         });
-        let is_replacement = self.epoch_group(&request.group_id).is_some();
         if let Some(group) = self.live.get_mut(request.group_id.as_str()) {
             // The classic group replaces an empty consumer group or streams group.
             decision.records.extend(self.consumers.tombstones(&request.group_id));

@@ -237,7 +237,8 @@ mod tests {
         let mut group = Group::default();
         group.rebalance("+a +b +1 +2");
         group.members.get_mut("b").unwrap().config_offset = 9;
-        assert_eq!(group.rebalance("-2"), "ab");
+        group.rebalance("-2");
+        assert!(group.members["b"].running.contains("2"));
     }
 
     #[test]
