@@ -134,8 +134,10 @@ def test_wide_rows_take_little_memory(make_worker, database, name):
     compression = {"producer_override_compression_type": "lz4"}
     worker = make_worker().start(source(database, name, **BY_ID, **compression, validate_non_null=False))
     wait_for("the rows", lambda: worker.task(f"{name}-source")["records"] >= 200, TIMEOUT)
-    peak_kb = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{worker.process.pid}/status").read_text())[1]
-    assert int(peak_kb) < 80_000
+    status = Path(f"/proc/{worker.process.pid}/status").read_text()
+    # Most of the resident set is the code of the debug build.
+    peak_kb, code_kb = (int(re.search(rf"{field}:\s*(\d+)", status)[1]) for field in ("VmHWM", "RssFile"))
+    assert peak_kb - code_kb < 20_000
 
 
 def test_usual_settings(make_worker, cluster, database, name):
