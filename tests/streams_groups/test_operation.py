@@ -117,6 +117,27 @@ def test_a_group_outlives_its_broker_and_moves_with_a_mirror(cluster, make_clust
     assert offsets(target)["input-0"] == (3, 7, "thread")
 
 
+@pytest.mark.long
+def test_a_group_comes_back_with_a_restore(make_cluster, tmp_path):
+    store = {"remote.log.storage.system.enable": "true", "vltava.remote.storage.url": tmp_path.as_uri()}
+    cluster = make_cluster(**store, **{"vltava.backup.interval.ms": "60000"})
+    create_topics(cluster, 2, "input")
+    create_topics(cluster, 1, "narrow")
+    with cluster.brokers[0].connect() as connection:
+        assert wire.produce(connection, "input", 0, wire.record_batch([b"x"] * 10))[0] == "NONE"
+    vltava(cluster, "configs set group shop streams.heartbeat.interval.ms=700")
+    running(cluster)
+    vltava(cluster, "configs set broker default vltava.backup.enable=true")
+    wait_for("a backup point", lambda: "\nvltava_backup_age_seconds" in cluster.brokers[0].get("/metrics")[1], 60)
+    cluster.brokers[0].kill()
+
+    target = make_cluster(**store)
+    vltava(target, "restore")
+    thread = member_of(target, "shop")
+    assert wait_for("the tasks", lambda: (it := thread.beat())["ActiveTasks"] and it)["HeartbeatIntervalMs"] == 700
+    assert offsets(target)["input-0"] == (3, 7, "thread")
+
+
 def test_the_protocol_can_be_disabled(make_cluster):
     cluster = make_cluster(**{"group.coordinator.rebalance.protocols": "classic,consumer"})
     assert errors(member_of(cluster, "shop").beat()) == {"UNSUPPORTED_VERSION"}
