@@ -13,8 +13,7 @@ pub const ACCESS: Access<DescribeGroupsRequest> = Access::per_resource(&[(Operat
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let repeats = Repeats::count(&request.groups);
-    let (allowed, denied): (_, Vec<_>) =
-        repeats.distinct().partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
+    let (allowed, denied) = repeats.authorize_describe(context);
     let mut parts = context.broker.groups.describe_groups(context.version, allowed).await;
     parts.push((denied, Err(ErrorCode::GroupAuthorizationFailed)));
     let mut groups = Vec::new();

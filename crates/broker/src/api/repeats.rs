@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_acl::{Operation, Resource};
 use vltava_protocol::messages::{RetainedSize, StrBytes};
 
+use crate::api::access::AccessContext;
 use crate::api::memory::Budget;
 
 /// How often a request names each group. Kafka describes the group each time. The coordinator is asked only once, and the
@@ -24,6 +26,11 @@ impl<'a> Repeats<'a> {
 
     pub fn distinct(&self) -> impl Iterator<Item = String> {
         self.distinct.iter().map(|id| id.as_str().to_owned())
+    }
+
+    /// The distinct groups that the client may describe, and those that it may not.
+    pub fn authorize_describe(&self, context: &AccessContext<'_>) -> (Vec<String>, Vec<String>) {
+        self.distinct().partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok())
     }
 
     /// Each result as often as its id was named. Empty if the budget does not allow it.

@@ -24,8 +24,7 @@ pub async fn handle(context: &AccessContext<'_>, request: StreamsGroupDescribeRe
         });
     }
     let repeats = Repeats::count(&request.group_ids);
-    let (allowed, denied): (Vec<_>, _) =
-        repeats.distinct().partition(|id| context.authorize(Operation::Describe, Resource::group(id)).is_ok());
+    let (allowed, denied) = repeats.authorize_describe(context);
     let (empty, group_ids) = allowed.into_iter().partition(String::is_empty);
     let mut groups = refuse(denied, ErrorCode::GroupAuthorizationFailed);
     groups.extend(refuse(empty, ErrorCode::InvalidGroupId));
