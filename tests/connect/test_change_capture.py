@@ -363,10 +363,11 @@ def test_keys_that_rows_can_share(worker, cluster, source, name):
         INSERT INTO u VALUES (1), (1); INSERT INTO v VALUES (1)""")
     reconfigure(worker, source, name, {"replica.identity.autoset.values": ".*:FULL"})
     wait_for_offset(worker, name)
-    source.sql("""UPDATE t SET n = 1; INSERT INTO t VALUES (9); DELETE FROM t WHERE id = 9; UPDATE t SET id = id + 1;
-        BEGIN; SET CONSTRAINTS ALL DEFERRED; INSERT INTO t VALUES (2, 2); DELETE FROM t WHERE n = 1; COMMIT""")
+    source.sql("INSERT INTO t VALUES (9); DELETE FROM t WHERE id = 9; UPDATE t SET id = 3 - id WHERE id < 3")
     catch_up(worker, source, name)
-    assert worker.task(name)["gaps"] == 2 and "NOT DEFERRABLE" in last_gap(worker, name)
+    swap = [("d",), ("c", 2, None), ("d",), ("c", 1, None), ("r", 2, None)]
+    assert events(cluster, name)[3:] == [("c", 9, None), ("d",), *swap]
+    assert read(cluster, name)["public.t"][-1].value["source"]["snapshot"] == "incremental"
     topics = read(cluster, name)
     assert [change.key for change in topics["public.u"] + topics["public.v"]] == [None, None, {"a": 1}]
 

@@ -5,7 +5,7 @@ import random
 import threading
 
 import pytest
-from changes import PLAIN_JSON, capture, catch_up, offset, read, rows, wait_for_offset
+from changes import PLAIN_JSON, capture, catch_up, offset, read, rows, set_offset, switch, wait_for_offset
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
@@ -163,17 +163,97 @@ def test_a_snapshot_query_keeps_its_order_and_is_committed_whole(make_worker, cl
     assert snapshot == [{"id": n, "other": None, "note": None} for n in range(1200, 0, -1)]
 
 
-def test_a_row_that_moves_into_the_part_that_was_read_is_whole(make_worker, cluster, database, name):
-    source, large = database.create(name), "x" * 5000
-    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); ALTER TABLE t ALTER note SET STORAGE EXTERNAL;
-        INSERT INTO t VALUES (5, ''), (6, {TOO_LONG}), (7, '{large}')""")
-    worker = start(make_worker, "enabled")
-    worker.create(capture(source, name))
+def stop_in_a_table_of_large_notes(worker, source, name, last):
+    """The snapshot stops after row 0. The note of row n is 3,000 times the digit n % 10."""
+    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, version int, note text);
+        ALTER TABLE t ALTER note SET STORAGE EXTERNAL; INSERT INTO t VALUES (0, 0, ''), (1, 0, {TOO_LONG});
+        INSERT INTO t SELECT n, 0, repeat((n % 10)::text, 3000) FROM generate_series(2, {last}) n""")
+    worker.create(capture(source, name, {"provide.transaction.metadata": "true"}))
     worker.wait_for_failure(name)
-    source.sql("DELETE FROM t WHERE id = 6; UPDATE t SET id = 1 WHERE id = 7; UPDATE t SET id = 2 WHERE id = 1")
-    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    source.sql("DELETE FROM t WHERE id = 1")
+
+
+@pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
+def test_unread_rows_never_get_toast_values_of_another_time(make_worker, cluster, database, exactly_once):
+    """The task also stops between the changes of a transaction, and between the rows that have moved."""
+    name, worker = f"moved_{exactly_once}", start(make_worker, exactly_once)
+    source, wide = database.create(name), f"repeat('w', {2 * LIMIT})"
+    stop_in_a_table_of_large_notes(worker, source, name, 6)
+    source.sql(f"""UPDATE t SET version = 1 WHERE id = 2; UPDATE t SET version = 2, note = 'later' WHERE id = 2;
+        UPDATE t SET id = -1, version = 3 WHERE id = 3; UPDATE t SET id = -2, version = 4 WHERE id = -1;
+        INSERT INTO t VALUES (-1, 5, 'reused'), (-9, 0, {TOO_LONG});
+        UPDATE t SET id = -5, version = 6 WHERE id = 4; UPDATE t SET version = 7, note = {wide} WHERE id = -5;
+        UPDATE t SET id = -6, version = 8 WHERE id = 5; DELETE FROM t WHERE id = 6""")
+    for limit, key in enumerate(['"-2"', '"-5"', ""], 1):
+        settings = {"provide.transaction.metadata": "true", "producer.override.max.request.size": limit * LIMIT + 1}
+        assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, settings))[0] == 200
+        if key:
+            cause = f"max.request.size of {limit * LIMIT + 1}"
+            wait_for(cause, lambda cause=cause: cause in worker.task(name).get("trace", ""), TIMEOUT)
+            assert key in offset(worker, name)["vltava_snapshot_moved"]
     catch_up(worker, source, name)
-    assert apply(read(cluster, name)["public.t"], True) == [{"id": 2, "note": large}, {"id": 5, "note": ""}]
+    changes, final = read(cluster, name)["public.t"], rows(source, "t")
+    assert apply(changes, exactly_once == "enabled") == sorted(final, key=json.dumps)
+    written = [change.value["after"] for change in changes if change.value and change.value["after"]]
+    assert [(row["id"], row["version"]) for row in written if row not in final] == []
+
+
+@pytest.mark.long
+def test_too_many_unread_rows_move(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    stop_in_a_table_of_large_notes(worker, source, name, 1100)
+    source.sql("UPDATE t SET id = -id")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    wait_for("the advice", lambda: "vltava_snapshot_exact" in worker.task(name).get("trace", ""), TIMEOUT)
+    switch(worker, name, "stop")
+    set_offset(worker, name, offset(worker, name) | {"vltava_snapshot_exact": False})
+    switch(worker, name, "resume")
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], False) == sorted(rows(source, "t"), key=json.dumps)
+
+
+@pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
+def test_rows_that_share_a_deferrable_key_are_kept(make_worker, cluster, database, exactly_once):
+    """The connector keeps up at first, and then reads transactions that are older than the table's definition."""
+    name, worker = f"shared_{exactly_once}", start(make_worker, exactly_once)
+    source, generator = database.create(name), random.Random(name)
+    source.sql("""CREATE TABLE t (id int, part text, version int, note text, PRIMARY KEY (id, part) DEFERRABLE);
+        ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t SELECT n, 'a''b', n FROM generate_series(1, 900) n""")
+    worker.create(capture(source, name))
+    wait_for_offset(worker, name)
+
+    def transact(*statements):
+        source.sql(f"BEGIN; SET CONSTRAINTS ALL DEFERRED; {'; '.join(statements)}; COMMIT")
+
+    def shuffle():
+        for _ in range(4):
+            a, b = generator.sample(range(100, 130), 2)
+            transact(f"UPDATE t SET id = {a + b} - id WHERE id IN ({a}, {b})")
+            transact(f"INSERT INTO t VALUES ({a + 30}, 'a''b', -1)", "DELETE FROM t WHERE version = -1")
+            transact(f"UPDATE t SET version = version + 1000 WHERE id = {b}", f"DELETE FROM t WHERE id = {a + 300}")
+
+    def check():
+        catch_up(worker, source, name)
+        applied = [row | {"extra": None} for row in apply(read(cluster, name)["public.t"], False)]
+        assert applied == [row | {"extra": None} for row in sorted(rows(source, "t"), key=json.dumps)]
+        assert not worker.task(name).get("gaps")
+
+    transact("UPDATE t SET id = id + 1")
+    shuffle()
+    check()
+    # The task stops between a delete and the end of its transaction.
+    wide = f"INSERT INTO t VALUES (-1, '', 0, {TOO_LONG})"
+    transact("INSERT INTO t VALUES (2, 'a''b', -1), (3, 'a''b', -2)", "DELETE FROM t WHERE version = -1", wide,
+             "DELETE FROM t WHERE version = -2")  # fmt: skip
+    worker.wait_for_failure(name)
+    shuffle()
+    source.sql("ALTER TABLE t ADD extra int; ALTER TABLE t RENAME TO u")
+    raised = {"producer.override.max.request.size": 2 * LIMIT}
+    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, raised))[0] == 200
+    wait_for("the restart", lambda: worker.task(name).get("state") == "RUNNING", TIMEOUT)
+    catch_up(worker, source, name)
+    source.sql("ALTER TABLE u DROP extra; ALTER TABLE u RENAME TO t")
+    check()
 
 
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make_worker, cluster, database):

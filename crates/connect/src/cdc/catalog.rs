@@ -19,7 +19,7 @@ pub(super) struct TableName {
     pub(super) name: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct Listed {
     pub(super) oid: u32,
     #[serde(flatten)]
@@ -91,6 +91,15 @@ struct Index {
 
 /// The users' tables, in the order of their OIDs.
 pub(super) async fn tables(connection: &mut Connection) -> anyhow::Result<Vec<Listed>> {
+    list(connection, "true").await
+}
+
+/// `None` if the table has been dropped.
+pub(super) async fn table(connection: &mut Connection, oid: u32) -> anyhow::Result<Option<Listed>> {
+    Ok(list(connection, &format!("c.oid = {oid}")).await?.pop())
+}
+
+async fn list(connection: &mut Connection, condition: &str) -> anyhow::Result<Vec<Listed>> {
     let query = "SELECT c.oid::int8, nspname AS schema, relname AS name, relkind = 'p' AS is_partitioned, \
             relpersistence = 'p' AS is_logged, \
             ARRAY(SELECT c.oid::int8 UNION SELECT relid::oid::int8 FROM pg_partition_ancestors(c.oid)) AS ancestors, \
@@ -98,9 +107,8 @@ pub(super) async fn tables(connection: &mut Connection) -> anyhow::Result<Vec<Li
                 'USING INDEX ', (SELECT '\"' || x.relname || '\"' FROM pg_index JOIN pg_class x ON x.oid = indexrelid \
                 WHERE indrelid = c.oid AND indisreplident)) END AS identity \
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-        WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND nspname NOT IN ('pg_catalog', 'information_schema') \
-        ORDER BY c.oid";
-    connection.query(query).await
+        WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND nspname NOT IN ('pg_catalog', 'information_schema')";
+    connection.query(&format!("{query} AND {condition} ORDER BY c.oid")).await
 }
 
 /// Starts a query in which `parts` has the OIDs of a table and its partitions. It takes no lock on them.

@@ -117,6 +117,17 @@ impl Events {
         Ok(())
     }
 
+    /// A row as a query has just found it, between changes. It does not count as an event of their transaction.
+    pub(super) fn reread(&mut self, table: &Table, row: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<()> {
+        let Provenance { lsn, last_commit, .. } = self.provenance;
+        let (time_us, snapshot) = (clock::now().0 * 1000, Some("incremental"));
+        let read = Provenance { time_us, lsn, last_commit, snapshot, ..Provenance::default() };
+        let (provenance, counts) = (std::mem::replace(&mut self.provenance, read), self.counts.take());
+        let outcome = self.create(table, Operation::Read, row, batch);
+        (self.provenance, self.counts) = (provenance, counts);
+        outcome
+    }
+
     pub(super) fn update(
         &mut self,
         table: &Table,

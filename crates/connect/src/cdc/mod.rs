@@ -5,7 +5,7 @@
 //!
 //! Invariant: up to an `offset`, the topics hold the state at the offset's WAL position of exactly those rows that
 //! precede its snapshot cursor. After an interrupted snapshot, the stream first brings these rows up to the position
-//! of a new database snapshot, from which the remaining rows are then read.
+//! of a new database snapshot, from which the `unread` rows are then read.
 
 mod catalog;
 mod connection;
@@ -24,6 +24,7 @@ mod pgoutput;
 mod publication;
 mod replication;
 mod settings;
+mod shared_keys;
 mod slot;
 mod snapshot;
 mod source;
@@ -32,6 +33,7 @@ mod stream;
 mod table;
 mod temporal;
 mod types;
+mod unread;
 mod values;
 
 pub(crate) use options::placeholder;

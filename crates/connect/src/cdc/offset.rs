@@ -3,6 +3,7 @@
 //! The positions of changes are neither unique nor ordered across transactions. So an offset names the end of the
 //! complete transactions, and the last change of the one after them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -71,6 +72,8 @@ pub(super) struct Bound {
     /// A checksum of the order's definition.
     pub(super) order: u32,
     pub(super) key: Vec<String>,
+    /// Earlier keys that count as unread, because unread rows have moved to them.
+    pub(super) moved: BTreeSet<Vec<String>>,
 }
 
 /// The WAL to which positions refer.
@@ -101,6 +104,7 @@ struct Stored {
     vltava_snapshot_order: Option<u32>,
     /// JSON in a string, because Kafka allows only primitives in an offset.
     vltava_snapshot_key: Option<String>,
+    vltava_snapshot_moved: Option<String>,
     vltava_snapshot_exact: Option<bool>,
 }
 
@@ -132,9 +136,10 @@ impl Offset {
             && stored.snapshot_completed != Some(true)
             && stored.last_snapshot_record != Some(true);
         let key = stored.vltava_snapshot_key.as_deref().map(vltava_json::from_str).transpose()?;
+        let moved = vltava_json::from_str(stored.vltava_snapshot_moved.as_deref().unwrap_or("[]"))?;
         let cursor = Cursor {
             table: stored.vltava_snapshot_table.unwrap_or(0),
-            last: stored.vltava_snapshot_order.zip(key).map(|(order, key)| Bound { order, key }),
+            last: stored.vltava_snapshot_order.zip(key).map(|(order, key)| Bound { order, key, moved }),
             is_exact: stored.vltava_snapshot_exact == Some(true),
         };
         let history = stored.vltava_database.zip(stored.vltava_timeline);
@@ -164,6 +169,7 @@ impl Offset {
             vltava_snapshot_table: cursor.map(|cursor| cursor.table),
             vltava_snapshot_order: last.map(|last| last.order),
             vltava_snapshot_key: last.map(|last| json!(last.key).to_string()),
+            vltava_snapshot_moved: last.filter(|last| !last.moved.is_empty()).map(|last| json!(last.moved).to_string()),
             vltava_snapshot_exact: cursor.map(|cursor| cursor.is_exact),
         }
     }

@@ -1,6 +1,7 @@
 //! The order in which the snapshot reads a table, which lets it resume after any row.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use md5::{Digest as _, Md5};
@@ -24,13 +25,18 @@ pub(super) struct Order {
 impl Order {
     /// `None` for a table that has no key and is not worth sorting, or that has no columns.
     pub(super) fn new(definition: &Definition, sorts_keyless: bool) -> Option<Self> {
-        let stored = || definition.columns.iter().filter(|column| !column.is_generated);
-        let key = definition.row_identity.iter().map(|name| stored().find(|column| column.name == *name).cloned());
-        if let Some(columns) = key.collect::<Option<Vec<_>>>().filter(|columns| !columns.is_empty()) {
-            return Some(Self { columns, is_digest: false });
-        }
-        let columns: Vec<_> = stored().cloned().collect();
-        (sorts_keyless && !columns.is_empty()).then_some(Self { columns, is_digest: true })
+        Self::of(definition, &definition.row_identity).or_else(|| {
+            let columns: Vec<_> = definition.columns.iter().filter(|column| !column.is_generated).cloned().collect();
+            (sorts_keyless && !columns.is_empty()).then_some(Self { columns, is_digest: true })
+        })
+    }
+
+    /// `None` if there are no names, or one is not that of a stored column.
+    pub(super) fn of(definition: &Definition, names: &[String]) -> Option<Self> {
+        let stored =
+            |name: &String| definition.columns.iter().find(|column| column.name == *name && !column.is_generated);
+        let columns: Vec<_> = names.iter().map(|name| stored(name).cloned()).collect::<Option<_>>()?;
+        (!columns.is_empty()).then_some(Self { columns, is_digest: false })
     }
 
     pub(super) const fn has_ties(&self) -> bool {
@@ -54,9 +60,16 @@ impl Order {
         format!("md5(convert_to({}, 'UTF8')) COLLATE \"C\"", texts.join(" || "))
     }
 
-    /// The condition for the rows that follow `key`.
-    pub(super) fn after(&self, key: &[String]) -> String {
-        format!("({}) > ({})", self.expressions(), self.literals(key))
+    /// The condition for the rows that a snapshot has yet to read.
+    pub(super) fn after(&self, bound: &Bound) -> String {
+        let follows = format!("({}) > ({})", self.expressions(), self.literals(&bound.key));
+        if bound.moved.is_empty() { follows } else { format!("{follows} OR {}", self.among(&bound.moved)) }
+    }
+
+    /// The condition for the rows with one of `keys`, which must not be empty.
+    pub(super) fn among(&self, keys: &BTreeSet<Vec<String>>) -> String {
+        let rows: Vec<_> = keys.iter().map(|key| format!("({})", self.literals(key))).collect();
+        format!("({}) IN (VALUES {})", self.expressions(), rows.join(", "))
     }
 
     /// `None` if the row lacks a column of the order.
@@ -74,7 +87,7 @@ impl Order {
     }
 
     pub(super) fn bound(&self, definition: &Definition, row: &[Cell<'_>]) -> Option<Bound> {
-        Some(Bound { order: self.checksum(), key: self.key(definition, row)? })
+        Some(Bound { order: self.checksum(), key: self.key(definition, row)?, moved: BTreeSet::new() })
     }
 
     /// Whether `key` follows `bound`. The database compares what depends on a collation or on a type's own rules.

@@ -19,13 +19,10 @@ use super::pgoutput::{Cell, data_row};
 use super::publication::Published;
 use super::source::{Budget, POLL_TIMEOUT, Session};
 use super::table::{Table, key_columns};
+use super::unread::{Omits, Unread};
 use crate::{Position, SourceBatch};
 
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
-
-const READ_AGAIN: &str = "the key, columns or query of a table changed while its snapshot was interrupted, so the \
-    snapshot cannot continue without repeating rows; to allow that, stop the connector and set vltava_snapshot_exact \
-    to false in its offset (PATCH /connectors/NAME/offsets)";
 
 pub(super) struct Snapshot {
     /// The position whose state the connection's transaction sees.
@@ -52,19 +49,14 @@ struct Scan {
     /// For a table's own query, the place of each column in its result. Such a scan has no order to resume by, so no
     /// offset covers a part of it.
     places: Option<Vec<Option<usize>>>,
+    /// The keys that it reads although they precede the cursor. They come first, and no offset covers a part of them.
+    moved: BTreeSet<Vec<String>>,
 }
 
 #[derive(Clone)]
 struct Row {
     scan: Arc<Scan>,
     data: Bytes,
-}
-
-/// The rows that an interrupted snapshot has yet to read. Their earlier changes are part of what it will read.
-pub(super) struct Unread {
-    tables: BTreeSet<u32>,
-    /// The table of which only the rows after a key are unread.
-    split: Option<(u32, Order, Vec<String>)>,
 }
 
 impl Snapshot {
@@ -92,27 +84,16 @@ impl Snapshot {
         })
     }
 
-    /// Call it before the first poll, for an exact cursor.
-    pub(super) async fn unread(&mut self, options: &Options, cursor: &Cursor) -> anyhow::Result<Unread> {
+    /// Call it before the first poll.
+    pub(super) async fn unread(&mut self, options: &Options, cursor: &Cursor, omits: Omits) -> anyhow::Result<Unread> {
         // A table's own query may leave out rows whose changes are wanted.
         let is_whole = |table: &&Listed| !options.queries.contains_key(&table.name.to_string());
         let tables = self.tables.iter().filter(is_whole).map(|table| table.oid).collect();
-        let mut split = None;
-        if let (Some(table), Some(last)) = (self.tables.front().filter(|table| table.oid == cursor.table), &cursor.last)
-        {
-            let definition = definition(&mut self.connection, table, self.published.get(&table.oid), options).await?;
-            let order =
-                Order::new(&definition, true).filter(|order| is_whole(&table) && order.checksum() == last.order);
-            split = Some((table.oid, order.context(READ_AGAIN)?, last.key.clone()));
+        let mut first = None;
+        if let Some(table) = self.tables.front().filter(|table| table.oid == cursor.table) {
+            first = Some(definition(&mut self.connection, table, self.published.get(&table.oid), options).await?);
         }
-        Ok(Unread { tables, split })
-    }
-
-    /// The first row of a query, as of the snapshot. Call it before the first poll. The snapshot outlasts an error.
-    pub(super) async fn look_up(&mut self, query: &str) -> anyhow::Result<Option<Vec<Option<String>>>> {
-        let row = self.connection.row(&format!("SAVEPOINT look_up; {query}")).await;
-        self.connection.execute("ROLLBACK TO look_up; RELEASE look_up").await?;
-        row
+        Unread::new(tables, first.as_ref(), cursor, omits)
     }
 
     /// Returns whether the snapshot is complete.
@@ -168,9 +149,9 @@ impl Snapshot {
         Ok(None)
     }
 
-    /// The previous row, unless a restart after it would skip the held one.
+    /// The previous row, unless a restart after it would skip the held one or repeat others.
     fn resumable_row(&self) -> Option<Row> {
-        let previous = self.previous.as_ref()?;
+        let previous = self.previous.as_ref().filter(|row| !row.has_moved())?;
         let is_tied = |held: &Row| {
             let has_ties = previous.scan.order.as_ref().is_some_and(Order::has_ties);
             previous.scan.oid == held.scan.oid
@@ -220,6 +201,7 @@ impl Snapshot {
         let mut definition = definition(&mut self.connection, &listed, published, options).await?;
         let relation = relation(name, listed.is_partitioned);
         lock(&mut self.connection, &listed, &relation).await?;
+        let mut moved = BTreeSet::new();
         let (query, order, places) = if let Some(query) = options.queries.get(&name.to_string()) {
             let returned = self.connection.column_names(query).await;
             let returned = returned.with_context(|| format!("the snapshot query of {name} is invalid"))?;
@@ -228,31 +210,29 @@ impl Snapshot {
             let order = Order::new(&definition, session.is_exactly_once);
             let cursor = session.offset.cursor.as_ref().filter(|cursor| cursor.table == listed.oid);
             let last = cursor.and_then(|cursor| cursor.last.as_ref()).zip(order.as_ref());
-            let after =
-                last.filter(|(last, order)| last.order == order.checksum()).map(|(last, order)| order.after(&last.key));
-            let filter = published.and_then(|published| published.row_filter.clone());
-            let columns: Vec<_> = definition.columns.iter().map(|column| escape_identifier(&column.name)).collect();
-            let [filter, after] = [filter, after].map(|condition| condition.unwrap_or_else(|| "true".to_owned()));
-            let sorting = order.as_ref().map(|order| format!(" ORDER BY {}", order.expressions())).unwrap_or_default();
-            (
-                format!("SELECT {} FROM {relation} WHERE ({filter}) AND {after}{sorting}", columns.join(", ")),
-                order,
-                None,
-            )
+            let last = last.filter(|(last, order)| last.order == order.checksum());
+            let after = last.map_or_else(|| "true".to_owned(), |(last, order)| order.after(last));
+            moved.extend(last.iter().flat_map(|(last, _)| last.moved.iter().cloned()));
+            (select(&definition, &relation, published, &after, order.as_ref()), order, None)
         };
         let table = Table::new(definition, options, batch)?;
         self.connection.start(&query).await?;
-        self.scan = Some(Arc::new(Scan { oid: listed.oid, table, order, places }));
+        self.scan = Some(Arc::new(Scan { oid: listed.oid, table, order, places, moved }));
         Ok(())
     }
 }
 
 impl Row {
     fn cursor(&self, is_exact: bool) -> Cursor {
-        let Scan { oid, table, order, places } = &*self.scan;
+        let Scan { oid, table, order, places, .. } = &*self.scan;
         let last = order.as_ref().and_then(|order| order.bound(&table.definition, &data_row(&self.data).ok()?));
         // Of a table's own query, only the last row gives an offset.
         Cursor { table: oid + u32::from(places.is_some()), last, is_exact }
+    }
+
+    fn has_moved(&self) -> bool {
+        let moved = &self.scan.moved;
+        !moved.is_empty() && self.cursor(true).last.is_some_and(|last| moved.contains(&last.key))
     }
 
     /// The offset from which the snapshot continues after this row.
@@ -262,36 +242,23 @@ impl Row {
     }
 }
 
-impl Unread {
-    /// Whether the snapshot will read all of a table.
-    pub(super) fn has_table(&self, oid: u32) -> bool {
-        self.tables.contains(&oid) && !self.splits(oid)
-    }
-
-    /// Whether the snapshot was interrupted within a table.
-    pub(super) fn splits(&self, oid: u32) -> bool {
-        self.split.as_ref().is_some_and(|(split, ..)| *split == oid)
-    }
-
-    pub(super) async fn has_row(
-        &self,
-        connection: &mut Connection,
-        oid: u32,
-        definition: &Definition,
-        row: &[Cell<'_>],
-    ) -> anyhow::Result<bool> {
-        match &self.split {
-            Some((split, order, bound)) if *split == oid && self.tables.contains(&oid) => {
-                order.follows(connection, &order.key(definition, row).context(READ_AGAIN)?, bound).await
-            }
-            _ => Ok(self.has_table(oid)),
-        }
-    }
-}
-
 /// What follows `FROM`. The stream reports a table that inherits from another under its own name.
 pub(super) fn relation(name: &TableName, is_partitioned: bool) -> String {
     format!("{}{}", if is_partitioned { "" } else { "ONLY " }, name.quoted())
+}
+
+/// The query for the published rows that meet `condition`.
+pub(super) fn select(
+    definition: &Definition,
+    relation: &str,
+    published: Option<&Published>,
+    condition: &str,
+    order: Option<&Order>,
+) -> String {
+    let columns: Vec<_> = definition.columns.iter().map(|column| escape_identifier(&column.name)).collect();
+    let filter = published.and_then(|published| published.row_filter.as_deref()).unwrap_or("true");
+    let sorting = order.map(|order| format!(" ORDER BY {}", order.expressions())).unwrap_or_default();
+    format!("SELECT {} FROM {relation} WHERE ({filter}) AND ({condition}){sorting}", columns.join(", "))
 }
 
 /// Finds the table's columns among those that its own query returns. The others become optional, and are null.
@@ -315,7 +282,7 @@ fn place_columns(
 }
 
 /// The table with only the columns that are needed, since the user may lack the right to read others.
-async fn definition(
+pub(super) async fn definition(
     connection: &mut Connection,
     table: &Listed,
     published: Option<&Published>,
@@ -344,7 +311,7 @@ async fn lock(connection: &mut Connection, table: &Listed, relation: &str) -> an
 }
 
 /// Whether the snapshot can still read a table.
-pub(super) fn same_files_query(oid: u32, name: &TableName) -> String {
+fn same_files_query(oid: u32, name: &TableName) -> String {
     format!(
         "{} \
         SELECT to_regclass({}) = {oid}::oid AND bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0)) \

@@ -19,6 +19,7 @@ use super::settings::SETTINGS;
 use super::slot::{self, Loss, START_OVER, Server, SlotState};
 use super::snapshot::{self, Snapshot};
 use super::stream::{CatchUp, MAY_BE_SYNCHRONOUS, Stream};
+use super::unread::Omits;
 use crate::converter::{self, Converter};
 use crate::postgres::predecessor;
 use crate::{Config, ConfigError, Offsets, Position, Setting, Source, SourceBatch};
@@ -337,14 +338,14 @@ impl Capture {
             }
             (Some(snapshot), None) if session.offset.progress.end < snapshot.lsn => {
                 let cursor = session.offset.cursor.as_ref().expect("a snapshot has a cursor");
-                let snapshot = self.snapshot.take().expect("it was matched");
-                let mut catch_up = CatchUp { snapshot, unread: None, first_incomplete: None };
-                if cursor.is_exact {
-                    catch_up.unread = Some(catch_up.snapshot.unread(&session.options, cursor).await?);
-                } else if session.options.snapshot_mode != SnapshotMode::Always {
-                    catch_up.first_incomplete = Some(cursor.table);
-                }
-                self.stream = Some(Stream::open(session, Some(catch_up)).await?);
+                let omits = match session.options.snapshot_mode {
+                    _ if cursor.is_exact => Omits::All,
+                    SnapshotMode::Always => Omits::Nothing,
+                    _ => Omits::Incomplete,
+                };
+                let mut snapshot = self.snapshot.take().expect("it was matched");
+                let unread = snapshot.unread(&session.options, cursor, omits).await?;
+                self.stream = Some(Stream::open(session, Some(CatchUp { snapshot, unread })).await?);
             }
             (Some(snapshot), None) => {
                 if snapshot.poll(session, batch).await? {

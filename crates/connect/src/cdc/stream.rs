@@ -5,22 +5,23 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use futures::FutureExt as _;
-use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio::time::{Instant, sleep, timeout};
 use vltava_host::clock;
 
 use super::catalog::Definition;
-use super::connection::{Connection, ServerError};
+use super::connection::Connection;
 use super::events::{Operation, Provenance};
 use super::offset::{Lsn, MessageKind, Offset, Partial, Progress};
 use super::pgoutput::{Cell, Change, Message, Relation};
 use super::publication::identity_warning;
 use super::replication::{Frame, Replication};
 use super::settings::NO_SIGNALS;
+use super::shared_keys::{SharedKeys, WAITS_FOR_CONNECTOR};
 use super::slot::Loss;
-use super::snapshot::{Snapshot, Unread, relation, same_files_query};
+use super::snapshot::Snapshot;
 use super::source::{Budget, POLL_TIMEOUT, Session};
 use super::table::Table;
+use super::unread::Unread;
 use crate::{Position, SourceBatch};
 
 /// An offset that advances without records is reported this often, so that other databases' WAL costs few commits.
@@ -50,18 +51,14 @@ pub(super) struct Stream {
     /// Debezium gives all records of a change the same offset, so some of the last change's may be missing.
     repeats_last_group: bool,
     catch_up: Option<CatchUp>,
-    /// The tables with deferrable keys in which the open transaction has created a row, and whether a gap was reported.
-    deferred: HashMap<u32, bool>,
+    shared_keys: SharedKeys,
     reported: (Progress, Instant),
 }
 
 /// Brings the rows that were read before up to the position of a new snapshot.
 pub(super) struct CatchUp {
     pub(super) snapshot: Snapshot,
-    /// For an exact cursor, the rows whose changes are left out.
-    pub(super) unread: Option<Unread>,
-    /// Otherwise, the tables from this OID on can have updates of rows that no record has introduced.
-    pub(super) first_incomplete: Option<u32>,
+    pub(super) unread: Unread,
 }
 
 impl Stream {
@@ -81,7 +78,7 @@ impl Stream {
             handled: progress.partial,
             repeats_last_group: session.is_taking_over,
             catch_up,
-            deferred: HashMap::new(),
+            shared_keys: SharedKeys::default(),
             unseen: HashMap::new(),
             reported: (progress, Instant::now()),
         })
@@ -90,10 +87,11 @@ impl Stream {
     /// Returns whether the stream has caught up with the snapshot.
     pub(super) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
         let (mut budget, mut has_caught_up, started) = (Budget::default(), false, Instant::now());
-        let mut has_lingered = false;
+        let (mut has_lingered, cursor) = (false, session.offset.cursor.clone());
         // For each record, its message's position, and the progress before it if it is the message's first.
         let mut marks: Vec<(Lsn, Option<Progress>)> = Vec::new();
-        while !has_caught_up && !budget.is_spent(batch) {
+        // The positions of a batch share one cursor, so a change of it is the batch's last.
+        while !has_caught_up && !budget.is_spent(batch) && cursor == session.offset.cursor {
             let frame = match self.replication.next().now_or_never() {
                 Some(frame) => frame?,
                 None if started.elapsed() >= POLL_TIMEOUT => break,
@@ -117,7 +115,7 @@ impl Stream {
                 }
             };
             let message = Message::parse(&data).with_context(|| format!("cannot parse the message at {lsn}"))?;
-            let before = session.offset.progress;
+            let (before, had_doubts) = (session.offset.progress, self.shared_keys.has_doubts());
             has_caught_up = self.is_beyond_snapshot(lsn, &message);
             if !has_caught_up {
                 budget.spend(data.len(), cell_count(&message));
@@ -125,13 +123,16 @@ impl Stream {
             }
             if marks.len() < batch.records.len() {
                 // Records that are sent again lie before the offset, which must not be rewritten ahead of them.
-                marks.push((lsn, (before != session.offset.progress).then_some(before)));
+                marks.push((lsn, (before != session.offset.progress && !had_doubts).then_some(before)));
                 marks.resize(batch.records.len(), (lsn, None));
             }
         }
+        self.restore_shared_keys(session, batch).await?;
+        marks.resize(batch.records.len(), (session.events.provenance.lsn, None));
         let (base, prefix) = (session.offset.clone(), session.options.naming.prefix.clone());
+        let first = Offset { cursor, ..base.clone() };
         batch.set_positions(move |index| match marks.get(index) {
-            Some((lsn, before)) => position(*lsn, *before, &base, &prefix),
+            Some((lsn, before)) => position(*lsn, *before, &first, &prefix),
             None => Position::new("a heartbeat", Some(base.to_offsets(&prefix))),
         });
         if let Some(catch_up) = self.catch_up.as_ref().filter(|_| has_caught_up) {
@@ -192,7 +193,8 @@ impl Stream {
                 return Ok(());
             }
             Message::Commit { end } => {
-                provenance.lsn = *end;
+                self.restore_shared_keys(session, batch).await?;
+                session.events.provenance.lsn = *end;
                 session.events.commit(batch);
                 self.complete(*end, session);
                 return Ok(());
@@ -207,6 +209,9 @@ impl Stream {
             Message::Begin { time_us, id, .. } => {
                 (provenance.time_us, provenance.transaction, provenance.origin) = (*time_us, Some((*id).into()), None);
                 self.current = Some(Partial { transaction: *id, lsn, count: 0, kind: MessageKind::Begin });
+                if self.handled.is_some_and(|handled| handled.transaction == *id) {
+                    self.shared_keys = SharedKeys::resumed();
+                }
                 MessageKind::Begin
             }
             Message::Change(Change { is_update: true, .. }) => MessageKind::Update,
@@ -252,8 +257,9 @@ impl Stream {
     ) -> anyhow::Result<()> {
         let may_be_incomplete = self.repeats_last_group && handled.lsn == current.lsn;
         if may_be_incomplete || session.options.has_transaction_metadata {
-            let mut discarded = SourceBatch::default();
+            let (mut discarded, cursor) = (SourceBatch::default(), session.offset.cursor.clone());
             self.write(current.lsn, message, session, &mut discarded).await?;
+            (session.offset.cursor, self.shared_keys) = (cursor, SharedKeys::resumed());
             if may_be_incomplete && discarded.records.len() > 1 {
                 batch.records.append(&mut discarded.records);
             }
@@ -267,7 +273,7 @@ impl Stream {
         session.offset.progress =
             Progress { end: end.max(session.offset.progress.end), time_us: *time_us, partial: None };
         self.current = None;
-        self.deferred.clear();
+        self.shared_keys = SharedKeys::default();
         self.repeats_last_group = false;
     }
 
@@ -283,8 +289,8 @@ impl Stream {
             Message::Logical { prefix, content, .. } => session.events.message(prefix, content, batch),
             Message::Change(change) => self.on_change(lsn, change, session, batch).await?,
             Message::Truncate { tables } => {
-                let unread = self.catch_up.as_ref().and_then(|catch_up| catch_up.unread.as_ref());
-                for oid in tables.into_iter().filter(|oid| !unread.is_some_and(|unread| unread.has_table(*oid))) {
+                let unread = self.catch_up.as_ref().map(|catch_up| &catch_up.unread);
+                for oid in tables.into_iter().filter(|oid| !unread.is_some_and(|unread| unread.omits_truncate(*oid))) {
                     if let Some(table) = self.tables.get(&oid).context("a truncated table was not described")? {
                         session.events.truncate(table, batch);
                     }
@@ -345,15 +351,15 @@ impl Stream {
     async fn on_change(
         &mut self,
         lsn: Lsn,
-        change: Change<'_>,
+        mut change: Change<'_>,
         session: &mut Session,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let Change { table: oid, old, new, is_update } = change;
+        let oid = change.table;
         let Some(table) = self.tables.get_mut(&oid).context("a changed table was not described")? else {
             return Ok(());
         };
-        for row in [&old, &new].into_iter().flatten() {
+        for row in [&change.old, &change.new].into_iter().flatten() {
             ensure!(
                 row.len() == table.definition.columns.len(),
                 "a row of {} has other columns",
@@ -365,48 +371,22 @@ impl Stream {
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }
-        let table = &*table;
-        let reread;
-        let (has_old_row, mut old, mut new) = (old.is_some(), old, new);
-        if let (Some(old), Some(new)) = (&old, &mut new) {
+        let (table, has_old_row) = (&*table, change.old.is_some());
+        if let (Some(old), Some(new)) = (&change.old, &mut change.new) {
             let unchanged =
                 new.iter_mut().zip(old).filter(|(new, old)| **new == Cell::Unchanged && old.text().is_some());
             unchanged.for_each(|(new, old)| *new = *old);
         }
-        if let Some(unread) = self.catch_up.as_ref().and_then(|catch_up| catch_up.unread.as_ref()) {
-            for row in [&mut old, &mut new] {
-                if let Some(cells) = row
-                    && unread.has_row(&mut session.sql, oid, &table.definition, cells).await?
-                {
-                    *row = None;
-                }
-            }
+        if let (Some(catch_up), Some(cursor)) = (&self.catch_up, &mut session.offset.cursor) {
+            catch_up.unread.filter(&mut session.sql, cursor, table, &mut change).await?;
         }
+        let Change { old, new, is_update, .. } = change;
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        if table.has_deferrable_key {
-            let is_resumed = self.handled.zip(self.current).is_some_and(|(a, b)| a.transaction == b.transaction);
-            let may_collide = moves || (new.is_none() && (is_resumed || self.deferred.contains_key(&oid)));
-            if creates || may_collide {
-                let is_reported = self.deferred.entry(oid).or_default();
-                if may_collide && !std::mem::replace(is_reported, true) {
-                    batch.report_gap(format!("targets may have lost rows at {lsn}: {}", table.deferrable_key_advice()));
-                }
-            }
-        }
-        // Otherwise an earlier record has the unchanged values, under the old key if that changes.
-        let may_be_unknown = |catch_up: &&mut CatchUp| {
-            catch_up.first_incomplete.is_some_and(|first| first <= oid)
-                || (creates && catch_up.unread.as_ref().is_some_and(|unread| unread.splits(oid)))
-        };
-        if let Some(catch_up) = self.catch_up.as_mut().filter(may_be_unknown)
-            && let Some(new) = new.as_mut().filter(|new| table.positions().any(|at| new[at] == Cell::Unchanged))
-        {
-            reread = read_unchanged(&mut catch_up.snapshot, oid, table, new, batch).await?;
-            reread
-                .iter()
-                .for_each(|(position, text)| new[*position] = text.as_deref().map_or(Cell::Absent, Cell::Text));
+        let resume = Some(session.offset.progress).filter(|_| !self.shared_keys.has_doubts());
+        if table.has_deferrable_key && (creates || new.is_none()) {
+            self.shared_keys.note(oid, &table.definition, [old.as_deref(), new.as_deref()]);
         }
         let events = &mut session.events;
         let written = match (old.as_deref(), new.as_deref()) {
@@ -417,9 +397,20 @@ impl Stream {
             (None, None) => Ok(()),
         };
         if let Err(error) = written {
-            let position =
-                position(lsn, Some(session.offset.progress), &session.offset, &session.options.naming.prefix);
+            let position = position(lsn, resume, &session.offset, &session.options.naming.prefix);
             session.reject(position, &error.context(format!("table {}", table.definition.name)), batch);
+        }
+        Ok(())
+    }
+
+    /// Must precede the next transaction, which queries may not see yet.
+    async fn restore_shared_keys(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        for (oid, doubtful) in self.shared_keys.take_doubts() {
+            if wait_until_visible(&mut session.sql, self.current).await? {
+                doubtful.restore(oid, session, batch).await?;
+            } else {
+                doubtful.report_gap(WAITS_FOR_CONNECTOR, batch);
+            }
         }
         Ok(())
     }
@@ -449,46 +440,4 @@ async fn wait_until_visible(connection: &mut Connection, current: Option<Partial
         sleep(VISIBILITY_INTERVAL).await;
     }
     Ok(true)
-}
-
-/// A placeholder means "as before", but an interrupted snapshot may not have read the row. So its unchanged values
-/// are read from the new snapshot. If the key's row has changed or gone by then, a later record says so.
-async fn read_unchanged(
-    snapshot: &mut Snapshot,
-    oid: u32,
-    table: &Table,
-    row: &[Cell<'_>],
-    batch: &mut SourceBatch,
-) -> anyhow::Result<Vec<(usize, Option<String>)>> {
-    let definition = &table.definition;
-    let positions: Vec<_> = table.positions().filter(|position| row[*position] == Cell::Unchanged).collect();
-    let columns: Vec<_> =
-        positions.iter().map(|position| escape_identifier(&definition.columns[*position].name)).collect();
-    let equals = |name: &String| {
-        Some(format!("{} = {}", escape_identifier(name), escape_literal(row[definition.position(name)?].text()?)))
-    };
-    let key = if definition.row_identity.is_empty() { &definition.key } else { &definition.row_identity };
-    let conditions: Option<Vec<_>> = key.iter().map(equals).collect();
-    let Some(conditions) = conditions.filter(|conditions| !conditions.is_empty()) else { return Ok(Vec::new()) };
-    let from = relation(&definition.name, definition.is_partitioned);
-    let query = format!("SELECT {} FROM {from} WHERE {}", columns.join(", "), conditions.join(" AND "));
-    match snapshot.look_up(&query).await {
-        Ok(Some(values)) => Ok(positions.into_iter().zip(values).collect()),
-        Ok(None) => {
-            let is_same = snapshot.look_up(&same_files_query(oid, &definition.name)).await?;
-            if is_same.is_none_or(|row| row != [Some("t".to_owned())]) {
-                batch.report_gap(format!(
-                    "a new row of {} lacks its TOAST values: the table was rewritten",
-                    definition.name
-                ));
-            }
-            Ok(Vec::new())
-        }
-        // Class 42: the table or a column is gone, or the user may not read it.
-        Err(error) if error.downcast_ref::<ServerError>().is_some_and(|error| error.code.starts_with("42")) => {
-            batch.report_gap(format!("a new row of {} lacks its TOAST values: {error}", definition.name));
-            Ok(Vec::new())
-        }
-        Err(error) => Err(error),
-    }
 }

@@ -116,15 +116,6 @@ impl Table {
         Ok(table)
     }
 
-    pub(super) fn deferrable_key_advice(&self) -> String {
-        format!(
-            "the key of {} is deferrable, so two rows can share it within a transaction, and a target then keeps \
-             neither; make it NOT DEFERRABLE or choose columns that never change with message.key.columns, and take a \
-             new snapshot",
-            self.definition.name
-        )
-    }
-
     /// Whether the schema allows the nulls and the enums' labels of a row.
     pub(super) fn admits(&self, row: &[Cell<'_>]) -> bool {
         self.row.members.iter().chain(self.key.iter().flat_map(|key| &key.members)).all(|member| {
@@ -182,7 +173,10 @@ impl Table {
     /// Says what must be altered before a change is logged.
     fn warn_of_risks(&self, batch: &mut SourceBatch) {
         if self.has_deferrable_key {
-            batch.warn(self.deferrable_key_advice());
+            batch.warn(format!(
+                "the key of {} is deferrable, so a row that has shared it with another is read from the table again",
+                self.definition.name
+            ));
         }
         let lacks_placeholder = |Member { codec, schema, .. }: &&Member| {
             matches!(codec, Codec::Array(_) | Codec::SparseVector)
