@@ -341,8 +341,7 @@ def test_a_new_replica_does_not_skip_unmoved_records(start, files):
     topic.write(500)
     topic.wait_uploaded()
     cluster.destroy()
-    (directory,) = {key.split("/")[0] for key in topic.objects(files)}
-    files.put(f"{directory}/claims/{10**9:020}-{0:016}", b"")
+    files.put(f"{topic.directory(files)}/claims/{10**9:020}-{0:016}", b"")
     for broker in cluster.brokers:
         broker.settings["remote.log.manager.copy.max.bytes.per.second"] = "1"
     cluster.start().wait_in_sync(topic.name)

@@ -63,7 +63,7 @@ def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(star
     cluster, other = start(files, 3), FileStore(tmp_path / "other")
     topic, first = offloaded(cluster), cluster.broker(1)
     if "copy" in message:
-        marker = next(key for key in files.objects() if key.endswith("cluster.json"))
+        marker = f"{topic.directory(files)}/cluster.json"
         other.put(marker, files.get(marker))
     first.stop()
     first.settings |= other.settings

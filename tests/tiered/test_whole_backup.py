@@ -179,7 +179,7 @@ def test_each_point_has_whole_transactions_and_their_offsets(start, files, broke
         wait_for("transactions", lambda: min(map(len, (a, b, c))) > 5, 60)
         times = [wait_point(files) for _ in range(checked)]
     lose(old)
-    (directory,) = {key.split("/")[0] for key in files.objects()}
+    (directory,) = {key.split("/")[0] for key in files.objects() if "/points/" in key}
     for at in times:
         new = start(files)
         restore(

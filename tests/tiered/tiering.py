@@ -48,7 +48,16 @@ def findings(cluster: Cluster) -> list[str]:
 
 
 def wait_finding(cluster: Cluster, pattern: str) -> None:
-    wait_for(pattern, lambda: re.fullmatch(pattern, "\n".join(findings(cluster))), 60, 0.2)
+    last: list[str] = []
+
+    def matches() -> object:
+        last[:] = findings(cluster)
+        return re.fullmatch(pattern, "\n".join(last))
+
+    try:
+        wait_for(pattern, matches, 60, 0.2)
+    except AssertionError as error:
+        raise AssertionError(f"{error}; the last findings were {last}") from None
 
 
 def configs(settings: Mapping[str, object]) -> dict[str, str]:
@@ -197,6 +206,12 @@ class Topic:
     def objects(self, store: S3Store | FileStore, suffix: str = "", partition: int | str = r"\d+") -> list[str]:
         pattern = re.compile(rf"/topics/{self.name}-\d+/{partition}/\d")
         return [key for key in store.objects() if pattern.search(key) and key.endswith(suffix)]
+
+    def directory(self, store: S3Store | FileStore) -> str:
+        """The cluster's directory. A broker that lost the race to create it may have left another, with only a marker
+        and a claim."""
+        (directory,) = {key.split("/")[0] for key in self.objects(store)}
+        return directory
 
     def wait_no_orphans(self, store: S3Store | FileStore) -> None:
         """Until the objects are pairs with adjacent offsets, from the log start offset to the last tiered offset."""
