@@ -73,6 +73,30 @@ def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(star
     wait_for("the sweep", lambda: not topic.objects(files), 60)
 
 
+@pytest.mark.long
+def test_a_starting_broker_with_a_recent_copy_does_not_replace_a_failed_holder(start, files, tmp_path):
+    """The copy has the newest claim, so only a later claim by the healthy broker shows that it is a copy."""
+    cluster = start(files, 3, separate_controller=True, remote_log_manager_task_interval_ms=2000)
+    (first, holder, healthy), mount, other = cluster.brokers, tmp_path / "mount", FileStore(tmp_path / "other")
+    offloaded(cluster)
+    for broker in cluster.brokers:
+        broker.stop()
+    mount.symlink_to(files.directory)
+    holder.settings |= FileStore(mount).settings
+    for broker in (holder, healthy):
+        broker.start()
+        wait_for("its registration", lambda it=broker: it.node_id in cluster.live_brokers(it), 60)
+        wait_renewed(files)
+    mount.unlink()
+    shutil.copytree(files.directory, other.directory)
+    copied = other.objects()
+    first.settings |= other.settings
+    cluster.start()
+    wait_finding(cluster, ".* on broker 2: the store does not hold .*\n.* on broker 1: the store is an outdated copy.*")
+    assert other.objects() == copied
+    wait_renewed(files)
+
+
 def test_an_internal_topic_cannot_be_tiered(start, files):
     cluster = start(files)
     Topic(cluster).producer(transactional_id="writer").init_transactions(60)

@@ -11,8 +11,12 @@ use vltava_types::mutation;
 /// The sequence numbers above these bits count the adoptions.
 const RENEWAL_BITS: u32 = 32;
 
-/// After this many intervals without a new claim, any broker replaces the holder.
+/// After this many intervals without a new claim, a broker replaces the holder.
 pub const TAKEOVER_INTERVALS: u128 = 2;
+
+/// A starting broker may have a copy of the store, so it lets its running peers replace the holder first. A peer may
+/// notice the last claim one interval late, and its requests take time.
+const STARTING_TAKEOVER_INTERVALS: u128 = 3 * TAKEOVER_INTERVALS;
 
 /// What a broker knows after it has listed the claims.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +65,7 @@ impl View {
         if self.stored.iter().map(|claim| claim.sequence + 1).max().unwrap_or(0) < self.earlier.sequence {
             return Step::Refuse;
         }
-        let (is_starting, is_abandoned) = (!self.is_confirmed(), TAKEOVER_INTERVALS <= self.age);
+        let (is_starting, is_abandoned) = (!self.is_confirmed(), self.takeover_intervals() <= self.age);
         let fills_vacancy = self.is_vacant && !(is_starting && self.has_peer);
         match (self.stored.contains(&self.own), self.is_holder || fills_vacancy || is_abandoned) {
             // A running original goes first.
@@ -77,6 +81,12 @@ impl View {
     pub fn superseded(&self) -> impl Iterator<Item = Claim> {
         let newest = self.stored.iter().map(|claim| claim.sequence).max().unwrap_or(0);
         self.stored.iter().copied().filter(move |claim| claim.sequence + 1 < newest)
+    }
+
+    /// In a copy of the cluster all brokers are starting, and they wait only for the original.
+    fn takeover_intervals(&self) -> u128 {
+        let defers_to_peer = !self.is_confirmed() && self.has_peer && !self.may_be_copy;
+        if defers_to_peer { STARTING_TAKEOVER_INTERVALS } else { TAKEOVER_INTERVALS }
     }
 }
 

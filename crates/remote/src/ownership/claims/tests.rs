@@ -48,6 +48,15 @@ fn the_holder_renews_before_its_peers_and_before_a_copy() {
 }
 
 #[test]
+fn a_running_broker_replaces_a_failed_holder_before_a_starting_one() {
+    let first_store = |view: View| (0..9).find(|age| View { age: *age, ..view.clone() }.step() == Step::Store);
+    let starting = View { own: claim(6, 1), has_peer: true, ..started(&[claim(5, 1)]) };
+    assert_eq!(first_store(View { inherited: claim(1, 1), ..starting.clone() }), Some(2));
+    assert_eq!(first_store(View { has_peer: false, ..starting.clone() }), Some(2));
+    assert_eq!(first_store(starting), Some(6));
+}
+
+#[test]
 fn an_adoption_wins_against_a_later_renewal() {
     let (renewed, adopted) = (successor(Claim::default()), adoption(Claim::default()));
     assert_eq!([renewed, adopted].map(|own| has_rival(own, &[renewed, adopted])), [true, false]);
