@@ -24,7 +24,9 @@ ssl.truststore.location: /etc/vltava/tls/ca.crt
 {{- end }}
 {{- if .Values.sasl.secretName }}
 sasl.mechanism: SCRAM-SHA-512
-sasl.jaas.config: org.apache.kafka.common.security.scram.ScramLoginModule required username="${login:/etc/vltava/sasl:username}" password="${login:/etc/vltava/sasl:password}";
+{{- /* In sasl.jaas.config, a password's quotes and backslashes would be syntax. */}}
+sasl.username: ${login:/etc/vltava/sasl:username}
+sasl.password: ${login:/etc/vltava/sasl:password}
 {{- end }}
 {{- end }}
 
