@@ -27,7 +27,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 pub fn serve(properties: Properties) -> anyhow::Result<()> {
-    let set_log_filter = crate::logging::init_adjustable()?;
+    let set_log_filter = super::process::prepare()?;
     let config = WorkerConfig::distributed(&properties, read_properties).context("cannot use the worker's settings")?;
     super::process::run(Worker::distributed(config, Plugins::built_in()), Vec::new(), set_log_filter)
 }

@@ -7,6 +7,13 @@ use vltava_connect::{NewConnector, Origin, Worker};
 
 use crate::signals::Signals;
 
+/// Call it before any thread starts.
+pub fn prepare() -> anyhow::Result<SetLogFilter> {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    crate::allocator::configure();
+    crate::logging::init_adjustable()
+}
+
 pub fn run(
     worker: impl Future<Output = anyhow::Result<Worker>>,
     connectors: Vec<NewConnector>,

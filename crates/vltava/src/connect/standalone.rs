@@ -19,7 +19,7 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let set_log_filter = crate::logging::init_adjustable()?;
+    let set_log_filter = super::process::prepare()?;
     let config = WorkerConfig::new(&read_properties(arguments.worker.as_ref())?, read_properties);
     let worker = Worker::new(config.with_context(|| format!("cannot use {}", arguments.worker))?, Plugins::built_in())?;
     let (mut connectors, mut names) = (Vec::new(), BTreeSet::new());
