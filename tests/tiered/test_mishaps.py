@@ -97,6 +97,66 @@ def test_a_starting_broker_with_a_recent_copy_does_not_replace_a_failed_holder(s
     wait_renewed(files)
 
 
+def move_to_a_copy_without(keys, cluster, files, other):
+    """The copy has the newest claim, so the brokers accept it."""
+    cluster.destroy()
+    shutil.copytree(files.directory, other.directory)
+    for key in keys:
+        other.delete(key)
+    for node in cluster.nodes:
+        node.settings |= other.settings
+    cluster.start()
+
+
+@pytest.mark.parametrize("remedy", ["copy", pytest.param("fork", marks=pytest.mark.long)])
+def test_uploads_that_a_copy_of_the_store_lacks_stay_on_every_disk(start, files, tmp_path, remedy):
+    cluster, other = start(files, 2, separate_controller=True), FileStore(tmp_path / "other")
+    topic = Topic(cluster, local_retention_bytes=-2)
+    for _ in range(2):
+        topic.write(300)
+        topic.wait_uploaded()
+    latest = [key for key in topic.objects(files) if offsets_of(key)[0] >= 300]
+    move_to_a_copy_without(latest, cluster, files, other)
+    topic.alter(local_retention_bytes=0)
+
+    def local_starts():
+        return [int(topic.local_files(broker)[0].stem) for broker in cluster.brokers]
+
+    wait_for("local retention", lambda: min(local_starts()) > 0, 60)
+    wait_renewed(other, 5)
+    assert max(local_starts()) <= 300
+    wait_finding(cluster, f"critical: the object store lacks uploads of events-0: .*{latest[0]}.*")
+    topic.assert_readable()
+    if remedy == "copy":
+        for key in latest:
+            other.put(key, files.get(key))
+    else:
+        vltava(cluster, "store", "fork")
+    topic.wait_offloaded(0)
+    wait_finding(cluster, "")
+    topic.assert_readable()
+
+
+def test_a_missing_upload_that_no_disk_has_is_named_and_stops_no_local_retention(start, files, tmp_path):
+    """More partitions are affected than a broker lists again in one interval."""
+    cluster, other = start(files), FileStore(tmp_path / "other")
+    topic = Topic(cluster, partitions=20, local_retention_bytes=0)
+    topic.write(1)
+    topic.wait_offloaded(0)
+    lost = topic.objects(files, ".log")
+    move_to_a_copy_without(lost, cluster, files, other)
+    wait_finding(cluster, "critical: the object store lacks uploads of events-0, .*")
+    topic.write(1)
+    topic.wait_offloaded(0)
+    for key in lost[1:]:
+        other.put(key, files.get(key))
+    wait_finding(cluster, f"critical: the object store lacks uploads of events-0: the object {lost[0]} is missing")
+    for deletion in topic.admin.delete_records([TopicPartition(topic.name, 0, 1)]).values():
+        deletion.result(60)
+    wait_finding(cluster, "")
+    topic.assert_readable(1)
+
+
 def test_an_internal_topic_cannot_be_tiered(start, files):
     cluster = start(files)
     Topic(cluster).producer(transactional_id="writer").init_transactions(60)

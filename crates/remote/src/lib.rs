@@ -7,12 +7,14 @@
 //! - `reader` serves fetches from `cache`, and `lookup` finds records by time.
 //! - `merger` joins small segments. `sweeper` deletes the objects that no image can list, after a grace period.
 //! - `ownership` checks that the store is this cluster's, and `mover` copies the segments of a forked cluster.
+//! - `confirmation` checks after a start that the store has the uploaded segments.
 //! - `backup` saves the whole cluster at consistent points.
 //! - `catalog` saves topics' settings and groups' positions, and [`restore`] copies from another cluster's directory.
 
 mod backup;
 mod cache;
 mod catalog;
+mod confirmation;
 mod document;
 mod download;
 pub mod layout;
@@ -116,6 +118,7 @@ fn run(
             futures::join!(
                 downloads,
                 ownership::run(node, store).boxed(),
+                confirmation::run(node, store).boxed(),
                 uploader::run(node, &uploader).boxed(),
                 restore::copier::run(node, store, &uploader, &points).boxed(),
                 backup::participant::Participant::new(node, store, &uploader, &*coordinators, &*host)

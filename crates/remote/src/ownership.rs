@@ -87,7 +87,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
     }
 }
 
-fn interval(node: &Node) -> Duration {
+pub fn interval(node: &Node) -> Duration {
     node.task_interval().min(MAX_INTERVAL)
 }
 

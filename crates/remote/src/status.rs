@@ -129,6 +129,7 @@ fn partition_status(partition: &Partition, position: &TierPosition, node: &Node)
     let problems = &node.problems;
     let lagging = Vec::from_iter(plan::pending(position).into_iter().filter(|range| range.is_closed));
     let remote = position.tier.log.clone().unwrap_or_default();
+    let missing_problem = problems.get(Job::Missing(partition.id()));
     PartitionStatus {
         topic: partition.name().topic.clone(),
         partition: partition.name().partition.0,
@@ -144,6 +145,8 @@ fn partition_status(partition: &Partition, position: &TierPosition, node: &Node)
         upload_problem: problems.get(Job::Upload(partition.id())).or_else(|| problems.get(Job::Merge(partition.id()))),
         read_problem: problems.get(Job::Read(partition.id())),
         move_problem: remote.last_unmoved().and_then(|_| problems.get(Job::Move(partition.id()))),
+        is_unconfirmed: missing_problem.is_none() && remote.size_bytes() > 0 && partition.has_unconfirmed_uploads(),
+        missing_problem,
         gap_problem: gap(node, position)
             .map(|gap| format!("offsets {}-{} are in neither tier", gap.start, gap.end.plus(-1))),
     }
@@ -166,10 +169,13 @@ pub(crate) enum Job {
     Hold,
     /// Fails while the cluster is a second writer.
     Write,
+    Confirm,
     Catalog,
     Groups,
     Backup,
     BackupExpiry,
+    /// Fails while the store lacks segments that were uploaded before this process started.
+    Missing(TopicPartition),
     Move(TopicPartition),
     Merge(TopicPartition),
     Restore(TopicPartition),
@@ -196,7 +202,7 @@ impl Problems {
     pub fn expire(&self, is_uploading: impl Fn(TopicPartition) -> bool) {
         self.0.lock().retain(|job, (_, at)| match job {
             Job::Check | Job::Sweep | Job::Claim | Job::Hold | Job::Write | Job::Catalog | Job::Groups => true,
-            Job::Backup | Job::BackupExpiry => true,
+            Job::Backup | Job::BackupExpiry | Job::Confirm | Job::Missing(_) => true,
             Job::Upload(partition) => is_uploading(*partition),
             Job::Read(_) | Job::Move(_) | Job::Merge(_) | Job::Restore(_) => at.elapsed() < READ_PROBLEM_LIFETIME,
         });

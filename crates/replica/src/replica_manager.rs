@@ -53,6 +53,7 @@ mod tasks;
 mod topic_recorder;
 mod unclaimed;
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -69,7 +70,7 @@ use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
-use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, MetadataOffset, TopicPartition};
+use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, MetadataOffset, Offset, TopicPartition};
 
 use apply::ImageApplier;
 use checkpoints::Checkpointer;
@@ -269,7 +270,25 @@ impl ReplicaManager {
         self.context.remote_reader.get_or_init(|| reader);
     }
 
-    /// Lets local retention delete uploaded records.
+    /// Keeps the uploaded records of these partitions on disk until [`ReplicaManager::on_store_listed`]. Before this call,
+    /// all partitions keep theirs.
+    pub fn await_confirmation(&self, partitions: impl Iterator<Item = TopicPartition>) {
+        const ALL: Range<Offset> = Offset(0)..Offset(i64::MAX);
+        *self.context.unconfirmed_uploads.lock() = Some(partitions.map(|id| (id, vec![ALL])).collect());
+    }
+
+    /// The object store has the partition's uploaded records, except for those in the ordered ranges of `missing`.
+    pub fn on_store_listed(&self, id: TopicPartition, missing: Vec<Range<Offset>>) {
+        if let Some(unconfirmed) = &mut *self.context.unconfirmed_uploads.lock() {
+            if missing.is_empty() {
+                unconfirmed.remove(&id);
+            } else {
+                unconfirmed.insert(id, missing);
+            }
+        }
+    }
+
+    /// Lets local retention delete uploaded records, once they are confirmed.
     pub fn on_store_claimed(&self) {
         self.context.is_store_claimed.store(true, Ordering::Release);
     }

@@ -67,6 +67,10 @@ pub struct PartitionStatus {
     pub read_problem: Option<String>,
     /// Why segments cannot be copied from a former directory.
     pub move_problem: Option<String>,
+    /// Whether the leader has yet to look in the store for the segments that were uploaded before its start.
+    pub is_unconfirmed: bool,
+    /// Names an object of such a segment that the store lacks.
+    pub missing_problem: Option<String>,
     /// Offsets that consumers skip.
     pub gap_problem: Option<String>,
 }

@@ -14,10 +14,9 @@ use vltava_types::{PartitionIndex, TopicPartition};
 use super::{claims, directory, holder, list_claims, marks};
 use crate::backup::point;
 use crate::catalog::{self, topics::TopicCatalog};
-use crate::layout::{self, SegmentKeys};
 use crate::store::Store;
 use crate::sweeper::notice::Notice;
-use crate::{RemoteStorage, document};
+use crate::{RemoteStorage, confirmation, document, layout};
 
 const CONCURRENT_LISTINGS: usize = 32;
 
@@ -135,10 +134,7 @@ async fn survey(
 
 /// Fails if an object is missing, because local retention would then delete the last copy of its records.
 fn compare(directory: String, objects: Vec<String>, log: &RemoteLog) -> Result<Unlisted, Failure> {
-    let keys = BTreeSet::from_iter(objects.iter().map(|name| format!("{directory}/{name}")));
-    let moved = log.segments().filter(|segment| log.last_unmoved().is_none_or(|last| last.id < segment.id));
-    let mut needed = moved.flat_map(|segment| SegmentKeys::new(&directory, segment.id).for_deletion());
-    if let Some(key) = needed.find(|key| !keys.contains(key)) {
+    if let Some((_, key)) = confirmation::missing(&directory, &objects, log).first() {
         return Err(Failure::new(format!(
             "the object {key} is missing; `vltava store fork` uploads such records again if a disk has them"
         )));

@@ -4,6 +4,7 @@
 //! broker and elect other leaders, so its leaders need the promises of their followers (`authority`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_metadata::LogPosition;
 use vltava_replication::{HeldPromises, IsolatedBroker};
-use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::authority::GivenPromises;
 use super::{Partition, RemoteReader};
@@ -32,6 +33,8 @@ pub struct PartitionContext {
     pub(crate) remote_reader: OnceLock<Weak<dyn RemoteReader>>,
     /// While it is not set, this may be a backup, whose image lists objects that have been deleted since.
     pub(crate) is_store_claimed: AtomicBool,
+    /// The ordered offsets that the image lists as uploaded, but that the object store may lack. `None` stands for all.
+    pub(crate) unconfirmed_uploads: Mutex<Option<BTreeMap<TopicPartition, Vec<Range<Offset>>>>>,
     /// Notified when a log start offset has changed and must be checkpointed.
     pub log_starts_moved: Notify,
     /// The partitions that need the next timer tick ([`Partition::on_tick`]), each at most once.
@@ -76,6 +79,7 @@ impl PartitionContext {
             validator: Validator::default(),
             remote_reader: OnceLock::new(),
             is_store_claimed: AtomicBool::new(false),
+            unconfirmed_uploads: Mutex::default(),
             log_starts_moved: Notify::new(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 use vltava_storage::{Flush, Flushable, Log, LogCheckpoint, RecoveryCheckpoint, StorageError};
@@ -52,7 +51,7 @@ impl Partition {
     fn delete_oldest_segment(&self, now: TimestampMs, end: Offset) -> Result<Option<u64>, StorageError> {
         let mut state = self.state.lock();
         self.follow_remote_start(&mut state);
-        let end = state.deletable_end(self.context.is_store_claimed.load(Ordering::Acquire)).min(end);
+        let end = state.deletable_end(self.confirmed_end(&state)).min(end);
         let Some(log) = &mut state.log else { return Ok(None) };
         let deleted = log.delete_oldest_segment(now, end);
         let log_start_offset = log.log_start_offset();

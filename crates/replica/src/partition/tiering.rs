@@ -111,8 +111,8 @@ impl State {
         self.remote_log().map_or_else(|| self.role.offsets().log_start_offset, RemoteLog::start_offset)
     }
 
-    /// Local retention may delete the records below this offset.
-    pub(super) fn deletable_end(&self, is_store_claimed: bool) -> Offset {
+    /// Local retention may delete the records below this offset. See [`Partition::confirmed_end`].
+    pub(super) fn deletable_end(&self, confirmed_end: Offset) -> Offset {
         let offsets = self.role.offsets();
         // The log gets new configs after the partition does, and the tier changes in a step of its own.
         let has_other_config = self.log.as_ref().is_some_and(|log| *log.config() != self.config.log);
@@ -122,9 +122,8 @@ impl State {
         }
         let end = self.remote_log().map_or(Offset(0), |log| {
             // Another cluster may have deleted the objects of unmoved segments.
-            let is_stored = is_store_claimed
-                && log.last_unmoved().is_none_or(|last| last.id.end_offset <= offsets.log_start_offset);
-            if is_stored { log.end_offset() } else { log.start_offset() }
+            let is_stored = log.last_unmoved().is_none_or(|last| last.id.end_offset <= offsets.log_start_offset);
+            if is_stored { confirmed_end.clamp(log.start_offset(), log.end_offset()) } else { log.start_offset() }
         });
         // Other records may have been uploaded at the offsets of abandoned ones.
         end.min(self.abandoned_from().unwrap_or(end)).clamp(offsets.log_start_offset, offsets.high_watermark)
@@ -177,6 +176,23 @@ impl Partition {
             high_watermark,
             last_stable_offset: last_stable_offset(log, high_watermark),
         }))
+    }
+
+    /// Whether the object store may lack records that the image lists as uploaded.
+    #[must_use]
+    pub fn has_unconfirmed_uploads(&self) -> bool {
+        self.context.unconfirmed_uploads.lock().as_ref().is_none_or(|all| all.contains_key(&self.id))
+    }
+
+    /// The object store has this replica's uploaded records below this offset. A missing segment that is no longer on
+    /// this disk does not lower it.
+    pub(super) fn confirmed_end(&self, state: &State) -> Offset {
+        let is_claimed = self.context.is_store_claimed.load(Ordering::Acquire);
+        let unconfirmed = self.context.unconfirmed_uploads.lock();
+        let Some(unconfirmed) = unconfirmed.as_ref().filter(|_| is_claimed) else { return Offset(0) };
+        let start = state.role.offsets().log_start_offset.max(state.log_start_offset());
+        let first = unconfirmed.get(&self.id).into_iter().flatten().find(|offsets| start < offsets.end);
+        first.map_or(Offset(i64::MAX), |offsets| offsets.start)
     }
 
     /// ListOffsets with timestamp -4.
@@ -277,7 +293,7 @@ impl Partition {
         let may_skip = state.config.followers_skip_uploaded
             && fetch_offset == Offset(0)
             // If the follower becomes the leader, all replicas delete what it has skipped.
-            && remote.end_offset() <= state.deletable_end(self.context.is_store_claimed.load(Ordering::Acquire));
+            && remote.end_offset() <= state.deletable_end(self.confirmed_end(&state));
         let offset = if may_skip { remote.end_offset().max(local_start) } else { local_start };
         // A follower that was truncated to this offset may keep producer state from a divergent history, or an open
         // transaction whose marker an unclean election lost. It has no record that it must keep.

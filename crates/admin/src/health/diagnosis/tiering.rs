@@ -69,8 +69,32 @@ pub fn objects(facts: &Facts) -> Vec<Finding> {
         let problem = format!("a restore would get stale configs or positions: {problem}");
         findings.push(Finding::warning(Check::TieredStorage, problem, fix));
     }
+    findings.extend(earlier_uploads(&connected));
     findings.extend(claims(&connected));
     findings.extend(unfinished_move(&connected));
+    findings
+}
+
+/// The uploads from before a broker's start, which a copy of the store may lack.
+fn earlier_uploads(brokers: &[&Status]) -> Vec<Finding> {
+    let mut findings = vec![];
+    if let Some(problem) = summary(brokers, |partition| partition.missing_problem.as_deref()) {
+        let problem = format!("the object store lacks uploads of {problem}");
+        let fix = "If the store is a copy, keep the original, and copy the missing objects from its `topics` directory without \
+                   overwriting or deleting any. The brokers keep the records that they still have, so disks may fill. If the \
+                   objects are gone, `vltava store fork` uploads those records again and names the rest.";
+        findings.push(Finding::critical(Check::TieredStorage, problem, fix));
+    }
+    // A broker without a claim lists nothing, and has a finding already.
+    let listing = brokers.iter().filter(|status| !status.is_second_writer && status.claim_problem.is_none());
+    let waiting = Vec::from_iter(listing.filter(|status| status.partitions.iter().any(|it| it.is_unconfirmed)));
+    if !waiting.is_empty() {
+        let brokers = some_of(waiting.iter().map(|status| format!("broker {}", status.broker_id)));
+        let problem = format!("earlier uploads are not yet confirmed in the object store by {brokers}");
+        let fix = "A broker lists its partitions after each start, and local retention waits for that. If you have changed \
+                   the store, keep the old one until then.";
+        findings.push(Finding::new(Severity::Note, Check::TieredStorage, problem, fix));
+    }
     findings
 }
 
