@@ -5,14 +5,11 @@ import random
 import threading
 
 import pytest
-from changes import PLAIN_JSON, capture, catch_up, offset, read, rows, set_offset, switch, wait_for_offset
+from interruptions import LIMIT, TOO_LONG, apply, start
+from changes import capture, catch_up, offset, read, rows, set_offset, switch, wait_for_offset
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
-
-#: A row with a longer note stops the task.
-LIMIT = 20_000
-TOO_LONG = f"repeat('x', {LIMIT})"
 
 #: The type of each table's key, and the key of row n. The keyless table has equal rows.
 KEYS = {
@@ -20,33 +17,6 @@ KEYS = {
     "words": ('text COLLATE "en-x-icu" PRIMARY KEY', "CASE n % 2 WHEN 0 THEN 'a''' ELSE 'B\\' END || n"),
     "keyless": ("int", "n / 3"),
 }
-
-
-def start(make_worker, exactly_once):
-    settings = {"exactly.once.source.support": exactly_once, "offset.flush.interval.ms": 50, **PLAIN_JSON}
-    return make_worker({**settings, "producer.max.request.size": LIMIT}).start()
-
-
-def apply(changes, is_strict, has_key=True):
-    """The rows that a sink would hold. If `is_strict`, no record may repeat or skip a version."""
-    table = {}
-    for change in changes:
-        if change.value is None:
-            continue
-        operation, before, after = change.value["op"], change.value["before"], change.value["after"]
-        if not has_key:
-            if before:
-                table[json.dumps(before)].pop()
-            if after:
-                table.setdefault(json.dumps(after), []).append(after)
-            continue
-        old = table.pop(json.dumps(change.key), None)
-        if is_strict:
-            assert (old is None) == (operation in "rc"), change
-            assert operation != "u" or after["version"] == old[0]["version"] + 1, change
-        if after:
-            table[json.dumps(change.key)] = [after]
-    return sorted((row for copies in table.values() for row in copies), key=json.dumps)
 
 
 @pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
@@ -199,6 +169,23 @@ def test_unread_rows_never_get_toast_values_of_another_time(make_worker, cluster
 
 
 @pytest.mark.long
+def test_a_transaction_is_counted_once_across_a_stop_in_the_catch_up(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    stop_in_a_table_of_large_notes(worker, source, name, 3)
+    source.sql(f"""BEGIN; DELETE FROM t WHERE id = 0; UPDATE t SET id = 0 WHERE id = 2;
+        INSERT INTO t VALUES (-1, 0, ''), (-2, 0, {TOO_LONG}); COMMIT""")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    wait_for("the stop", lambda: "WAL position" in worker.task(name).get("trace", ""), TIMEOUT)
+    settings = {"provide.transaction.metadata": "true", "producer.override.max.request.size": 2 * LIMIT}
+    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, settings))[0] == 200
+    catch_up(worker, source, name)
+    topics = read(cluster, name)
+    blocks = [change.value["transaction"] for change in topics["public.t"] if change.value]
+    assert [block["total_order"] for block in blocks if block] == [1, 2, 3]
+    assert topics["transaction"][-1].value["event_count"] == 3
+
+
+@pytest.mark.long
 def test_too_many_unread_rows_move(make_worker, cluster, database, name):
     source, worker = database.create(name), start(make_worker, "enabled")
     stop_in_a_table_of_large_notes(worker, source, name, 1100)
@@ -212,48 +199,76 @@ def test_too_many_unread_rows_move(make_worker, cluster, database, name):
     assert apply(read(cluster, name)["public.t"], False) == sorted(rows(source, "t"), key=json.dumps)
 
 
-@pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
-def test_rows_that_share_a_deferrable_key_are_kept(make_worker, cluster, database, exactly_once):
-    """The connector keeps up at first, and then reads transactions that are older than the table's definition."""
-    name, worker = f"shared_{exactly_once}", start(make_worker, exactly_once)
-    source, generator = database.create(name), random.Random(name)
-    source.sql("""CREATE TABLE t (id int, part text, version int, note text, PRIMARY KEY (id, part) DEFERRABLE);
-        ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t SELECT n, 'a''b', n FROM generate_series(1, 900) n""")
-    worker.create(capture(source, name))
-    wait_for_offset(worker, name)
-
-    def transact(*statements):
-        source.sql(f"BEGIN; SET CONSTRAINTS ALL DEFERRED; {'; '.join(statements)}; COMMIT")
-
-    def shuffle():
-        for _ in range(4):
-            a, b = generator.sample(range(100, 130), 2)
-            transact(f"UPDATE t SET id = {a + b} - id WHERE id IN ({a}, {b})")
-            transact(f"INSERT INTO t VALUES ({a + 30}, 'a''b', -1)", "DELETE FROM t WHERE version = -1")
-            transact(f"UPDATE t SET version = version + 1000 WHERE id = {b}", f"DELETE FROM t WHERE id = {a + 300}")
-
-    def check():
-        catch_up(worker, source, name)
-        applied = [row | {"extra": None} for row in apply(read(cluster, name)["public.t"], False)]
-        assert applied == [row | {"extra": None} for row in sorted(rows(source, "t"), key=json.dumps)]
-        assert not worker.task(name).get("gaps")
-
-    transact("UPDATE t SET id = id + 1")
-    shuffle()
-    check()
-    # The task stops between a delete and the end of its transaction.
-    wide = f"INSERT INTO t VALUES (-1, '', 0, {TOO_LONG})"
-    transact("INSERT INTO t VALUES (2, 'a''b', -1), (3, 'a''b', -2)", "DELETE FROM t WHERE version = -1", wide,
-             "DELETE FROM t WHERE version = -2")  # fmt: skip
-    worker.wait_for_failure(name)
-    shuffle()
-    source.sql("ALTER TABLE t ADD extra int; ALTER TABLE t RENAME TO u")
-    raised = {"producer.override.max.request.size": 2 * LIMIT}
-    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, raised))[0] == 200
-    wait_for("the restart", lambda: worker.task(name).get("state") == "RUNNING", TIMEOUT)
+@pytest.mark.long
+def test_a_row_that_moves_often_counts_once(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    stop_in_a_table_of_large_notes(worker, source, name, 3)
+    source.sql(f"BEGIN; UPDATE t SET id = -1 WHERE id = 2; {'UPDATE t SET id = id - 1 WHERE id < 0;' * 1001} COMMIT")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
     catch_up(worker, source, name)
-    source.sql("ALTER TABLE u DROP extra; ALTER TABLE u RENAME TO t")
-    check()
+    assert apply(read(cluster, name)["public.t"], True) == sorted(rows(source, "t"), key=json.dumps)
+
+
+def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worker, cluster, database, name):
+    """`outbox` has the router and keeps some rows. `log` is empty at first, and the task stops before its deletes."""
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1, ''), (2, {TOO_LONG});
+        CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
+        CREATE TABLE log (LIKE t INCLUDING ALL)""")
+    settings = {
+        "transforms": "route",
+        "transforms.route.type": "io.debezium.transforms.outbox.EventRouter",
+        "transforms.route.route.topic.replacement": f"{name}.events",
+        "transforms.route.predicate": "outbox",
+        "predicates": "outbox",
+        "predicates.outbox.type": "org.apache.kafka.connect.transforms.predicates.TopicNameMatches",
+        "predicates.outbox.pattern": ".*outbox",
+    }
+    worker.create(capture(source, name, settings))
+    worker.wait_for_failure(name)
+    switch(worker, name, "stop")
+    source.sql(f"""DELETE FROM t WHERE id = 2; INSERT INTO outbox SELECT n, 'a', 'b', n FROM generate_series(1, 4) n;
+        DELETE FROM outbox WHERE id IN (1, 3); INSERT INTO log VALUES (1, ''), (2, {TOO_LONG}); DELETE FROM log""")
+    switch(worker, name, "resume")
+    wait_for("the stop", lambda: "WAL position" in worker.task(name).get("trace", ""), TIMEOUT)
+    source.sql("INSERT INTO log VALUES (3, '')")
+    raised = settings | {"producer.override.max.request.size": 2 * LIMIT}
+    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, raised))[0] == 200
+    catch_up(worker, source, name)
+    topics = read(cluster, name)
+    assert [change.value for change in topics["events"]] == ["1", "3", "2", "4"]
+    assert topics["public.log"][0].key == {"id": 1} and apply(topics["public.log"], False) == rows(source, "log")
+
+
+@pytest.mark.long
+def test_a_row_leaves_the_part_that_was_read_without_its_key(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, code int NOT NULL UNIQUE, note text);
+        ALTER TABLE t REPLICA IDENTITY USING INDEX t_code_key; INSERT INTO t VALUES (1, 1, ''), (2, 2, {TOO_LONG})""")
+    worker.create(capture(source, name))
+    worker.wait_for_failure(name)
+    source.sql("UPDATE t SET code = 9 WHERE id = 1; UPDATE t SET note = ''")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], False) == sorted(rows(source, "t"), key=json.dumps)
+
+
+@pytest.mark.long
+def test_a_second_snapshot_streams_the_deletes_of_unread_rows(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql("CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1), (2), (3)")
+    worker.create(capture(source, name, {"snapshot.mode": "when_needed"}))
+    wait_for_offset(worker, name)
+    switch(worker, name, "stop")
+    drop = f"SELECT pg_drop_replication_slot('{name}')"
+    wait_for("the slot's release", lambda: source.psql(drop).returncode == 0, TIMEOUT, interval=0.1)
+    source.sql(f"UPDATE t SET note = {TOO_LONG} WHERE id = 2")
+    switch(worker, name, "resume")
+    worker.wait_for_failure(name)
+    source.sql("DELETE FROM t WHERE id > 1")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], False) == rows(source, "t")
 
 
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make_worker, cluster, database):

@@ -40,8 +40,8 @@ pub(super) struct Definition {
     pub(super) columns: Vec<Column>,
     /// The primary key, or else a unique index that tells all rows apart.
     pub(super) key: Vec<String>,
-    /// Whether two rows may have the same key within a transaction.
-    pub(super) is_key_deferrable: bool,
+    /// The unique indexes without expressions or a predicate, as the catalog has them now.
+    pub(super) indexes: Vec<Index>,
     /// Those of the table and its leaf partitions that lack `REPLICA IDENTITY FULL`, which partitions do not inherit.
     pub(super) without_full_identity: Vec<TableName>,
     /// Columns that identify a row, are never null, and are in the old row of every change. Empty if there are none.
@@ -81,12 +81,16 @@ pub(super) struct SqlType {
     pub(super) money_scale: u8,
 }
 
-#[derive(Deserialize)]
-struct Index {
+#[derive(Clone, PartialEq, Deserialize)]
+pub(super) struct Index {
     is_primary: bool,
     is_identity: bool,
-    is_deferrable: bool,
-    columns: Vec<String>,
+    /// Whether its columns are never null.
+    is_required: bool,
+    pub(super) is_deferrable: bool,
+    /// The transaction that has created or last altered it.
+    pub(super) altered_by: u32,
+    pub(super) columns: Vec<String>,
 }
 
 /// The users' tables, in the order of their OIDs.
@@ -145,6 +149,12 @@ impl Definition {
         self.columns.iter().position(|candidate| candidate.name == column)
     }
 
+    /// The indexes that make the columns `key` unique. The table's own key may have been renamed since.
+    pub(super) fn indexes_for(&self, key: &[String]) -> impl Iterator<Item = &Index> {
+        let own = self.indexes.iter().find(|index| index.is_required).filter(|_| key == self.key);
+        self.indexes.iter().filter(|index| index.columns.iter().all(|name| key.contains(name))).chain(own)
+    }
+
     /// Makes room for a row that is older than a `NOT NULL` constraint, or newer than the known labels of an enum.
     pub(super) async fn admit(&mut self, connection: &mut Connection, row: &[Cell<'_>]) -> anyhow::Result<()> {
         let known = self.types.clone();
@@ -189,7 +199,8 @@ impl Definition {
             None => row_identity.clone(),
         };
         let columns = columns.collect();
-        Self { name: relation.name.clone(), columns, key, row_identity, ..self }
+        let indexes = known().find(|known| !known.columns.is_empty()).map(|known| known.indexes.clone());
+        Self { name: relation.name.clone(), columns, key, row_identity, indexes: indexes.unwrap_or_default(), ..self }
     }
 
     /// A key column that has been renamed since is found by its place and its type.
@@ -226,11 +237,12 @@ impl Definition {
         let indexes = format!(
             "SELECT indisprimary AS is_primary, indisreplident AS is_identity, NOT indimmediate AS is_deferrable, \
                 ARRAY(SELECT attname FROM unnest(indkey) WITH ORDINALITY k(number, place) JOIN pg_attribute \
-                ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts ORDER BY place) AS columns \
+                ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts ORDER BY place) AS columns, \
+                NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND NOT attnotnull \
+                AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) AS is_required, \
+                pg_index.xmin::text::int8 AS altered_by \
             FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
             WHERE indrelid = {oid} AND indisunique AND indisvalid AND indexprs IS NULL AND indpred IS NULL \
-                AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND NOT attnotnull \
-                AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) \
             ORDER BY indisprimary DESC, indisreplident DESC, relname"
         );
         let partitioned = format!("SELECT 1 FROM pg_partitioned_table WHERE partrelid = {oid}");
@@ -249,10 +261,10 @@ impl Definition {
             name,
             is_partitioned: connection.row(&partitioned).await?.is_some(),
             columns,
-            key: names(indexes.first()),
-            is_key_deferrable: indexes.first().is_some_and(|index| index.is_deferrable),
+            key: names(indexes.iter().find(|index| index.is_required)),
             without_full_identity: connection.query(&parts).await?,
             row_identity: names(identity),
+            indexes,
             types: Types::new(),
         })
     }

@@ -53,7 +53,7 @@ pub(super) struct Events {
     header_converter: Converter,
     context_headers: Vec<RecordHeader>,
     /// The current transaction's events for each table, if transactions are reported.
-    counts: Option<IndexMap<String, i64>>,
+    pub(super) counts: Option<IndexMap<String, i64>>,
     block: Template,
     /// The keys and values of the other records.
     message: [Template; 2],

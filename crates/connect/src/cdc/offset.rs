@@ -24,6 +24,8 @@ pub(super) struct Offset {
     pub(super) cursor: Option<Cursor>,
     /// Absent if Debezium wrote the offset.
     pub(super) history: Option<History>,
+    /// The events of the incomplete transaction for each table, if a replay might count others.
+    pub(super) counts: Option<Vec<(String, i64)>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub(super) struct Cursor {
     pub(super) last: Option<Bound>,
     /// Whether the topics hold no row beyond the cursor. Only transactions ensure that.
     pub(super) is_exact: bool,
+    /// The tables that are an exception to that.
+    pub(super) streamed: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,11 +104,13 @@ struct Stored {
     last_snapshot_record: Option<bool>,
     vltava_database: Option<String>,
     vltava_timeline: Option<u32>,
+    vltava_event_counts: Option<String>,
     vltava_snapshot_table: Option<u32>,
     vltava_snapshot_order: Option<u32>,
     /// JSON in a string, because Kafka allows only primitives in an offset.
     vltava_snapshot_key: Option<String>,
     vltava_snapshot_moved: Option<String>,
+    vltava_snapshot_streamed: Option<String>,
     vltava_snapshot_exact: Option<bool>,
 }
 
@@ -141,12 +147,14 @@ impl Offset {
             table: stored.vltava_snapshot_table.unwrap_or(0),
             last: stored.vltava_snapshot_order.zip(key).map(|(order, key)| Bound { order, key, moved }),
             is_exact: stored.vltava_snapshot_exact == Some(true),
+            streamed: vltava_json::from_str(stored.vltava_snapshot_streamed.as_deref().unwrap_or("[]"))?,
         };
         let history = stored.vltava_database.zip(stored.vltava_timeline);
         Ok(Self {
             progress: Progress { end, time_us: stored.ts_usec.unwrap_or(0), partial },
             cursor: is_in_snapshot.then_some(cursor),
             history: history.map(|(database, timeline)| History { database, timeline }),
+            counts: stored.vltava_event_counts.as_deref().map(vltava_json::from_str).transpose()?,
         })
     }
 
@@ -166,10 +174,18 @@ impl Offset {
             last_snapshot_record: cursor.map(|_| false),
             vltava_database: self.history.as_ref().map(|history| history.database.clone()),
             vltava_timeline: self.history.as_ref().map(|history| history.timeline),
+            vltava_event_counts: self
+                .counts
+                .as_ref()
+                .filter(|_| partial.is_some())
+                .map(|counts| json!(counts).to_string()),
             vltava_snapshot_table: cursor.map(|cursor| cursor.table),
             vltava_snapshot_order: last.map(|last| last.order),
             vltava_snapshot_key: last.map(|last| json!(last.key).to_string()),
             vltava_snapshot_moved: last.filter(|last| !last.moved.is_empty()).map(|last| json!(last.moved).to_string()),
+            vltava_snapshot_streamed: cursor
+                .filter(|cursor| !cursor.streamed.is_empty())
+                .map(|cursor| json!(cursor.streamed).to_string()),
             vltava_snapshot_exact: cursor.map(|cursor| cursor.is_exact),
         }
     }

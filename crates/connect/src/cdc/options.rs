@@ -43,6 +43,8 @@ pub(super) struct Options {
     pub(super) signal_table: Option<String>,
     /// The converter's `replace.null.with.default`, if it is given.
     pub(super) replaces_nulls: Option<bool>,
+    /// Whether the outbox router is among the transforms.
+    pub(super) has_outbox: bool,
     pub(super) heartbeat_interval: Option<Duration>,
     pub(super) heartbeat_query: Option<String>,
     schemas: Filter,
@@ -115,6 +117,7 @@ impl Options {
             skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
             signal_table,
             replaces_nulls: None,
+            has_outbox: false,
             heartbeat_interval,
             heartbeat_query,
             schemas: Filter::new(config, "schema")?,

@@ -114,12 +114,18 @@ impl Publication {
         Ok(())
     }
 
-    pub(super) async fn published(&self, connection: &mut Connection) -> anyhow::Result<Vec<Published>> {
+    /// All tables, or only the one with an OID.
+    pub(super) async fn published(
+        &self,
+        connection: &mut Connection,
+        only: Option<u32>,
+    ) -> anyhow::Result<Vec<Published>> {
+        let only = only.map(|oid| format!(" AND c.oid = {oid}")).unwrap_or_default();
         // Through JSON, because older servers lack column lists and row filters.
         let query = format!(
             "SELECT c.oid::int8, to_jsonb(p) -> 'attnames' AS columns, to_jsonb(p) ->> 'rowfilter' AS row_filter \
             FROM pg_publication_tables p JOIN pg_namespace n ON nspname = schemaname \
-                JOIN pg_class c ON relnamespace = n.oid AND relname = tablename WHERE pubname = {}",
+                JOIN pg_class c ON relnamespace = n.oid AND relname = tablename WHERE pubname = {}{only}",
             escape_literal(&self.name)
         );
         connection.query(&query).await
@@ -252,7 +258,7 @@ impl Publication {
                  {name} SET (publish = 'insert, update, delete, truncate');"
             ));
         }
-        let published: BTreeSet<_> = self.published(connection).await?.iter().map(|table| table.oid).collect();
+        let published: BTreeSet<_> = self.published(connection, None).await?.iter().map(|table| table.oid).collect();
         let is_sent = |table: &&Listed| published.contains(&table.oid) && options.captures(&table.name);
         let sent: Vec<_> = tables.iter().filter(is_sent).collect();
         let is_related = |a: &Listed, b: &Listed| a.ancestors.contains(&b.oid) || b.ancestors.contains(&a.oid);

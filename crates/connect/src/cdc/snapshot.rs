@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use vltava_host::clock;
 
 use super::catalog::{self, Column, Definition, Listed, TableName};
-use super::connection::{Connection, DATA_ROW, READY};
+use super::connection::{Connection, DATA_ROW, READY, ServerError};
 use super::events::{Operation, Provenance};
 use super::offset::{Cursor, Lsn, Offset};
 use super::options::Options;
@@ -69,7 +69,7 @@ impl Snapshot {
     ) -> anyhow::Result<Self> {
         let mut tables = catalog::tables(&mut connection).await?;
         tables.retain(|table| table.oid >= cursor.table && options.snapshots(&table.name));
-        let published = options.publication.published(&mut connection).await?;
+        let published = options.publication.published(&mut connection, None).await?;
         let transaction = connection.value("SELECT txid_snapshot_xmax(txid_current_snapshot())", 0).await?.parse()?;
         Ok(Self {
             lsn,
@@ -94,6 +94,20 @@ impl Snapshot {
             first = Some(definition(&mut self.connection, table, self.published.get(&table.oid), options).await?);
         }
         Unread::new(tables, first.as_ref(), cursor, omits)
+    }
+
+    /// Whether a table has a row that meets `condition`. A query that the server refuses finds none. Call it before the
+    /// first poll.
+    pub(super) async fn finds_row(&mut self, oid: u32, condition: &str) -> anyhow::Result<bool> {
+        let Ok(index) = self.tables.binary_search_by_key(&oid, |table| table.oid) else { return Ok(false) };
+        let from = relation(&self.tables[index].name, self.tables[index].is_partitioned);
+        let query = format!("SAVEPOINT look_up; SELECT FROM {from} WHERE {condition} LIMIT 1; RELEASE look_up");
+        match self.connection.row(&query).await {
+            Err(error) if error.is::<ServerError>() => {
+                self.connection.execute("ROLLBACK TO look_up; RELEASE look_up").await.map(|()| false)
+            }
+            row => Ok(row?.is_some()),
+        }
     }
 
     /// Returns whether the snapshot is complete.
@@ -227,7 +241,7 @@ impl Row {
         let Scan { oid, table, order, places, .. } = &*self.scan;
         let last = order.as_ref().and_then(|order| order.bound(&table.definition, &data_row(&self.data).ok()?));
         // Of a table's own query, only the last row gives an offset.
-        Cursor { table: oid + u32::from(places.is_some()), last, is_exact }
+        Cursor { table: oid + u32::from(places.is_some()), last, is_exact, streamed: BTreeSet::new() }
     }
 
     fn has_moved(&self) -> bool {
@@ -237,8 +251,8 @@ impl Row {
 
     /// The offset from which the snapshot continues after this row.
     fn offset(&self, base: &Offset) -> Offset {
-        let is_exact = base.cursor.as_ref().is_some_and(|cursor| cursor.is_exact);
-        Offset { cursor: Some(self.cursor(is_exact)), ..base.clone() }
+        let Cursor { is_exact, streamed, .. } = base.cursor.clone().unwrap_or_default();
+        Offset { cursor: Some(Cursor { streamed, ..self.cursor(is_exact) }), ..base.clone() }
     }
 }
 

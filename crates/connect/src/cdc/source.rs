@@ -149,6 +149,9 @@ impl ChangeSource {
         let mut options = Options::new(&self.config)?;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
+        let class = |alias: &String| self.config.get(&format!("transforms.{alias}.type"));
+        options.has_outbox =
+            self.config.list("transforms").iter().filter_map(class).any(|class| class.trim().ends_with("EventRouter"));
         let options = Arc::new(options);
         let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
         let mut sql = options.endpoint.connect(Protocol::Sql).await?;
@@ -220,7 +223,7 @@ impl Session {
     async fn start_without_slot(&mut self, stored: Option<Offset>) -> anyhow::Result<Option<Snapshot>> {
         let end = self.sql.value(&format!("SELECT {WAL_END}"), 0).await?.parse()?;
         let progress = Progress { end, ..Progress::default() };
-        self.offset = stored.unwrap_or(Offset { progress, cursor: Some(Cursor::default()), history: None });
+        self.offset = stored.unwrap_or(Offset { progress, cursor: Some(Cursor::default()), ..Offset::default() });
         let Some(cursor) = &self.offset.cursor else { return Ok(None) };
         let mut connection = self.options.endpoint.connect(Protocol::Sql).await?;
         connection.execute(snapshot::BEGIN).await?;
@@ -243,6 +246,7 @@ impl Session {
         let mut replication = options.endpoint.connect(Protocol::Replication).await?;
         let server = Server::identify(&mut replication).await?;
         let mut state = options.slot.idle_state(&mut self.sql).await?;
+        let has_records = stored.is_some();
         let stored = match stored {
             Some(offset) => {
                 let mismatch = server.mismatch(&mut replication, &offset).await?;
@@ -256,7 +260,7 @@ impl Session {
         options.publication.prepare(&mut self.sql, &options, stored.is_some(), batch).await?;
         self.review(batch).await?;
 
-        let cursor = self.first_cursor(stored.as_ref())?;
+        let cursor = self.first_cursor(stored.as_ref(), has_records)?;
         if cursor.is_some() {
             replication.execute(snapshot::BEGIN).await?;
         }
@@ -266,8 +270,8 @@ impl Session {
             Some(start) => start,
         };
         self.last_commit = stored.as_ref().map(|offset| offset.progress.end);
-        let progress = stored.map_or(Progress { end: position, ..Progress::default() }, |offset| offset.progress);
-        self.offset = Offset { progress, cursor, history: Some(server.history) };
+        let first = Offset { progress: Progress { end: position, ..Progress::default() }, ..Offset::default() };
+        self.offset = Offset { cursor, history: Some(server.history), ..stored.unwrap_or(first) };
         let Some(cursor) = &self.offset.cursor else { return Ok(None) };
         Ok(Some(Snapshot::new(replication, position, &options, cursor).await?))
     }
@@ -298,15 +302,15 @@ impl Session {
         let end = trusted_start.ok_or(refusal)?;
         batch.report_gap(format!("{cause}; the task continues at {end}, because of offset.mismatch.strategy"));
         let progress = Progress { end, ..Progress::default() };
-        Ok(Some(Offset { progress, cursor: offset.cursor.map(|_| Cursor::default()), history: None }))
+        Ok(Some(Offset { progress, cursor: offset.cursor.map(|_| Cursor::default()), ..Offset::default() }))
     }
 
     /// Where this run's snapshot starts, if it has one.
-    fn first_cursor(&self, stored: Option<&Offset>) -> anyhow::Result<Option<Cursor>> {
+    fn first_cursor(&self, stored: Option<&Offset>, has_records: bool) -> anyhow::Result<Option<Cursor>> {
         let mode = self.options.snapshot_mode;
         Ok(match stored.map(|offset| &offset.cursor) {
             None if mode == SnapshotMode::NoData => None,
-            None => Some(Cursor { is_exact: self.is_exactly_once, ..Cursor::default() }),
+            None => Some(Cursor { is_exact: self.is_exactly_once && !has_records, ..Cursor::default() }),
             Some(Some(cursor)) => {
                 ensure!(
                     mode != SnapshotMode::NoData,
@@ -325,14 +329,14 @@ impl Capture {
         match (&mut self.snapshot, &mut self.stream) {
             (_, Some(stream)) => {
                 stream.replication.confirm(self.committed);
-                if self.reviewed_at.elapsed() >= REVIEW_INTERVAL {
+                if self.reviewed_at.elapsed() >= REVIEW_INTERVAL && stream.is_settled() {
                     session.review(batch).await?;
                     self.reviewed_at = Instant::now();
                 }
                 if stream.poll(session, batch).await? {
                     (self.snapshot, session.is_taking_over) =
                         (self.stream.take().and_then(Stream::into_snapshot), false);
-                } else if !stream.is_resuming() {
+                } else if !stream.is_resuming() && stream.is_settled() {
                     self.beat(batch).await?;
                 }
             }

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_host::clock;
 
-use super::catalog::Definition;
+use super::catalog::{self, Definition};
 use super::connection::Connection;
 use super::events::{Operation, Provenance};
 use super::offset::{Lsn, MessageKind, Offset, Partial, Progress};
@@ -16,11 +16,11 @@ use super::pgoutput::{Cell, Change, Message, Relation};
 use super::publication::identity_warning;
 use super::replication::{Frame, Replication};
 use super::settings::NO_SIGNALS;
-use super::shared_keys::{SharedKeys, WAITS_FOR_CONNECTOR};
+use super::shared_keys::{Reread, SharedKeys};
 use super::slot::Loss;
 use super::snapshot::Snapshot;
 use super::source::{Budget, POLL_TIMEOUT, Session};
-use super::table::Table;
+use super::table::{Table, key_columns};
 use super::unread::Unread;
 use crate::{Position, SourceBatch};
 
@@ -52,6 +52,10 @@ pub(super) struct Stream {
     repeats_last_group: bool,
     catch_up: Option<CatchUp>,
     shared_keys: SharedKeys,
+    /// While it runs, it has the session's connection.
+    reread: Option<Reread>,
+    /// A commit that waits for the shared keys of its transaction to be read.
+    held: Option<Frame>,
     reported: (Progress, Instant),
 }
 
@@ -79,6 +83,8 @@ impl Stream {
             repeats_last_group: session.is_taking_over,
             catch_up,
             shared_keys: SharedKeys::default(),
+            reread: None,
+            held: None,
             unseen: HashMap::new(),
             reported: (progress, Instant::now()),
         })
@@ -86,13 +92,16 @@ impl Stream {
 
     /// Returns whether the stream has caught up with the snapshot.
     pub(super) async fn poll(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<bool> {
+        if !self.is_settled() {
+            return self.read_shared_keys(session, batch).await.map(|()| false);
+        }
         let (mut budget, mut has_caught_up, started) = (Budget::default(), false, Instant::now());
-        let (mut has_lingered, cursor) = (false, session.offset.cursor.clone());
+        let (mut has_lingered, first) = (false, session.offset.clone());
         // For each record, its message's position, and the progress before it if it is the message's first.
         let mut marks: Vec<(Lsn, Option<Progress>)> = Vec::new();
         // The positions of a batch share one cursor, so a change of it is the batch's last.
-        while !has_caught_up && !budget.is_spent(batch) && cursor == session.offset.cursor {
-            let frame = match self.replication.next().now_or_never() {
+        while !has_caught_up && !budget.is_spent(batch) && first.cursor == session.offset.cursor {
+            let frame = match self.held.take().map(Ok).or_else(|| self.replication.next().now_or_never()) {
                 Some(frame) => frame?,
                 None if started.elapsed() >= POLL_TIMEOUT => break,
                 None if !batch.records.is_empty() => {
@@ -115,7 +124,11 @@ impl Stream {
                 }
             };
             let message = Message::parse(&data).with_context(|| format!("cannot parse the message at {lsn}"))?;
-            let (before, had_doubts) = (session.offset.progress, self.shared_keys.has_doubts());
+            let before = self.resume_point(session);
+            if self.shared_keys.has_doubts() && matches!(message, Message::Commit { .. }) {
+                self.held = Some(Frame::Data(lsn, data.clone()));
+                break;
+            }
             has_caught_up = self.is_beyond_snapshot(lsn, &message);
             if !has_caught_up {
                 budget.spend(data.len(), cell_count(&message));
@@ -123,14 +136,15 @@ impl Stream {
             }
             if marks.len() < batch.records.len() {
                 // Records that are sent again lie before the offset, which must not be rewritten ahead of them.
-                marks.push((lsn, (before != session.offset.progress && !had_doubts).then_some(before)));
+                marks.push((lsn, before.filter(|before| *before != session.offset.progress)));
                 marks.resize(batch.records.len(), (lsn, None));
             }
         }
-        self.restore_shared_keys(session, batch).await?;
-        marks.resize(batch.records.len(), (session.events.provenance.lsn, None));
+        if first.progress != session.offset.progress {
+            let counts = session.events.counts.clone().filter(|_| self.catch_up.is_some());
+            session.offset.counts = counts.map(Vec::from_iter);
+        }
         let (base, prefix) = (session.offset.clone(), session.options.naming.prefix.clone());
-        let first = Offset { cursor, ..base.clone() };
         batch.set_positions(move |index| match marks.get(index) {
             Some((lsn, before)) => position(*lsn, *before, &first, &prefix),
             None => Position::new("a heartbeat", Some(base.to_offsets(&prefix))),
@@ -141,7 +155,7 @@ impl Stream {
         }
         let (reported, reported_at) = self.reported;
         let is_due = reported != session.offset.progress && reported_at.elapsed() >= IDLE_OFFSET_INTERVAL;
-        if is_due || !batch.records.is_empty() {
+        if (is_due || !batch.records.is_empty()) && self.is_settled() {
             session.cover(batch);
             self.reported = (session.offset.progress, Instant::now());
         }
@@ -156,6 +170,34 @@ impl Stream {
     /// Whether Debezium's last change may still have to be repeated, which only its own offset says.
     pub(super) fn is_resuming(&self) -> bool {
         self.repeats_last_group && self.handled.is_some()
+    }
+
+    /// Whether the offset covers all messages so far, and the session's connection is free.
+    pub(super) fn is_settled(&self) -> bool {
+        self.reread.is_none() && !self.shared_keys.has_doubts()
+    }
+
+    /// The progress so far, if a position within a batch may have it. Which changes a catch-up leaves out depends on
+    /// its snapshot, so the counts of a transaction need the offset at the end of a batch.
+    fn resume_point(&self, session: &Session) -> Option<Progress> {
+        let needs_counts = self.catch_up.is_some() && session.events.counts.is_some();
+        Some(session.offset.progress).filter(|_| !needs_counts && !self.shared_keys.has_doubts())
+    }
+
+    /// Must precede the next transaction, which queries may not see yet.
+    async fn read_shared_keys(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        if let Some(reread) = &self.reread {
+            if reread.poll(session, batch).await? {
+                self.reread = None;
+            }
+        } else if let Some(doubtful) = self.shared_keys.take_doubts() {
+            let is_visible = wait_until_visible(&mut session.sql, self.current).await?;
+            self.reread = doubtful.read(is_visible, session, batch).await?;
+        }
+        if self.is_settled() {
+            session.cover(batch);
+        }
+        Ok(())
     }
 
     /// Returns whether the stream has caught up with the snapshot.
@@ -193,8 +235,7 @@ impl Stream {
                 return Ok(());
             }
             Message::Commit { end } => {
-                self.restore_shared_keys(session, batch).await?;
-                session.events.provenance.lsn = *end;
+                provenance.lsn = *end;
                 session.events.commit(batch);
                 self.complete(*end, session);
                 return Ok(());
@@ -260,6 +301,9 @@ impl Stream {
             let (mut discarded, cursor) = (SourceBatch::default(), session.offset.cursor.clone());
             self.write(current.lsn, message, session, &mut discarded).await?;
             (session.offset.cursor, self.shared_keys) = (cursor, SharedKeys::resumed());
+            if let Some((counts, stored)) = session.events.counts.as_mut().zip(session.offset.counts.clone()) {
+                *counts = stored.into_iter().collect();
+            }
             if may_be_incomplete && discarded.records.len() > 1 {
                 batch.records.append(&mut discarded.records);
             }
@@ -289,8 +333,10 @@ impl Stream {
             Message::Logical { prefix, content, .. } => session.events.message(prefix, content, batch),
             Message::Change(change) => self.on_change(lsn, change, session, batch).await?,
             Message::Truncate { tables } => {
-                let unread = self.catch_up.as_ref().map(|catch_up| &catch_up.unread);
-                for oid in tables.into_iter().filter(|oid| !unread.is_some_and(|unread| unread.omits_truncate(*oid))) {
+                let unread =
+                    self.catch_up.as_ref().map(|catch_up| &catch_up.unread).zip(session.offset.cursor.as_ref());
+                let is_omitted = |oid: u32| unread.is_some_and(|(unread, cursor)| unread.omits_truncate(cursor, oid));
+                for oid in tables.into_iter().filter(|oid| !is_omitted(*oid)) {
                     if let Some(table) = self.tables.get(&oid).context("a truncated table was not described")? {
                         session.events.truncate(table, batch);
                     }
@@ -336,6 +382,15 @@ impl Stream {
                 ));
             }
         }
+        let lacks_key = relation.identity == 'f' && key_columns(&definition, options).is_empty();
+        if is_visible
+            && !has_columns
+            && lacks_key
+            && previous.is_none()
+            && catalog::table(&mut session.sql, relation.oid).await?.is_none()
+        {
+            batch.report_gap(format!("records of {} may lack their key, because the table was dropped", relation.name));
+        }
         if previous == Some(&definition) {
             return Ok(());
         }
@@ -343,7 +398,10 @@ impl Stream {
         let identity = &table.definition.row_identity;
         if needs_identity && !identity.is_empty() && table.key_names().any(|name| !identity.contains(name)) {
             let (name, statement) = (&relation.name, table.identity_statement());
-            batch.warn(format!("a delete from {name} would lack its key, and stop the task; run {statement}"));
+            batch.warn(format!(
+                "a delete from {name} would lack its key, and stop the task, and a change of the key would leave the \
+                 old one in the targets; run {statement}"
+            ));
         }
         Ok(())
     }
@@ -355,7 +413,7 @@ impl Stream {
         session: &mut Session,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
-        let oid = change.table;
+        let (oid, resume) = (change.table, self.resume_point(session));
         let Some(table) = self.tables.get_mut(&oid).context("a changed table was not described")? else {
             return Ok(());
         };
@@ -377,16 +435,15 @@ impl Stream {
                 new.iter_mut().zip(old).filter(|(new, old)| **new == Cell::Unchanged && old.text().is_some());
             unchanged.for_each(|(new, old)| *new = *old);
         }
-        if let (Some(catch_up), Some(cursor)) = (&self.catch_up, &mut session.offset.cursor) {
-            catch_up.unread.filter(&mut session.sql, cursor, table, &mut change).await?;
+        if let Some(CatchUp { snapshot, unread }) = &mut self.catch_up {
+            unread.filter(snapshot, session, table, &mut change).await?;
         }
         let Change { old, new, is_update, .. } = change;
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        let resume = Some(session.offset.progress).filter(|_| !self.shared_keys.has_doubts());
-        if table.has_deferrable_key && (creates || new.is_none()) {
-            self.shared_keys.note(oid, &table.definition, [old.as_deref(), new.as_deref()]);
+        if (creates || new.is_none()) && self.current.is_some_and(|current| table.may_share_keys(current.transaction)) {
+            self.shared_keys.note(oid, table, [old.as_deref(), new.as_deref()]);
         }
         let events = &mut session.events;
         let written = match (old.as_deref(), new.as_deref()) {
@@ -399,18 +456,6 @@ impl Stream {
         if let Err(error) = written {
             let position = position(lsn, resume, &session.offset, &session.options.naming.prefix);
             session.reject(position, &error.context(format!("table {}", table.definition.name)), batch);
-        }
-        Ok(())
-    }
-
-    /// Must precede the next transaction, which queries may not see yet.
-    async fn restore_shared_keys(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
-        for (oid, doubtful) in self.shared_keys.take_doubts() {
-            if wait_until_visible(&mut session.sql, self.current).await? {
-                doubtful.restore(oid, session, batch).await?;
-            } else {
-                doubtful.report_gap(WAITS_FOR_CONNECTOR, batch);
-            }
         }
         Ok(())
     }

@@ -26,12 +26,22 @@ pub(super) struct Table {
     pub(super) definition: Definition,
     pub(super) topic: Arc<str>,
     pub(super) envelope: Template,
-    pub(super) has_deferrable_key: bool,
+    uniqueness: Uniqueness,
     key: Option<Projection>,
     row: Projection,
     placeholder: Vec<u8>,
     nulls_invalid_values: bool,
     replaces_nulls: Option<bool>,
+}
+
+/// Whether the database keeps two rows from having the same key, also within a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Uniqueness {
+    /// It always has, or the key is absent or not meant to be unique.
+    NoConcern,
+    /// It does after this transaction.
+    After(u32),
+    Deferrable,
 }
 
 /// A struct's schema and its empty fields. Copying them is faster than hashing their names for each record.
@@ -101,7 +111,7 @@ impl Table {
         };
         let row = project("Value", members, true)?;
         let table = Self {
-            has_deferrable_key: definition.is_key_deferrable && key_columns(&definition, options) == definition.key,
+            uniqueness: Uniqueness::of(&definition, &key_columns(&definition, options)),
             // The converters keep nulls only in what they recognize as a row.
             replaces_nulls: options.replaces_nulls.or_else(|| (!is_row(&row.template.schema)).then_some(true)),
             key: (!key.is_empty()).then(|| project("Key", key, false)).transpose()?,
@@ -114,6 +124,15 @@ impl Table {
         };
         table.warn_of_risks(batch);
         Ok(table)
+    }
+
+    /// Whether two rows may have the same key during a transaction.
+    pub(super) fn may_share_keys(&self, transaction: u32) -> bool {
+        match self.uniqueness {
+            Uniqueness::NoConcern => false,
+            Uniqueness::After(first) => first.wrapping_sub(transaction).cast_signed() >= 0,
+            Uniqueness::Deferrable => true,
+        }
     }
 
     /// Whether the schema allows the nulls and the enums' labels of a row.
@@ -133,15 +152,20 @@ impl Table {
     /// Fails if the row lacks a column of the key.
     pub(super) fn key(&self, row: &[Cell<'_>], batch: &mut SourceBatch) -> anyhow::Result<Data> {
         let Some(key) = &self.key else { return Ok(Data::default()) };
-        let is_missing = |member: &&Member| match row[member.position] {
-            Cell::Absent => !self.definition.row_identity.contains(&self.column(member).name),
-            cell => cell == Cell::Unchanged,
-        };
-        if let Some(member) = key.members.iter().find(is_missing) {
+        if let Some(member) = self.missing_from_key(row) {
             let (column, statement) = (&self.column(member).name, self.identity_statement());
             bail!("key column {column} is not in the replica identity; for later changes, run {statement}");
         }
         Ok(Data::new(&key.template.schema, self.read(key, row, false, batch)?))
+    }
+
+    pub(super) fn lacks_key(&self, row: &[Cell<'_>]) -> bool {
+        self.missing_from_key(row).is_some()
+    }
+
+    /// Whether a new row has a placeholder for a TOAST value.
+    pub(super) fn is_incomplete(&self, row: &[Cell<'_>]) -> bool {
+        self.positions().any(|position| row[position] == Cell::Unchanged)
     }
 
     /// Whether an update moves its row to another key, as far as its old row tells.
@@ -170,9 +194,16 @@ impl Table {
         }
     }
 
+    fn missing_from_key(&self, row: &[Cell<'_>]) -> Option<&Member> {
+        self.key.as_ref()?.members.iter().find(|member| match row[member.position] {
+            Cell::Absent => !self.definition.row_identity.contains(&self.column(member).name),
+            cell => cell == Cell::Unchanged,
+        })
+    }
+
     /// Says what must be altered before a change is logged.
     fn warn_of_risks(&self, batch: &mut SourceBatch) {
-        if self.has_deferrable_key {
+        if self.uniqueness == Uniqueness::Deferrable {
             batch.warn(format!(
                 "the key of {} is deferrable, so a row that has shared it with another is read from the table again",
                 self.definition.name
@@ -276,6 +307,18 @@ pub(super) fn key_columns(definition: &Definition, options: &Options) -> Vec<Str
     let mut chosen: Vec<_> = definition.columns.iter().filter_map(rank).collect();
     chosen.sort_by_key(|(rank, _)| *rank);
     if chosen.is_empty() { definition.key.clone() } else { chosen.into_iter().map(|(_, name)| name).collect() }
+}
+
+impl Uniqueness {
+    fn of(definition: &Definition, key: &[String]) -> Self {
+        let identity = &definition.row_identity;
+        let is_identified = !identity.is_empty() && identity.iter().all(|name| key.contains(name));
+        if is_identified || definition.indexes_for(key).next().is_none() {
+            return Self::NoConcern;
+        }
+        let immediate = definition.indexes_for(key).find(|index| !index.is_deferrable);
+        immediate.map_or(Self::Deferrable, |index| Self::After(index.altered_by))
+    }
 }
 
 impl Template {

@@ -2,16 +2,21 @@
 //!
 //! An update lacks its unchanged TOAST values, and no query can tell what they were at that time. So only the snapshot
 //! may introduce such a row, also if the update moves it to a key that the snapshot has passed.
+//!
+//! A row that is inserted and deleted before the snapshot would leave no record, but in an outbox it is an event. Exactly
+//! once, such an insert is therefore streamed, and from then on all deletes of its table.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 
 use super::catalog::Definition;
 use super::connection::Connection;
 use super::offset::Cursor;
 use super::order::Order;
 use super::pgoutput::{Cell, Change};
+use super::snapshot::Snapshot;
+use super::source::Session;
 use super::table::Table;
 
 /// The offset holds the keys to which unread rows have moved.
@@ -26,12 +31,14 @@ pub(super) struct Unread {
     /// The order of the cursor's table, if only a part of that is unread.
     split: Option<(u32, Order)>,
     omits: Omits,
+    /// Whether the snapshot has rows of a table, as far as it was asked.
+    has_rows: BTreeMap<u32, bool>,
 }
 
 /// Which changes of unread rows the stream leaves out.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Omits {
-    /// The topics hold none of these rows.
+    /// The topics hold none of these rows, except in the tables that the cursor names.
     All,
     /// The topics may hold some, so only new rows that lack values are left out.
     Incomplete,
@@ -47,7 +54,7 @@ impl Unread {
         cursor: &Cursor,
         omits: Omits,
     ) -> anyhow::Result<Self> {
-        let mut unread = Self { tables, split: None, omits };
+        let mut unread = Self { tables, split: None, omits, has_rows: BTreeMap::new() };
         if let Some((definition, last)) = first.zip(cursor.last.as_ref()) {
             match Order::new(definition, true).filter(|order| order.checksum() == last.order) {
                 Some(order) if unread.tables.contains(&cursor.table) => unread.split = Some((cursor.table, order)),
@@ -57,43 +64,77 @@ impl Unread {
         Ok(unread)
     }
 
-    pub(super) fn omits_truncate(&self, oid: u32) -> bool {
-        self.omits == Omits::All && self.tables.contains(&oid) && self.order(oid).is_none()
+    pub(super) fn omits_truncate(&self, cursor: &Cursor, oid: u32) -> bool {
+        self.omits_deletes(cursor, oid) && self.tables.contains(&oid) && self.order(oid).is_none()
     }
 
     /// Removes from a change the rows that are left to the snapshot.
     pub(super) async fn filter(
-        &self,
-        connection: &mut Connection,
-        cursor: &mut Cursor,
+        &mut self,
+        snapshot: &mut Snapshot,
+        session: &mut Session,
         table: &Table,
         change: &mut Change<'_>,
     ) -> anyhow::Result<()> {
-        let Change { table: oid, old, new, .. } = change;
-        let is_incomplete = new.as_ref().is_some_and(|new| table.positions().any(|at| new[at] == Cell::Unchanged));
-        if !self.tables.contains(oid) || (self.omits != Omits::All && !is_incomplete) {
+        let Change { table: oid, old, new, is_update } = change;
+        let (oid, definition, is_exact) = (*oid, &table.definition, self.omits == Omits::All);
+        let is_incomplete = new.as_deref().is_some_and(|new| table.is_incomplete(new));
+        let Some(cursor) = session.offset.cursor.as_mut().filter(|_| is_exact || is_incomplete) else { return Ok(()) };
+        if !self.tables.contains(&oid) {
             return Ok(());
         }
         let mut is_unread = [false; 2];
         for (is_unread, row) in is_unread.iter_mut().zip([&*old, &*new]) {
             if let Some(row) = row {
-                *is_unread = self.has_row(connection, cursor, *oid, &table.definition, row).await?;
+                *is_unread = self.has_row(&mut session.sql, cursor, oid, definition, row).await?;
             }
         }
-        let [is_old_unread, mut is_new_unread] = is_unread;
-        if let Some(new) = new.as_ref().filter(|_| is_incomplete && is_old_unread && !is_new_unread) {
-            self.add_row(cursor, *oid, &table.definition, new)?;
-            is_new_unread = true;
+        let [is_old_unread, is_new_unread] = is_unread;
+        let stays_unread = is_incomplete && is_old_unread;
+        if let Some(old) = old.as_deref().filter(|_| is_old_unread) {
+            self.follow_row(cursor, oid, definition, [Some(old), new.as_deref()], stays_unread && !is_new_unread)?;
+        }
+        let mut omits_new = (is_new_unread || stays_unread) && self.omits != Omits::Nothing;
+        if let Some(new) = new.as_deref().filter(|_| is_exact && omits_new) {
+            let may_be_event = !is_incomplete && (!*is_update || cursor.streamed.contains(&oid));
+            if may_be_event && self.vanishes(snapshot, session.options.has_outbox, oid, definition, new).await? {
+                omits_new = false;
+            }
+            // Without its key, a row that leaves the part that was read cannot be deleted from the topic.
+            let stays_in_topic = !is_old_unread && old.as_deref().is_some_and(|old| table.lacks_key(old));
+            if !omits_new || stays_in_topic {
+                cursor.streamed.insert(oid);
+            }
         }
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
-        let (omits_old, omits_new) = match self.omits {
-            Omits::All => (is_old_unread, is_new_unread),
-            Omits::Incomplete => (is_new_unread && !moves, is_new_unread),
-            Omits::Nothing => (false, false),
-        };
-        old.take_if(|_| omits_old);
+        old.take_if(|_| if self.omits_deletes(cursor, oid) { is_old_unread } else { omits_new && !moves });
         new.take_if(|_| omits_new);
         Ok(())
+    }
+
+    fn omits_deletes(&self, cursor: &Cursor, oid: u32) -> bool {
+        self.omits == Omits::All && !cursor.streamed.contains(&oid)
+    }
+
+    /// Whether the snapshot is known to lack a row. A query for each row is worth its time only for an outbox.
+    async fn vanishes(
+        &mut self,
+        snapshot: &mut Snapshot,
+        has_outbox: bool,
+        oid: u32,
+        definition: &Definition,
+        row: &[Cell<'_>],
+    ) -> anyhow::Result<bool> {
+        let has_rows = match self.has_rows.get(&oid) {
+            Some(has_rows) => *has_rows,
+            None => snapshot.finds_row(oid, "true").await?,
+        };
+        self.has_rows.insert(oid, has_rows);
+        let order = Order::of(definition, &definition.key).filter(|_| has_rows && has_outbox);
+        match order.and_then(|order| Some(order.among(&[order.key(definition, row)?].into()))) {
+            Some(condition) => Ok(!snapshot.finds_row(oid, &condition).await?),
+            None => Ok(!has_rows),
+        }
     }
 
     fn order(&self, oid: u32) -> Option<&Order> {
@@ -116,9 +157,21 @@ impl Unread {
         Ok(last.moved.contains(&key) || order.follows(connection, &key, &last.key).await?)
     }
 
-    fn add_row(&self, cursor: &mut Cursor, oid: u32, definition: &Definition, row: &[Cell<'_>]) -> anyhow::Result<()> {
+    /// Updates the moved keys for a change of an unread row. If `has_moved`, its new key becomes one of them.
+    fn follow_row(
+        &self,
+        cursor: &mut Cursor,
+        oid: u32,
+        definition: &Definition,
+        rows: [Option<&[Cell<'_>]>; 2],
+        has_moved: bool,
+    ) -> anyhow::Result<()> {
         let Some((order, last)) = self.order(oid).zip(cursor.last.as_mut()) else { return Ok(()) };
-        last.moved.insert(order.key(definition, row).context("a moved row lacks its key")?);
+        let [from, to] = rows.map(|row| order.key(definition, row?));
+        if let Some(from) = from.filter(|from| to.as_ref() != Some(from)) {
+            last.moved.remove(&from);
+        }
+        last.moved.extend(to.filter(|_| has_moved));
         let bytes: usize = last.moved.iter().flatten().map(String::len).sum();
         if last.moved.len() > MAX_MOVED_KEYS || bytes > MAX_MOVED_BYTES {
             self.rewind(cursor, &format!("too many rows of {} with TOAST values got new keys", definition.name))?;
