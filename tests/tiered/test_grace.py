@@ -80,3 +80,24 @@ def test_merged_segments_are_read_and_restored_with_and_without_their_parts(star
     cluster.start()
     assert_whole(topic)
     assert_restorable()
+
+
+def test_the_parts_of_a_missing_merged_segment_are_kept(start, files):
+    cluster = start(files, vltava_remote_storage_deletion_grace_ms=HOUR, vltava_remote_storage_upload_interval_ms=0)
+    topic = Topic(cluster, local_retention_bytes=0, retention_ms=-1)
+    for _ in range(3):
+        parts = set(topic.objects(files))
+        topic.write(1)
+        topic.wait_offloaded(0)
+    uploaded = set(topic.objects(files))
+    newest = max(json.loads(files.get(key))["content"]["uploaded_at"] for key in topic.objects(files, ".json"))
+    vltava(cluster, "configs", "set", "broker", "default", f"vltava.remote.storage.merge.interval.ms={newest}")
+    wait_for("the notice of the parts", lambda: notices(files))
+    [merged] = set(topic.objects(files, ".log")) - uploaded
+    content = files.get(merged)
+    files.delete(merged)
+    wait_for("the notice's withdrawal", lambda: not notices(files))
+    set_grace(cluster, 0)
+    assert parts <= set(topic.objects(files))
+    files.put(merged, content)
+    wait_for("the deletion of the parts", lambda: not parts & set(topic.objects(files)))

@@ -19,7 +19,7 @@ use crate::catalog::{self, topics::TopicCatalog};
 use crate::node::{Access, Node};
 use crate::status::Job;
 use crate::store::{Listing, Store, StoreError};
-use crate::{document, layout};
+use crate::{confirmation, document, layout};
 use notice::{Notice, TopicNotice};
 
 const CONCURRENT_LISTINGS: usize = 8;
@@ -265,9 +265,14 @@ impl Sweep<'_> {
             return Ok(Ok(()));
         }
         let log = image.remote.logs.get(&partition).cloned().unwrap_or_default();
+        // A copy of the store may have the parts of a merged segment, but not that segment.
+        let missing = confirmation::missing(directory, &objects, &log);
+        let is_last_copy = |id: SegmentId| {
+            missing.iter().any(|(it, _)| it.base_offset < id.end_offset && id.base_offset < it.end_offset)
+        };
         let unlisted = objects.iter().filter_map(|name| {
             let id = layout::parse_segment_object(name).filter(|id| !log.contains(*id))?;
-            Some((name.clone(), is_obsolete(&image, partition, generation, id)))
+            Some((name.clone(), is_obsolete(&image, partition, generation, id) && !is_last_copy(id)))
         });
         let mut next = before.review(unlisted, self.access.adoptions, now);
         let (with_due, mut names) = (next.clone(), next.take_due(due));
