@@ -210,7 +210,7 @@ def test_a_row_that_moves_often_counts_once(make_worker, cluster, database, name
 
 
 def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worker, cluster, database, name):
-    """`outbox` has the router and keeps some rows. `log` is empty at first, and the task stops before its deletes."""
+    """`outbox` has the router and keeps a row. `log` is empty at first, and the task stops before its deletes."""
     source, worker = database.create(name), start(make_worker, "enabled")
     source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1, ''), (2, {TOO_LONG});
         CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
@@ -231,12 +231,12 @@ def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worke
         DELETE FROM outbox WHERE id IN (1, 3); INSERT INTO log VALUES (1, ''), (2, {TOO_LONG}); DELETE FROM log""")
     switch(worker, name, "resume")
     wait_for("the stop", lambda: "WAL position" in worker.task(name).get("trace", ""), TIMEOUT)
-    source.sql("INSERT INTO log VALUES (3, '')")
+    source.sql("INSERT INTO log VALUES (3, ''); DELETE FROM outbox WHERE id = 2")
     raised = settings | {"producer.override.max.request.size": 2 * LIMIT}
     assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, raised))[0] == 200
     catch_up(worker, source, name)
     topics = read(cluster, name)
-    assert [change.value for change in topics["events"]] == ["1", "3", "2", "4"]
+    assert [change.value for change in topics["events"]] == ["1", "2", "3", "4", "4"]
     assert topics["public.log"][0].key == {"id": 1} and apply(topics["public.log"], False) == rows(source, "log")
 
 

@@ -4,7 +4,7 @@ import json
 import random
 
 import pytest
-from changes import capture, catch_up, read, rows, switch, wait_for_offset
+from changes import capture, catch_up, offset, read, rows, switch, wait_for_offset, wal_end
 from interruptions import LIMIT, TOO_LONG, apply, start
 
 from harness.connect import TIMEOUT
@@ -72,6 +72,8 @@ def test_other_ways_to_share_a_key(make_worker, cluster, database):
     worker, columns = start(make_worker, "enabled"), "id int, code int NOT NULL, note text"
     chosen = {"message.key.columns": "public.t:code,id"}
     migration = f"BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey; {SHIFT}; ALTER TABLE t ADD PRIMARY KEY (id); COMMIT"
+    duplicate = """ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (1, 9, ''); DELETE FROM t WHERE code = 1;
+        ALTER TABLE t ADD PRIMARY KEY (id)"""
     by_index = """ALTER TABLE t ALTER note SET STORAGE EXTERNAL; CREATE UNIQUE INDEX i ON t (id, code);
         ALTER TABLE t REPLICA IDENTITY USING INDEX i"""
     cases = {
@@ -82,6 +84,7 @@ def test_other_ways_to_share_a_key(make_worker, cluster, database):
             {"message.key.columns": "public.t:id"},
         ),
         "migration": (f"({columns}, PRIMARY KEY (id)); {FULL}", migration, None),
+        "duplicate": (f"({columns}, PRIMARY KEY (id)); {FULL}", duplicate, None),
         "spelling": (
             f"(id numeric PRIMARY KEY DEFERRABLE, code int, note text); {FULL}",
             f"{SHIFT}.0",
@@ -95,6 +98,29 @@ def test_other_ways_to_share_a_key(make_worker, cluster, database):
         assert apply(read(cluster, name)["public.t"], False) == sorted(rows(source, "t"), key=json.dumps), case
         assert not worker.task(name).get("gaps")
         switch(worker, name, "stop")
+
+
+@pytest.mark.long
+def test_an_unread_row_shares_the_key_of_a_row_that_was_read(make_worker, cluster, database, name):
+    """The snapshot's order is not that of the records' key, and it stops twice at row 2."""
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"""CREATE TABLE t (code int PRIMARY KEY, id int UNIQUE DEFERRABLE INITIALLY DEFERRED, note text);
+        {FULL}; INSERT INTO t VALUES (0, 0, ''), (1, 1, ''), (2, 2, {TOO_LONG}), (3, 3, ''), (4, 4, '')""")
+    connector = capture(source, name, {"message.key.columns": "public.t:id"})
+    worker.create(connector)
+    worker.wait_for_failure(name)
+    source.sql("""BEGIN; UPDATE t SET id = 7 WHERE code = 1; UPDATE t SET id = 7 WHERE code = 3;
+            DELETE FROM t WHERE code = 1; COMMIT;
+        BEGIN; UPDATE t SET id = 0 WHERE code = 4; UPDATE t SET id = 4 WHERE code = 4; COMMIT""")
+    end = wal_end(source)
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    wait_for("the catch-up", lambda: offset(worker, name)["lsn"] >= end, TIMEOUT)
+    source.sql("DELETE FROM t WHERE code IN (2, 3)")
+    raised = connector | {"producer.override.max.request.size": 2 * LIMIT}
+    assert worker.call("PUT", f"/connectors/{name}/config", raised)[0] == 200
+    wait_for("the restart", lambda: worker.task(name).get("state") == "RUNNING", TIMEOUT)
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], False) == sorted(rows(source, "t"), key=json.dumps)
 
 
 @pytest.mark.long

@@ -43,8 +43,8 @@ pub(super) struct Options {
     pub(super) signal_table: Option<String>,
     /// The converter's `replace.null.with.default`, if it is given.
     pub(super) replaces_nulls: Option<bool>,
-    /// Whether the outbox router is among the transforms.
-    pub(super) has_outbox: bool,
+    /// The payload column of each outbox router among the transforms. A table that has one is an outbox.
+    pub(super) outbox_payloads: Vec<String>,
     pub(super) heartbeat_interval: Option<Duration>,
     pub(super) heartbeat_query: Option<String>,
     schemas: Filter,
@@ -117,7 +117,7 @@ impl Options {
             skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
             signal_table,
             replaces_nulls: None,
-            has_outbox: false,
+            outbox_payloads: outbox_payloads(config),
             heartbeat_interval,
             heartbeat_query,
             schemas: Filter::new(config, "schema")?,
@@ -209,4 +209,12 @@ fn masks(config: &Config) -> Result<Vec<(Mask, Patterns)>, ConfigError> {
     };
     let is_mask = |name: &&String| name.starts_with("column.mask.") || name.starts_with("column.truncate.");
     config.values().keys().filter(is_mask).map(mask).collect()
+}
+
+fn outbox_payloads(config: &Config) -> Vec<String> {
+    let payload = |alias: &String| {
+        let get = |name: &str| config.get(&format!("transforms.{alias}.{name}")).map(str::trim);
+        get("type")?.ends_with("EventRouter").then(|| get("table.field.event.payload").unwrap_or("payload").to_owned())
+    };
+    config.list("transforms").iter().filter_map(payload).collect()
 }

@@ -40,7 +40,7 @@ pub(super) struct SharedKeys {
 
 /// The keys of a table that a row has left, and that another row may still have.
 pub(super) struct Doubtful {
-    oid: u32,
+    pub(super) oid: u32,
     /// The table's name and the key's columns at the time of the change.
     name: TableName,
     columns: Vec<String>,
@@ -56,6 +56,11 @@ impl SharedKeys {
         Self { is_incomplete: true, ..Self::default() }
     }
 
+    /// From now on, every key that a row leaves is read.
+    pub(super) const fn doubt_all(&mut self) {
+        self.is_incomplete = true;
+    }
+
     /// A row leaves the key of `old`, and takes that of `new`.
     pub(super) fn note(&mut self, oid: u32, table: &Table, [old, new]: [Option<&[Cell<'_>]>; 2]) {
         let definition = &table.definition;
@@ -65,7 +70,8 @@ impl SharedKeys {
         let (hasher, is_spelt_once) =
             (self.taken.hasher().clone(), |at: &usize| has_one_spelling(&definition.columns[*at]));
         let hash = |key: &Key| {
-            let texts: Vec<_> = key.iter().zip(&positions).filter(|(_, at)| is_spelt_once(at)).collect();
+            let texts: Vec<_> =
+                key.iter().zip(&positions).filter(|(_, at)| is_spelt_once(at)).map(|(text, _)| text).collect();
             hasher.hash_one((oid, texts))
         };
         let doubtful = self.doubtful.entry(oid).or_insert_with(|| Doubtful {

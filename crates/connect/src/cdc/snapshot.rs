@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use vltava_host::clock;
 
 use super::catalog::{self, Column, Definition, Listed, TableName};
-use super::connection::{Connection, DATA_ROW, READY, ServerError};
+use super::connection::{Connection, DATA_ROW, READY};
 use super::events::{Operation, Provenance};
 use super::offset::{Cursor, Lsn, Offset};
 use super::options::Options;
@@ -96,18 +96,13 @@ impl Snapshot {
         Unread::new(tables, first.as_ref(), cursor, omits)
     }
 
-    /// Whether a table has a row that meets `condition`. A query that the server refuses finds none. Call it before the
-    /// first poll.
-    pub(super) async fn finds_row(&mut self, oid: u32, condition: &str) -> anyhow::Result<bool> {
+    /// Call it before the first poll.
+    pub(super) async fn has_rows(&mut self, oid: u32) -> anyhow::Result<bool> {
         let Ok(index) = self.tables.binary_search_by_key(&oid, |table| table.oid) else { return Ok(false) };
-        let from = relation(&self.tables[index].name, self.tables[index].is_partitioned);
-        let query = format!("SAVEPOINT look_up; SELECT FROM {from} WHERE {condition} LIMIT 1; RELEASE look_up");
-        match self.connection.row(&query).await {
-            Err(error) if error.is::<ServerError>() => {
-                self.connection.execute("ROLLBACK TO look_up; RELEASE look_up").await.map(|()| false)
-            }
-            row => Ok(row?.is_some()),
-        }
+        let table = &self.tables[index];
+        let from = relation(&table.name, table.is_partitioned);
+        lock(&mut self.connection, table, &from).await?;
+        Ok(self.connection.row(&format!("SELECT FROM {from} LIMIT 1")).await?.is_some())
     }
 
     /// Returns whether the snapshot is complete.

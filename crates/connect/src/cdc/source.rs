@@ -149,9 +149,6 @@ impl ChangeSource {
         let mut options = Options::new(&self.config)?;
         let converters = if self.config.get(converter::VALUE).is_some() { &self.config } else { &self.worker };
         options.replaces_nulls = converters.flag(REPLACES_NULLS).ok();
-        let class = |alias: &String| self.config.get(&format!("transforms.{alias}.type"));
-        options.has_outbox =
-            self.config.list("transforms").iter().filter_map(class).any(|class| class.trim().ends_with("EventRouter"));
         let options = Arc::new(options);
         let events = Events::new(Arc::clone(&options), Converter::new(converter::HEADER, &self.config, &self.worker)?)?;
         let mut sql = options.endpoint.connect(Protocol::Sql).await?;

@@ -191,6 +191,10 @@ impl Stream {
                 self.reread = None;
             }
         } else if let Some(doubtful) = self.shared_keys.take_doubts() {
+            // It may find a row that the snapshot has not read.
+            if let Some(cursor) = &mut session.offset.cursor {
+                cursor.streamed.insert(doubtful.oid);
+            }
             let is_visible = wait_until_visible(&mut session.sql, self.current).await?;
             self.reread = doubtful.read(is_visible, session, batch).await?;
         }
@@ -429,7 +433,7 @@ impl Stream {
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }
-        let (table, has_old_row) = (&*table, change.old.is_some());
+        let (table, has_old_row, has_new_row) = (&*table, change.old.is_some(), change.new.is_some());
         if let (Some(old), Some(new)) = (&change.old, &mut change.new) {
             let unchanged =
                 new.iter_mut().zip(old).filter(|(new, old)| **new == Cell::Unchanged && old.text().is_some());
@@ -442,8 +446,13 @@ impl Stream {
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        if (creates || new.is_none()) && self.current.is_some_and(|current| table.may_share_keys(current.transaction)) {
-            self.shared_keys.note(oid, table, [old.as_deref(), new.as_deref()]);
+        if let Some(Partial { transaction, .. }) = self.current.filter(|it| table.may_share_keys(it.transaction)) {
+            if table.precedes_constraint(transaction) || (has_new_row && new.is_none()) {
+                self.shared_keys.doubt_all();
+            }
+            if creates || new.is_none() {
+                self.shared_keys.note(oid, table, [old.as_deref(), new.as_deref()]);
+            }
         }
         let events = &mut session.events;
         let written = match (old.as_deref(), new.as_deref()) {

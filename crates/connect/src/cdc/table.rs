@@ -128,11 +128,12 @@ impl Table {
 
     /// Whether two rows may have the same key during a transaction.
     pub(super) fn may_share_keys(&self, transaction: u32) -> bool {
-        match self.uniqueness {
-            Uniqueness::NoConcern => false,
-            Uniqueness::After(first) => first.wrapping_sub(transaction).cast_signed() >= 0,
-            Uniqueness::Deferrable => true,
-        }
+        self.uniqueness == Uniqueness::Deferrable || self.precedes_constraint(transaction)
+    }
+
+    /// Whether rows may even have had the same key before a transaction.
+    pub(super) fn precedes_constraint(&self, transaction: u32) -> bool {
+        matches!(self.uniqueness, Uniqueness::After(first) if first.wrapping_sub(transaction).cast_signed() >= 0)
     }
 
     /// Whether the schema allows the nulls and the enums' labels of a row.
@@ -317,7 +318,7 @@ impl Uniqueness {
             return Self::NoConcern;
         }
         let immediate = definition.indexes_for(key).find(|index| !index.is_deferrable);
-        immediate.map_or(Self::Deferrable, |index| Self::After(index.altered_by))
+        immediate.map_or(Self::Deferrable, |index| index.altered_by.map_or(Self::NoConcern, Self::After))
     }
 }
 

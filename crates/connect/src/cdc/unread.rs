@@ -3,9 +3,10 @@
 //! An update lacks its unchanged TOAST values, and no query can tell what they were at that time. So only the snapshot
 //! may introduce such a row, also if the update moves it to a key that the snapshot has passed.
 //!
-//! A row that is inserted and deleted before the snapshot would leave no record, but in an outbox it is an event. Exactly
-//! once, such an insert is therefore streamed, and from then on all deletes of its table.
+//! A row that is inserted and deleted before the snapshot reads it would leave no record, but in an outbox it is an event.
+//! So inserts are streamed if their table is an outbox or is empty in the snapshot, and from then on its deletes too.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
@@ -95,10 +96,10 @@ impl Unread {
             self.follow_row(cursor, oid, definition, [Some(old), new.as_deref()], stays_unread && !is_new_unread)?;
         }
         let mut omits_new = (is_new_unread || stays_unread) && self.omits != Omits::Nothing;
-        if let Some(new) = new.as_deref().filter(|_| is_exact && omits_new) {
-            let may_be_event = !is_incomplete && (!*is_update || cursor.streamed.contains(&oid));
-            if may_be_event && self.vanishes(snapshot, session.options.has_outbox, oid, definition, new).await? {
-                omits_new = false;
+        if is_exact && omits_new {
+            if !is_incomplete && (!*is_update || cursor.streamed.contains(&oid)) {
+                let is_outbox = session.options.outbox_payloads.iter().any(|name| definition.position(name).is_some());
+                omits_new = !is_outbox && self.has_rows(snapshot, oid).await?;
             }
             // Without its key, a row that leaves the part that was read cannot be deleted from the topic.
             let stays_in_topic = !is_old_unread && old.as_deref().is_some_and(|old| table.lacks_key(old));
@@ -116,25 +117,11 @@ impl Unread {
         self.omits == Omits::All && !cursor.streamed.contains(&oid)
     }
 
-    /// Whether the snapshot is known to lack a row. A query for each row is worth its time only for an outbox.
-    async fn vanishes(
-        &mut self,
-        snapshot: &mut Snapshot,
-        has_outbox: bool,
-        oid: u32,
-        definition: &Definition,
-        row: &[Cell<'_>],
-    ) -> anyhow::Result<bool> {
-        let has_rows = match self.has_rows.get(&oid) {
-            Some(has_rows) => *has_rows,
-            None => snapshot.finds_row(oid, "true").await?,
-        };
-        self.has_rows.insert(oid, has_rows);
-        let order = Order::of(definition, &definition.key).filter(|_| has_rows && has_outbox);
-        match order.and_then(|order| Some(order.among(&[order.key(definition, row)?].into()))) {
-            Some(condition) => Ok(!snapshot.finds_row(oid, &condition).await?),
-            None => Ok(!has_rows),
-        }
+    async fn has_rows(&mut self, snapshot: &mut Snapshot, oid: u32) -> anyhow::Result<bool> {
+        Ok(match self.has_rows.entry(oid) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(unknown) => *unknown.insert(snapshot.has_rows(oid).await?),
+        })
     }
 
     fn order(&self, oid: u32) -> Option<&Order> {
