@@ -209,13 +209,8 @@ def test_a_row_that_moves_often_counts_once(make_worker, cluster, database, name
     assert apply(read(cluster, name)["public.t"], True) == sorted(rows(source, "t"), key=json.dumps)
 
 
-def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worker, cluster, database, name):
-    """`outbox` has the router and keeps a row. `log` is empty at first, and the task stops before its deletes."""
-    source, worker = database.create(name), start(make_worker, "enabled")
-    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1, ''), (2, {TOO_LONG});
-        CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
-        CREATE TABLE log (LIKE t INCLUDING ALL)""")
-    settings = {
+def route_outbox(name):
+    return {
         "transforms": "route",
         "transforms.route.type": "io.debezium.transforms.outbox.EventRouter",
         "transforms.route.route.topic.replacement": f"{name}.events",
@@ -224,6 +219,15 @@ def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worke
         "predicates.outbox.type": "org.apache.kafka.connect.transforms.predicates.TopicNameMatches",
         "predicates.outbox.pattern": ".*outbox",
     }
+
+
+def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worker, cluster, database, name):
+    """`outbox` has the router and keeps a row. `log` is empty at first, and the task stops before its deletes."""
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"""CREATE TABLE t (id int PRIMARY KEY, note text); INSERT INTO t VALUES (1, ''), (2, {TOO_LONG});
+        CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, payload text);
+        CREATE TABLE log (LIKE t INCLUDING ALL)""")
+    settings = route_outbox(name)
     worker.create(capture(source, name, settings))
     worker.wait_for_failure(name)
     switch(worker, name, "stop")
@@ -238,6 +242,30 @@ def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worke
     topics = read(cluster, name)
     assert [change.value for change in topics["events"]] == ["1", "2", "3", "4", "4"]
     assert topics["public.log"][0].key == {"id": 1} and apply(topics["public.log"], False) == rows(source, "log")
+
+
+@pytest.mark.long
+def test_only_an_outbox_repeats_and_it_keeps_rows_that_an_update_moves(make_worker, cluster, database, name):
+    """Neither table has a key, so an update changes a row's place in the snapshot."""
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"""CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, "event-data" text, seen bool);
+        CREATE TABLE audit (event_data text); INSERT INTO audit VALUES ('old');
+        INSERT INTO outbox SELECT n, 'a', 'b', CASE n WHEN 100 THEN {TOO_LONG} ELSE '' END
+            FROM generate_series(1, 200) n""")
+    settings = route_outbox(name) | {"replica.identity.autoset.values": ".*:FULL", "field.name.adjustment.mode": "avro"}
+    settings["transforms.route.table.field.event.payload"] = "event_data"
+    worker.create(capture(source, name, settings))
+    worker.wait_for_failure(name)
+    switch(worker, name, "stop")
+    source.sql("""INSERT INTO outbox SELECT n, 'a', 'b', '' FROM generate_series(201, 300) n;
+        DELETE FROM outbox WHERE id = 300; UPDATE outbox SET seen = true; INSERT INTO audit VALUES ('new')""")
+    raised = settings | {"producer.override.max.request.size": 3 * LIMIT}
+    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, raised))[0] == 200
+    switch(worker, name, "resume")
+    catch_up(worker, source, name)
+    topics = read(cluster, name)
+    assert {int(dict(change.headers)["id"]) for change in topics["events"]} == set(range(1, 301))
+    assert sorted(change.value["after"]["event_data"] for change in topics["public.audit"]) == ["new", "old"]
 
 
 @pytest.mark.long

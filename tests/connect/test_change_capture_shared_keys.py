@@ -101,6 +101,29 @@ def test_other_ways_to_share_a_key(make_worker, cluster, database):
 
 
 @pytest.mark.long
+def test_the_transaction_that_adds_the_index_begins_first(make_worker, cluster, database, name):
+    source, worker = database.create(name), start(make_worker, "enabled")
+    source.sql(f"CREATE TABLE t (id int, code int); {FULL}; INSERT INTO t VALUES (1, 1), (1, 2)")
+    worker.create(capture(source, name, {"message.key.columns": "public.t:id"}))
+    wait_for_offset(worker, name)
+    assert "has no unique index" in "".join(worker.task(name)["warnings"])
+    switch(worker, name, "stop")
+    with source.session() as session:
+
+        def run(statements):
+            session.stdin.write(statements + "\n")
+            session.stdin.flush()
+            session.stdout.readline()
+
+        run("BEGIN; SELECT txid_current();")
+        source.sql("DELETE FROM t WHERE code = 1")
+        run("ALTER TABLE t ADD PRIMARY KEY (id); COMMIT; SELECT 1;")
+    switch(worker, name, "resume")
+    catch_up(worker, source, name)
+    assert apply(read(cluster, name)["public.t"], False) == [{"id": 1, "code": 2}]
+
+
+@pytest.mark.long
 def test_an_unread_row_shares_the_key_of_a_row_that_was_read(make_worker, cluster, database, name):
     """The snapshot's order is not that of the records' key, and it stops twice at row 2."""
     source, worker = database.create(name), start(make_worker, "enabled")

@@ -88,8 +88,8 @@ pub(super) struct Index {
     /// Whether its columns are never null.
     is_required: bool,
     pub(super) is_deferrable: bool,
-    /// The transaction that has created or last altered it, unless its id is too old to compare.
-    pub(super) altered_by: Option<u32>,
+    /// The transaction that has created or last altered it.
+    pub(super) altered_by: u32,
     pub(super) columns: Vec<String>,
 }
 
@@ -240,7 +240,7 @@ impl Definition {
                 ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts ORDER BY place) AS columns, \
                 NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND NOT attnotnull \
                 AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1])) AS is_required, \
-                CASE WHEN age(pg_index.xmin) >= 0 THEN pg_index.xmin::text::int8 END AS altered_by \
+                pg_index.xmin::text::int8 AS altered_by \
             FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
             WHERE indrelid = {oid} AND indisunique AND indisvalid AND indexprs IS NULL AND indpred IS NULL \
             ORDER BY indisprimary DESC, indisreplident DESC, relname"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vltava_pattern::Pattern;
 
-use super::catalog::TableName;
+use super::catalog::{Definition, TableName};
 use super::endpoint::Endpoint;
 use super::events::Operation;
 use super::filter::{Filter, Patterns, pattern};
@@ -43,8 +43,8 @@ pub(super) struct Options {
     pub(super) signal_table: Option<String>,
     /// The converter's `replace.null.with.default`, if it is given.
     pub(super) replaces_nulls: Option<bool>,
-    /// The payload column of each outbox router among the transforms. A table that has one is an outbox.
-    pub(super) outbox_payloads: Vec<String>,
+    /// The fields for the payload and the topic, of each outbox router among the transforms.
+    outbox_fields: Vec<[String; 2]>,
     pub(super) heartbeat_interval: Option<Duration>,
     pub(super) heartbeat_query: Option<String>,
     schemas: Filter,
@@ -117,7 +117,7 @@ impl Options {
             skips_invalid_events: config.choice("event.processing.failure.handling.mode", &failure_modes)?,
             signal_table,
             replaces_nulls: None,
-            outbox_payloads: outbox_payloads(config),
+            outbox_fields: outbox_fields(config),
             heartbeat_interval,
             heartbeat_query,
             schemas: Filter::new(config, "schema")?,
@@ -132,6 +132,11 @@ impl Options {
     }
 
     /// PostGIS's own table is never captured.
+    pub(super) fn is_outbox(&self, table: &Definition) -> bool {
+        let has_field = |field: &String| table.columns.iter().any(|column| self.naming.field(&column.name) == *field);
+        self.outbox_fields.iter().any(|fields| fields.iter().all(has_field))
+    }
+
     pub(super) fn captures(&self, table: &TableName) -> bool {
         table.name != "spatial_ref_sys" && self.schemas.allows(&table.schema) && self.tables.allows(&table.to_string())
     }
@@ -211,10 +216,13 @@ fn masks(config: &Config) -> Result<Vec<(Mask, Patterns)>, ConfigError> {
     config.values().keys().filter(is_mask).map(mask).collect()
 }
 
-fn outbox_payloads(config: &Config) -> Vec<String> {
-    let payload = |alias: &String| {
+fn outbox_fields(config: &Config) -> Vec<[String; 2]> {
+    let fields = |alias: &String| {
         let get = |name: &str| config.get(&format!("transforms.{alias}.{name}")).map(str::trim);
-        get("type")?.ends_with("EventRouter").then(|| get("table.field.event.payload").unwrap_or("payload").to_owned())
+        let settings = [("table.field.event.payload", "payload"), ("route.by.field", "aggregatetype")];
+        get("type")?
+            .ends_with("EventRouter")
+            .then(|| settings.map(|(name, default)| get(name).unwrap_or(default).to_owned()))
     };
-    config.list("transforms").iter().filter_map(payload).collect()
+    config.list("transforms").iter().filter_map(fields).collect()
 }

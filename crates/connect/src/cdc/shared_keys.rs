@@ -35,11 +35,11 @@ pub(super) struct SharedKeys {
     taken: HashSet<u64>,
     /// Whether `taken` lacks some.
     is_incomplete: bool,
-    doubtful: BTreeMap<u32, Doubtful>,
+    pending: BTreeMap<u32, PendingKeys>,
 }
 
 /// The keys of a table that a row has left, and that another row may still have.
-pub(super) struct Doubtful {
+pub(super) struct PendingKeys {
     pub(super) oid: u32,
     /// The table's name and the key's columns at the time of the change.
     name: TableName,
@@ -47,7 +47,7 @@ pub(super) struct Doubtful {
     keys: BTreeSet<Key>,
 }
 
-/// A running query for doubtful keys.
+/// A running query for pending keys.
 pub(super) struct Reread(Table);
 
 impl SharedKeys {
@@ -57,7 +57,7 @@ impl SharedKeys {
     }
 
     /// From now on, every key that a row leaves is read.
-    pub(super) const fn doubt_all(&mut self) {
+    pub(super) const fn reread_all_keys(&mut self) {
         self.is_incomplete = true;
     }
 
@@ -74,13 +74,13 @@ impl SharedKeys {
                 key.iter().zip(&positions).filter(|(_, at)| is_spelt_once(at)).map(|(text, _)| text).collect();
             hasher.hash_one((oid, texts))
         };
-        let doubtful = self.doubtful.entry(oid).or_insert_with(|| Doubtful {
+        let pending = self.pending.entry(oid).or_insert_with(|| PendingKeys {
             oid,
             name: definition.name.clone(),
             columns: table.key_names().cloned().collect(),
             keys: BTreeSet::new(),
         });
-        doubtful.keys.extend(old.and_then(key).filter(|key| self.is_incomplete || self.taken.contains(&hash(key))));
+        pending.keys.extend(old.and_then(key).filter(|key| self.is_incomplete || self.taken.contains(&hash(key))));
         let Some((new, key)) = new.and_then(|new| Some((new, key(new)?))) else { return };
         self.is_incomplete |= self.taken.len() >= MAX_TAKEN_KEYS;
         if !self.is_incomplete {
@@ -88,24 +88,24 @@ impl SharedKeys {
         }
         // A target takes the unchanged values from the old key, where another row may have replaced them.
         if table.is_incomplete(new) {
-            doubtful.keys.insert(key);
+            pending.keys.insert(key);
         } else {
-            doubtful.keys.remove(&key);
+            pending.keys.remove(&key);
         }
     }
 
     /// No offset may pass a change whose key has yet to be read.
-    pub(super) fn has_doubts(&self) -> bool {
-        self.doubtful.values().any(|doubtful| !doubtful.keys.is_empty())
+    pub(super) fn has_pending(&self) -> bool {
+        self.pending.values().any(|pending| !pending.keys.is_empty())
     }
 
-    /// The doubts of one table.
-    pub(super) fn take_doubts(&mut self) -> Option<Doubtful> {
-        std::iter::from_fn(|| Some(self.doubtful.pop_first()?.1)).find(|doubtful| !doubtful.keys.is_empty())
+    /// The pending keys of one table.
+    pub(super) fn take_pending(&mut self) -> Option<PendingKeys> {
+        std::iter::from_fn(|| Some(self.pending.pop_first()?.1)).find(|pending| !pending.keys.is_empty())
     }
 }
 
-impl Doubtful {
+impl PendingKeys {
     /// Starts the query, or reports a gap. `is_visible` says whether queries see the transaction.
     pub(super) async fn read(
         self,

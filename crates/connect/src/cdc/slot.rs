@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
+use super::catalog::WAL_END;
 use super::connection::Connection;
 use super::offset::{History, Lsn, Offset};
 use crate::{Config, ConfigError};
@@ -84,6 +85,20 @@ impl Slot {
             self.name
         );
         Ok(connection.query(&query).await?.pop())
+    }
+
+    /// A position after a committed transaction, unless that precedes all changes that the slot has yet to send.
+    pub(super) async fn position_after(
+        &self,
+        connection: &mut Connection,
+        transaction: u32,
+    ) -> anyhow::Result<Option<Lsn>> {
+        let query = format!(
+            "SELECT {WAL_END} FROM pg_replication_slots \
+            WHERE slot_name = '{}' AND age('{transaction}'::xid) BETWEEN 0 AND age(catalog_xmin)",
+            self.name
+        );
+        connection.row(&query).await?.and_then(|mut row| row.pop()?).map(|end| end.parse()).transpose()
     }
 
     /// The slot, once no other connection uses it. Fails if it is not one that this connector can read.

@@ -20,7 +20,7 @@ use super::shared_keys::{Reread, SharedKeys};
 use super::slot::Loss;
 use super::snapshot::Snapshot;
 use super::source::{Budget, POLL_TIMEOUT, Session};
-use super::table::{Table, key_columns};
+use super::table::{Table, Uniqueness, key_columns};
 use super::unread::Unread;
 use crate::{Position, SourceBatch};
 
@@ -52,6 +52,8 @@ pub(super) struct Stream {
     repeats_last_group: bool,
     catch_up: Option<CatchUp>,
     shared_keys: SharedKeys,
+    /// For tables whose key has a new unique index, a position at which the index existed.
+    constrained_at: HashMap<u32, Lsn>,
     /// While it runs, it has the session's connection.
     reread: Option<Reread>,
     /// A commit that waits for the shared keys of its transaction to be read.
@@ -83,6 +85,7 @@ impl Stream {
             repeats_last_group: session.is_taking_over,
             catch_up,
             shared_keys: SharedKeys::default(),
+            constrained_at: HashMap::new(),
             reread: None,
             held: None,
             unseen: HashMap::new(),
@@ -125,7 +128,7 @@ impl Stream {
             };
             let message = Message::parse(&data).with_context(|| format!("cannot parse the message at {lsn}"))?;
             let before = self.resume_point(session);
-            if self.shared_keys.has_doubts() && matches!(message, Message::Commit { .. }) {
+            if self.shared_keys.has_pending() && matches!(message, Message::Commit { .. }) {
                 self.held = Some(Frame::Data(lsn, data.clone()));
                 break;
             }
@@ -174,14 +177,14 @@ impl Stream {
 
     /// Whether the offset covers all messages so far, and the session's connection is free.
     pub(super) fn is_settled(&self) -> bool {
-        self.reread.is_none() && !self.shared_keys.has_doubts()
+        self.reread.is_none() && !self.shared_keys.has_pending()
     }
 
     /// The progress so far, if a position within a batch may have it. Which changes a catch-up leaves out depends on
     /// its snapshot, so the counts of a transaction need the offset at the end of a batch.
     fn resume_point(&self, session: &Session) -> Option<Progress> {
         let needs_counts = self.catch_up.is_some() && session.events.counts.is_some();
-        Some(session.offset.progress).filter(|_| !needs_counts && !self.shared_keys.has_doubts())
+        Some(session.offset.progress).filter(|_| !needs_counts && !self.shared_keys.has_pending())
     }
 
     /// Must precede the next transaction, which queries may not see yet.
@@ -190,13 +193,13 @@ impl Stream {
             if reread.poll(session, batch).await? {
                 self.reread = None;
             }
-        } else if let Some(doubtful) = self.shared_keys.take_doubts() {
+        } else if let Some(pending) = self.shared_keys.take_pending() {
             // It may find a row that the snapshot has not read.
             if let Some(cursor) = &mut session.offset.cursor {
-                cursor.streamed.insert(doubtful.oid);
+                cursor.streamed.insert(pending.oid);
             }
             let is_visible = wait_until_visible(&mut session.sql, self.current).await?;
-            self.reread = doubtful.read(is_visible, session, batch).await?;
+            self.reread = pending.read(is_visible, session, batch).await?;
         }
         if self.is_settled() {
             session.cover(batch);
@@ -399,6 +402,11 @@ impl Stream {
             return Ok(());
         }
         let table = entry.insert(Table::new(definition, options, batch)?);
+        if let Uniqueness::After(transaction) = table.uniqueness
+            && let Some(end) = options.slot.position_after(&mut session.sql, transaction).await?
+        {
+            self.constrained_at.insert(relation.oid, end);
+        }
         let identity = &table.definition.row_identity;
         if needs_identity && !identity.is_empty() && table.key_names().any(|name| !identity.contains(name)) {
             let (name, statement) = (&relation.name, table.identity_statement());
@@ -446,9 +454,10 @@ impl Stream {
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
         // An update that lost its old row above has moved a row into the part that was read.
         let creates = moves || !is_update || (has_old_row && old.is_none());
-        if let Some(Partial { transaction, .. }) = self.current.filter(|it| table.may_share_keys(it.transaction)) {
-            if table.precedes_constraint(transaction) || (has_new_row && new.is_none()) {
-                self.shared_keys.doubt_all();
+        let precedes_index = self.constrained_at.get(&oid).is_some_and(|end| lsn < *end);
+        if precedes_index || table.uniqueness == Uniqueness::Deferrable {
+            if precedes_index || (has_new_row && new.is_none()) {
+                self.shared_keys.reread_all_keys();
             }
             if creates || new.is_none() {
                 self.shared_keys.note(oid, table, [old.as_deref(), new.as_deref()]);

@@ -26,7 +26,7 @@ pub(super) struct Table {
     pub(super) definition: Definition,
     pub(super) topic: Arc<str>,
     pub(super) envelope: Template,
-    uniqueness: Uniqueness,
+    pub(super) uniqueness: Uniqueness,
     key: Option<Projection>,
     row: Projection,
     placeholder: Vec<u8>,
@@ -36,9 +36,11 @@ pub(super) struct Table {
 
 /// Whether the database keeps two rows from having the same key, also within a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Uniqueness {
-    /// It always has, or the key is absent or not meant to be unique.
-    NoConcern,
+pub(super) enum Uniqueness {
+    /// The key is absent, or has the replica identity's columns.
+    Certain,
+    /// No index constrains the key.
+    Unconstrained,
     /// It does after this transaction.
     After(u32),
     Deferrable,
@@ -126,16 +128,6 @@ impl Table {
         Ok(table)
     }
 
-    /// Whether two rows may have the same key during a transaction.
-    pub(super) fn may_share_keys(&self, transaction: u32) -> bool {
-        self.uniqueness == Uniqueness::Deferrable || self.precedes_constraint(transaction)
-    }
-
-    /// Whether rows may even have had the same key before a transaction.
-    pub(super) fn precedes_constraint(&self, transaction: u32) -> bool {
-        matches!(self.uniqueness, Uniqueness::After(first) if first.wrapping_sub(transaction).cast_signed() >= 0)
-    }
-
     /// Whether the schema allows the nulls and the enums' labels of a row.
     pub(super) fn admits(&self, row: &[Cell<'_>]) -> bool {
         self.row.members.iter().chain(self.key.iter().flat_map(|key| &key.members)).all(|member| {
@@ -204,11 +196,15 @@ impl Table {
 
     /// Says what must be altered before a change is logged.
     fn warn_of_risks(&self, batch: &mut SourceBatch) {
-        if self.uniqueness == Uniqueness::Deferrable {
-            batch.warn(format!(
-                "the key of {} is deferrable, so a row that has shared it with another is read from the table again",
-                self.definition.name
-            ));
+        let name = &self.definition.name;
+        match self.uniqueness {
+            Uniqueness::Deferrable => batch.warn(format!(
+                "the key of {name} is deferrable, so a row that has shared it with another is read from the table again"
+            )),
+            Uniqueness::Unconstrained => batch.warn(format!(
+                "the key of {name} has no unique index, so rows that share it replace and delete each other in a target"
+            )),
+            Uniqueness::Certain | Uniqueness::After(_) => {}
         }
         let lacks_placeholder = |Member { codec, schema, .. }: &&Member| {
             matches!(codec, Codec::Array(_) | Codec::SparseVector)
@@ -314,11 +310,15 @@ impl Uniqueness {
     fn of(definition: &Definition, key: &[String]) -> Self {
         let identity = &definition.row_identity;
         let is_identified = !identity.is_empty() && identity.iter().all(|name| key.contains(name));
-        if is_identified || definition.indexes_for(key).next().is_none() {
-            return Self::NoConcern;
+        if is_identified || key.is_empty() {
+            return Self::Certain;
         }
-        let immediate = definition.indexes_for(key).find(|index| !index.is_deferrable);
-        immediate.map_or(Self::Deferrable, |index| index.altered_by.map_or(Self::NoConcern, Self::After))
+        let indexes: Vec<_> = definition.indexes_for(key).collect();
+        match indexes.iter().find(|index| !index.is_deferrable) {
+            Some(index) => Self::After(index.altered_by),
+            None if indexes.is_empty() => Self::Unconstrained,
+            None => Self::Deferrable,
+        }
     }
 }
 

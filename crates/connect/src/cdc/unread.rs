@@ -98,8 +98,7 @@ impl Unread {
         let mut omits_new = (is_new_unread || stays_unread) && self.omits != Omits::Nothing;
         if is_exact && omits_new {
             if !is_incomplete && (!*is_update || cursor.streamed.contains(&oid)) {
-                let is_outbox = session.options.outbox_payloads.iter().any(|name| definition.position(name).is_some());
-                omits_new = !is_outbox && self.has_rows(snapshot, oid).await?;
+                omits_new = !session.options.is_outbox(definition) && self.has_rows(snapshot, oid).await?;
             }
             // Without its key, a row that leaves the part that was read cannot be deleted from the topic.
             let stays_in_topic = !is_old_unread && old.as_deref().is_some_and(|old| table.lacks_key(old));
@@ -108,7 +107,10 @@ impl Unread {
             }
         }
         let moves = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| table.changes_key(old, new));
-        old.take_if(|_| if self.omits_deletes(cursor, oid) { is_old_unread } else { omits_new && !moves });
+        // The router drops an update, and the snapshot will not read this row any more.
+        let is_event =
+            is_exact && is_old_unread && new.is_some() && !is_new_unread && session.options.is_outbox(definition);
+        old.take_if(|_| if is_event || self.omits_deletes(cursor, oid) { is_old_unread } else { omits_new && !moves });
         new.take_if(|_| omits_new);
         Ok(())
     }
