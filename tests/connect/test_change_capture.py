@@ -413,7 +413,7 @@ def test_an_outbox_snapshot_gets_a_warning(worker, source, name):
     assert worker.log_text().count("may not be in the order of their inserts") == 1
 
 
-def test_an_update_of_a_row_that_the_snapshot_has_not_read_is_whole(worker, cluster, source, name):
+def test_an_incomplete_update_of_an_unread_row_is_left_to_the_snapshot(worker, cluster, source, name):
     source.sql("""CREATE TABLE t (id int PRIMARY KEY, n numeric(1), note text);
                   INSERT INTO t SELECT 1, 'NaN', string_agg(md5(n::text), '') FROM generate_series(1, 500) n""")
     reconfigure(worker, source, name, {})
@@ -421,7 +421,7 @@ def test_an_update_of_a_row_that_the_snapshot_has_not_read_is_whole(worker, clus
     source.sql("UPDATE t SET n = NULL")
     worker.call("POST", f"/connectors/{name}/tasks/0/restart")
     catch_up(worker, source, name)
-    assert events(cluster, name) == [(operation, 1, None, source.sql("SELECT note FROM t")) for operation in "ur"]
+    assert events(cluster, name) == [("r", 1, None, source.sql("SELECT note FROM t"))]
 
 
 @pytest.mark.long
