@@ -131,12 +131,12 @@ impl Options {
         })
     }
 
-    /// PostGIS's own table is never captured.
     pub(super) fn is_outbox(&self, table: &Definition) -> bool {
         let has_field = |field: &String| table.columns.iter().any(|column| self.naming.field(&column.name) == *field);
         self.outbox_fields.iter().any(|fields| fields.iter().all(has_field))
     }
 
+    /// PostGIS's own table is never captured.
     pub(super) fn captures(&self, table: &TableName) -> bool {
         table.name != "spatial_ref_sys" && self.schemas.allows(&table.schema) && self.tables.allows(&table.to_string())
     }

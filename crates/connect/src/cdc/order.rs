@@ -13,8 +13,8 @@ use super::offset::Bound;
 use super::pgoutput::Cell;
 use super::values::to_hex;
 
-const UUID_OID: u32 = 2950;
-const INTEGER_OIDS: [u32; 3] = [20, 21, 23];
+pub(super) const UUID_OID: u32 = 2950;
+pub(super) const INTEGER_OIDS: [u32; 3] = [20, 21, 23];
 
 pub(super) struct Order {
     columns: Vec<Column>,

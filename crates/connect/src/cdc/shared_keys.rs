@@ -11,7 +11,7 @@ use anyhow::Context as _;
 
 use super::catalog::{self, Column, Listed, TableName};
 use super::connection::{DATA_ROW, READY, ServerError};
-use super::order::Order;
+use super::order::{INTEGER_OIDS, Order, UUID_OID};
 use super::pgoutput::{Cell, data_row};
 use super::snapshot::{self, relation};
 use super::source::{Budget, Session};
@@ -196,8 +196,8 @@ fn explain(error: anyhow::Error, name: &TableName) -> anyhow::Result<&'static st
 
 /// Whether equal values always have the same text, unlike `1` and `1.0` in `numeric`.
 fn has_one_spelling(column: &Column) -> bool {
-    const INTEGERS_AND_UUID: [u32; 4] = [20, 21, 23, 2950];
     const TEXT_AND_VARCHAR: [u32; 2] = [25, 1043];
-    INTEGERS_AND_UUID.contains(&column.type_oid)
+    INTEGER_OIDS.contains(&column.type_oid)
+        || column.type_oid == UUID_OID
         || (TEXT_AND_VARCHAR.contains(&column.type_oid) && column.cast.ends_with("pg_catalog.\"default\""))
 }
