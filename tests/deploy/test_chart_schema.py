@@ -1,6 +1,6 @@
 """The rendered Helm chart follows the schemas of every supported Kubernetes release."""
 
-import shutil
+import os
 import subprocess
 from pathlib import Path
 
@@ -10,9 +10,7 @@ import yaml
 from test_kubernetes import VERSIONS
 
 ROOT = Path(__file__).resolve().parents[2]
-HELM = shutil.which("helm") or shutil.which(ROOT / "target/clients/kubernetes/conda/bin/helm")
-
-pytestmark = pytest.mark.skipif(not HELM, reason="needs Helm, which `just kubernetes` installs")
+HELM = os.environ.get("HELM", "helm")
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -19,8 +19,6 @@ SECURED = {
     "connect": {"enabled": True, "saslSecretName": "worker", "usersSecretName": "users", "secretName": "databases"},
 }
 
-pytestmark = pytest.mark.skipif(not HELM, reason="needs Helm, which `just kubernetes` installs")
-
 
 def helm(values):
     command = [HELM, "template", "vltava", ROOT / "deploy/helm/vltava", "--values", "-"]

@@ -135,7 +135,7 @@ def test_without_lookup_every_update_has_the_hooks():
     assert render({"scaling": None, "rack": None}) == render({})
 
 
-@pytest.mark.parametrize("values", [{"scaling": {"hooks": False}}, {"image": {"tag": "0.1.3"}}])
+@pytest.mark.parametrize("values", [{"scaling": {"hooks": False}}, {"image": {"tag": "0.1.2"}}])
 def test_the_hooks_are_left_out(values):
     assert not hooks(values)
 

@@ -13,14 +13,14 @@ replicas: 3
 voters: 3
 
 scaling:
-  # The Jobs that drain and unregister brokers around a scale-in. They need an image after 0.1.3.
+  # The Jobs that drain and unregister brokers around a scale-in. They need an image of 0.1.3 or later.
   hooks: true
   # For the Jobs' pods, such as what a NetworkPolicy or a service mesh needs.
   podLabels: {}
   podAnnotations: {}
 
 rack:
-  # Sets broker.rack from a label of each pod's node. Needs an image after 0.1.3.
+  # Sets broker.rack from a label of each pod's node. Needs an image of 0.1.3 or later.
   fromNode: false
   nodeLabel: topology.kubernetes.io/zone
   # Creates the ClusterRole that allows `get` on nodes, and binds it to the brokers' ServiceAccount.
@@ -73,7 +73,7 @@ schemaRegistry:
   # Port 8081 of the bootstrap Service, with the TLS, logins and ACLs of the brokers. Needs an image of 0.1.2 or later.
   enabled: true
 
-# Distributed Connect workers, with their REST API at port 8083 of the Service <name>-connect. Needs an image after 0.1.3.
+# Distributed Connect workers, with their REST API at port 8083 of the Service <name>-connect. Needs an image of 0.1.3 or later.
 connect:
   enabled: false
   replicas: 2
@@ -94,7 +94,7 @@ connect:
   podAnnotations: {}
   podLabels: {}
 
-# See docs/operate/buckets.md. Needs an image of 0.1.2 or later, and one after 0.1.3 for gs:// and az://.
+# See docs/operate/buckets.md. Needs an image of 0.1.2 or later, and of 0.1.3 or later for gs:// and az://.
 tieredStorage:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It lets topics set remote.storage.enable=true.
   url: ""

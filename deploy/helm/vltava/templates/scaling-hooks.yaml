@@ -10,7 +10,7 @@ for its target, they always run and find out for themselves.
 {{- if ne (toString (.Values.scaling).hooks) "false" }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $current := dig "spec" "replicas" 0 $running | int }}
-{{- if regexMatch `^v?0\.1\.[0-3](@|$)` .Values.image.tag }}
+{{- if regexMatch `^v?0\.1\.[0-2](@|$)` .Values.image.tag }}
 {{- if lt $replicas $current }}
 {{- fail (printf "the image %s cannot drain brokers for the chart. Upgrade it first, or run `vltava brokers drain` and add --set scaling.hooks=false; see docs/operate/kubernetes.md" .Values.image.tag) }}
 {{- end }}
