@@ -2,7 +2,6 @@
 
 #[cfg(feature = "tools")]
 mod client;
-pub mod messages;
 #[cfg(feature = "tools")]
 mod status;
 #[cfg(feature = "tools")]
@@ -10,6 +9,7 @@ mod task;
 #[cfg(feature = "tools")]
 mod tracker;
 
+pub use vltava_admin_messages::balancer as messages;
 #[cfg(feature = "tools")]
 pub use {
     client::Client,

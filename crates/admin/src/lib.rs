@@ -1,6 +1,6 @@
 //! What an operator can ask of a cluster, or do to it. The command line and the console only present it.
 //!
-//! Brokers use the messages in [`balancer`], [`mirrors`], [`redrive_checks`] and [`tiering`]. The types of this crate are not a stable interface.
+//! The messages that brokers answer are re-exported from `vltava-admin-messages`. The types of this crate are not a stable interface.
 
 pub mod balancer;
 pub mod failures;
@@ -8,7 +8,6 @@ pub mod failures;
 pub mod groups;
 #[cfg(feature = "tools")]
 pub mod health;
-pub mod inventory;
 #[cfg(feature = "tools")]
 pub mod lag;
 pub mod lookup;
@@ -28,8 +27,6 @@ pub mod progress;
 pub mod queues;
 #[cfg(feature = "tools")]
 pub mod records;
-pub mod redrive_checks;
-pub mod reports;
 #[cfg(feature = "tools")]
 pub mod reset;
 #[cfg(feature = "tools")]
@@ -42,3 +39,4 @@ pub mod tiering;
 pub mod topics;
 
 pub use notices::{Monitor, Notices};
+pub use vltava_admin_messages::{inventory, redrive_checks, reports};

@@ -1,103 +1,96 @@
-//! Carries the admin requests that Kafka has no API for. Its types are not a stable interface.
-//!
-//! A message is JSON in a tagged field (KIP-482) of an IncrementalAlterConfigs request without resources, or of its
-//! response. A broker without the service ignores the field. Every request can be repeated.
+//! Sends the admin requests that Kafka has no API for to one broker or to all. Its types are not a stable interface.
 
-mod channel;
+use std::time::Duration;
 
-use bytes::Bytes;
+use futures::future::join_all;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use vltava_client::ClientError;
-use vltava_protocol::messages::{TaggedField, TaggedFields};
-use vltava_types::ErrorCode;
+use tokio::time::{sleep, timeout};
+use vltava_client::{Admin, ClientError};
+use vltava_protocol::messages::{IncrementalAlterConfigsRequest, TaggedFields};
 
-pub use channel::{Channel, LOCAL_TIMEOUT, POLL_INTERVAL, VERSION};
+pub use vltava_admin_messages::rpc::{Failure, Service, VERSION, to_json};
 
-/// A family of requests with one tag.
-#[derive(Clone, Copy, Debug)]
-pub struct Service {
-    tag: u32,
-    unsupported: &'static str,
+/// For a request that a broker answers from memory.
+pub const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Channel {
+    pub admin: Admin,
+    service: Service,
 }
 
-impl Service {
-    /// `tag` must be far above the tags that Kafka assigns.
+impl Channel {
     #[must_use]
-    pub const fn new(tag: u32, unsupported: &'static str) -> Self {
-        Self { tag, unsupported }
+    pub const fn new(admin: Admin, service: Service) -> Self {
+        Self { admin, service }
     }
 
-    /// The answer of Kafka, and of a release without the service.
-    #[must_use]
-    pub fn unsupported(self) -> Failure {
-        Failure::new(self.unsupported)
+    /// Asks any broker, and retries within the time limit of the [`Admin`].
+    pub async fn call<T: DeserializeOwned>(&mut self, message: &(impl Serialize + Sync)) -> Result<T, Failure> {
+        self.admin.restart_time_limit();
+        let request = self.service.request(message);
+        loop {
+            let response = self.admin.client().call_any(VERSION, &request).await;
+            match self.result_of(response.map(|response| response.unknown_tagged_fields)) {
+                Ok(result) => return Ok(result),
+                Err(failure) => self.back_off(failure).await?,
+            }
+        }
     }
 
-    #[must_use]
-    pub fn is_addressed(self, fields: &TaggedFields) -> bool {
-        fields.contains_tag(self.tag)
+    /// Asks every broker once. Returns the results, and one of the retriable failures if there are any.
+    pub async fn call_all<T: DeserializeOwned>(
+        &mut self,
+        message: &(impl Serialize + Sync),
+        limit: Duration,
+    ) -> Result<(Vec<T>, Option<Failure>), Failure> {
+        let (mut results, mut retriable) = (vec![], None);
+        for response in self.send_to_all(&self.service.request(message), limit).await {
+            match self.result_of(response) {
+                Ok(result) => results.push(result),
+                Err(failure) if failure.is_retriable => retriable = Some(failure),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok((results, retriable))
     }
 
-    /// The tagged fields that carry a message.
-    pub fn encode(self, message: &impl Serialize) -> TaggedFields {
-        self.wrap(to_json(message))
+    /// Returns the failure unless another attempt should follow.
+    pub async fn back_off(&mut self, failure: Failure) -> Result<(), Failure> {
+        if !failure.is_retriable || self.admin.time_left().is_zero() {
+            return Err(failure);
+        }
+        self.admin.client().ask_another();
+        sleep(POLL_INTERVAL).await;
+        Ok(())
     }
 
-    /// The tagged fields that carry the result of [`to_json`].
-    #[must_use]
-    pub fn wrap(self, json: Bytes) -> TaggedFields {
-        TaggedFields::from_sorted(vec![TaggedField::new(self.tag, json)]).expect("one field is sorted")
+    async fn send_to_all(
+        &mut self,
+        request: &IncrementalAlterConfigsRequest,
+        limit: Duration,
+    ) -> Vec<Result<TaggedFields, ClientError>> {
+        let metadata = timeout(LOCAL_TIMEOUT, self.admin.client().metadata(Some(&[]), false)).await;
+        let brokers = match metadata.unwrap_or(Err(ClientError::TimedOut)) {
+            Ok(metadata) => metadata.brokers,
+            Err(error) => {
+                self.admin.client().ask_another();
+                return vec![Err(error)];
+            }
+        };
+        let calls = brokers.into_iter().map(|broker| {
+            let mut admin = self.admin.fork();
+            async move {
+                let response = timeout(limit, admin.client().call_broker(broker.node_id, VERSION, request)).await;
+                Ok(response.unwrap_or(Err(ClientError::TimedOut))?.unknown_tagged_fields)
+            }
+        });
+        join_all(calls.collect::<Vec<_>>()).await
     }
 
-    /// The inverse of [`Service::encode`].
-    pub fn decode<T: DeserializeOwned>(self, fields: &TaggedFields) -> Result<T, Failure> {
-        let field = fields.iter().find(|field| field.tag() == self.tag).ok_or_else(|| self.unsupported())?;
-        // The parser's own message can quote a credential.
-        serde_json::from_slice(field.data()).map_err(|_| Failure::malformed())
-    }
-}
-
-pub fn to_json(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).expect("the keys of all maps are strings or numbers").into()
-}
-
-/// Why a request failed, in words for the administrator.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    pub message: String,
-    pub is_retriable: bool,
-}
-
-impl Failure {
-    pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_retriable: false }
-    }
-
-    pub fn retriable(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_retriable: true }
-    }
-
-    /// Also the answer of a release that lacks the request.
-    #[must_use]
-    pub fn malformed() -> Self {
-        Self::new("the message is malformed, or from a newer release")
-    }
-
-    #[must_use]
-    pub fn denied(principal: &str, operation: impl std::fmt::Debug) -> Self {
-        Self::new(format!("{}: {principal} needs {operation:?} on the cluster", ErrorCode::ClusterAuthorizationFailed))
-    }
-
-    #[must_use]
-    pub fn context(self, context: impl std::fmt::Display) -> Self {
-        Self { message: format!("{context}: {}", self.message), ..self }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        Self { message: error.to_string(), is_retriable: error.is_retriable() }
+    fn result_of<T: DeserializeOwned>(&self, response: Result<TaggedFields, ClientError>) -> Result<T, Failure> {
+        self.service.decode(&response?)?
     }
 }

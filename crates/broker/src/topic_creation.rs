@@ -19,7 +19,7 @@ pub use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 
 /// The schema registry's topic. It is not internal: clients may copy it, and another registry may use it instead.
-pub const SCHEMAS_TOPIC: &str = vltava_admin::inventory::SCHEMAS_TOPIC;
+pub const SCHEMAS_TOPIC: &str = vltava_admin_messages::inventory::SCHEMAS_TOPIC;
 
 /// The name of the metadata log. A topic of this name would share its directory.
 pub(crate) const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";

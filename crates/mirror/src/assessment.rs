@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_admin::inventory::Kind;
-use vltava_admin::mirrors::messages::{Assessment, Finding};
-use vltava_admin::mirrors::{Failure, TopicPattern};
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::mirrors::messages::{Assessment, Finding};
+use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, broker_config};
 use vltava_metadata::features::STREAMS_VERSION;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_host::task;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};
 use vltava_protocol::batch::{BatchHeader, batches};

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, sleep_until};
-use vltava_admin::inventory::Kind;
-use vltava_admin::mirrors::Failure;
-use vltava_admin::mirrors::messages::CopiedOffsets;
-use vltava_admin::mirrors::omissions::{self, Omission};
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::mirrors::Failure;
+use vltava_admin_messages::mirrors::messages::CopiedOffsets;
+use vltava_admin_messages::mirrors::omissions::{self, Omission};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CONSUMER_OFFSETS_TOPIC;
 use vltava_metadata::mirrors::{PartitionFlag, Phase};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use vltava_acl::{AclBinding, AclSet, Authorizer, Decision, Operation, Requester, Resource, ResourceType};
-use vltava_admin::inventory::{Kind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
-use vltava_admin::mirrors::Failure;
-use vltava_admin::mirrors::messages::Survey;
-use vltava_admin::mirrors::omissions::Omission;
+use vltava_admin_messages::inventory::{Kind, REDRIVE_SUFFIX, SCHEMAS_TOPIC};
+use vltava_admin_messages::mirrors::Failure;
+use vltava_admin_messages::mirrors::messages::Survey;
+use vltava_admin_messages::mirrors::omissions::Omission;
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::ConfigSource;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use vltava_admin::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
+use vltava_admin_messages::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
 use vltava_host::task;
 use vltava_metadata::controller::ControllerRequest;
 use vltava_metadata::controller::mirrors::MirrorChange;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::ClusterImage;
 use vltava_types::TopicPartition;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use vltava_acl::Authorizer;
-use vltava_admin::inventory::Kind;
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::Configs;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use vltava_admin::inventory::SCHEMAS_TOPIC;
-use vltava_admin::mirrors::messages;
-use vltava_admin::mirrors::status::{PartitionStatus, State, Verification};
+use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::mirrors::messages;
+use vltava_admin_messages::mirrors::status::{PartitionStatus, State, Verification};
 use vltava_host::clock;
 use vltava_metadata::mirrors::{MirroredTopic, PartitionFlag, Phase};
 use vltava_replica::partition::{Isolation, MirrorPosition, Partition, ReadRequest};

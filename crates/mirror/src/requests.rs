@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
-use vltava_admin::inventory::Kind;
-use vltava_admin::mirrors::messages::{self, Action, Request, Settings};
-use vltava_admin::mirrors::status::{Description, MirrorStatus};
-use vltava_admin::mirrors::{Failure, TopicPattern};
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::mirrors::messages::{self, Action, Request, Settings};
+use vltava_admin_messages::mirrors::status::{Description, MirrorStatus};
+use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::{MirrorChange, check_enabled, check_level_2, check_new, settings_of};
 use vltava_metadata::mirrors::{MirrorImage, MirrorSettings, Phase, SourceConfig};

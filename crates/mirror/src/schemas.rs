@@ -13,8 +13,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use futures::future::BoxFuture;
 use serde_json::Value;
-use vltava_admin::inventory::{Kind, SCHEMAS_TOPIC};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::inventory::{Kind, SCHEMAS_TOPIC};
+use vltava_admin_messages::mirrors::Failure;
 use vltava_metadata::controller::mirrors::check_level_2;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
 use vltava_protocol::messages::WireId as _;

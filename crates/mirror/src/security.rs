@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use vltava_acl::{AclBinding, Permission, ResourceType};
-use vltava_admin::mirrors::{Failure, TopicPattern};
+use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::mirrors::{MirrorImage, Owned};

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_client::{ClientError, Connection, Options, Security};
 use vltava_host::task;
 use vltava_metadata::mirrors::MirrorSettings;

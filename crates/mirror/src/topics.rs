@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vltava_admin::inventory::{Kind, SCHEMAS_TOPIC};
-use vltava_admin::mirrors::messages::{SourceOffsets, Survey};
-use vltava_admin::mirrors::{Failure, TopicPattern};
+use vltava_admin_messages::inventory::{Kind, SCHEMAS_TOPIC};
+use vltava_admin_messages::mirrors::messages::{SourceOffsets, Survey};
+use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::controller::mirrors::{MirrorChange, SourceTopic, check_level_2};
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;

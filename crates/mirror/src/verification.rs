@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use vltava_admin::mirrors::Failure;
-use vltava_admin::mirrors::status::Verification;
+use vltava_admin_messages::mirrors::Failure;
+use vltava_admin_messages::mirrors::status::Verification;
 use vltava_host::task;
 use vltava_replica::partition::Isolation;
 use vltava_types::{ErrorCode, LeaderEpoch, Offset};

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use vltava_admin::tiering::BackupStatus;
+use vltava_admin_messages::tiering::BackupStatus;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::ConfigValue;
 use vltava_metadata::remote::{BackupPoint, RestoreState};
@@ -69,7 +69,7 @@ impl RemoteStorage {
             let inbox = &self.running.as_ref().map_err(String::clone)?.backup_inbox;
             inbox.ask(vltava_json::from_slice(step).map_err(|_| "the step is from a newer release")?).await
         };
-        vltava_admin::rpc::to_json(&reply.await)
+        vltava_admin_messages::rpc::to_json(&reply.await)
     }
 
     pub(crate) fn backup_status(&self) -> BackupStatus {

@@ -17,8 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use vltava_admin::tiering::Failure;
-use vltava_admin::tiering::restore::{PartitionReport, Plan, Source, State};
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::{PartitionReport, Plan, Source, State};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{RestoreState, StoreId};
 use vltava_types::{Offset, TopicId};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-pub use vltava_admin::tiering::{PartitionStatus, Status};
+pub use vltava_admin_messages::tiering::{PartitionStatus, Status};
 use vltava_host::task;
 use vltava_metadata::remote::RestoreState;
 use vltava_replica::partition::{Partition, TierPosition};

@@ -97,7 +97,7 @@ fn json_is_parsed_through_the_json_crate() {
     const EXEMPT: [&str; 7] = [
         "json/",
         "connect/src/converter/json/",
-        "admin/src/rpc.rs",
+        "admin-messages/src/rpc.rs",
         "admin/src/records/filter",
         "registry/src/prescan.rs",
         "registry/src/records.rs",

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_client::Admin;
 
 use super::messages::{BALANCER, Broker, Preview, Rebalance, Request, Status};
-use super::status::MAINTENANCE;
+use super::status::{MAINTENANCE, check_known};
 use crate::failures::Failures;
 use crate::moves::names;
 use crate::rpc::{Channel, Failure};
@@ -48,7 +48,7 @@ impl Client {
         ids: &[i32],
         request: fn(Vec<i32>) -> Request,
     ) -> anyhow::Result<Vec<Broker>> {
-        self.ask(&Request::Describe).await?.check_known(&ids.iter().copied().collect())?;
+        check_known(&self.ask(&Request::Describe).await?, &ids.iter().copied().collect())?;
         let brokers = self.ask(&request(ids.to_vec())).await?.brokers;
         Ok(brokers.into_iter().filter(|broker| ids.contains(&broker.id)).collect())
     }

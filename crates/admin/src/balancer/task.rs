@@ -9,7 +9,7 @@ use vltava_metadata::balancer::Reason;
 
 use super::Client;
 use super::messages::{BALANCER, Obstacle, Preview, Rebalance, Request, Status};
-use super::status::{DRAINING, MAINTENANCE, PAUSED};
+use super::status::{DRAINING, MAINTENANCE, PAUSED, check_known};
 use super::tracker::{Pace, Tracker, partition_of};
 use crate::failures::{brokers, together};
 use crate::moves::{Assignment, Limits, Move, POLL_INTERVAL, Run, Stall, drain, names, rebalance};
@@ -49,9 +49,9 @@ impl Task {
             status => status.map_err(|failure| failure.context("cannot ask the balancer"))?,
         };
         match &goal {
-            Goal::Drain(leaving) => before.check_known(leaving)?,
+            Goal::Drain(leaving) => check_known(&before, leaving)?,
             Goal::Rebalance(rebalance) => {
-                before.check_known(&rebalance.excluded.iter().copied().collect())?;
+                check_known(&before, &rebalance.excluded.iter().copied().collect())?;
                 // A broker that has just started is about to report.
                 for broker in before.brokers.iter().filter(|it| !["active", "unreported"].contains(&&*it.condition)) {
                     notices

@@ -1,119 +1,18 @@
 //! The messages of a restore, and their client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::rpc::Channel;
-use serde::{Deserialize, Serialize};
 use vltava_client::Admin;
 
-use crate::inventory::{Kind, LeftBehind};
+use crate::inventory::Kind;
+use crate::rpc::Channel;
 use crate::tiering::{Failure, Request, TIERED_STORAGE};
+
+pub use vltava_admin_messages::tiering::restore::*;
 
 /// Keeps a request with the longest names within the broker's limit.
 const MAX_TOPICS_PER_REQUEST: usize = 2000;
-
-/// Another cluster's directory.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Source {
-    pub directory: String,
-    pub cluster_id: Option<String>,
-    pub created_at: Option<i64>,
-    /// Each with its newest generation.
-    pub topics: BTreeMap<String, u64>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Backups {
-    /// The directories with a backup of a whole cluster, without their topics.
-    pub sources: Vec<Source>,
-    pub own_directory: String,
-}
-
-/// A backup point.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Point {
-    /// 0 if the source has saved none.
-    pub time: i64,
-    /// Otherwise it has only the schemas.
-    pub is_whole: bool,
-    /// The time of the source's last point with the whole cluster.
-    pub last_whole: Option<i64>,
-    /// An earlier run has chosen it.
-    pub has_newer: bool,
-    /// With their ids, and without `_schemas`.
-    pub topics: BTreeMap<String, String>,
-    pub schemas: Schemas,
-    pub left_behind: LeftBehind,
-    /// What a restore of only the tiered topics lacks.
-    pub left_without_backup: LeftBehind,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Schemas {
-    /// There are none that this cluster lacks.
-    #[default]
-    None,
-    Restorable,
-    /// This cluster's registry has its own, or older ones.
-    Conflicting,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct SettingsReport {
-    pub restored: usize,
-    /// Those that this cluster already had, perhaps with another value.
-    pub kept: usize,
-    /// Describes those with another value.
-    pub differences: BTreeSet<String>,
-    /// They are ACLs, and this cluster has no authorizer.
-    pub is_ignored: bool,
-    pub problems: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Options {
-    pub replication_factor: Option<i16>,
-    pub configs: BTreeMap<String, String>,
-    pub skips_damaged: bool,
-    pub is_dry_run: bool,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Plan {
-    pub partitions: Vec<PartitionReport>,
-    pub warnings: Vec<String>,
-    /// Of the image that the response is based on.
-    pub metadata_offset: i64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionReport {
-    pub topic: String,
-    pub partition: i32,
-    pub start_offset: i64,
-    pub end_offset: i64,
-    /// -1 if it is not known.
-    pub max_timestamp: i64,
-    /// The start and end of each range that the source lacks.
-    pub missing: Vec<(i64, i64)>,
-    pub state: State,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum State {
-    Planned,
-    Copying { offsets_left: i64, has_leader: bool },
-    Stopped(String),
-    Finished,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct GroupsReport {
-    /// The number of positions that each group was given. The failure is retriable if another broker coordinates it.
-    pub groups: BTreeMap<String, Result<usize, Failure>>,
-    pub problems: BTreeSet<String>,
-}
 
 /// Each operation is retried within the time limit of the [`Admin`], and sees the effects of the earlier ones.
 pub struct RestoreAdmin {

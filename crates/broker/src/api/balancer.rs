@@ -3,8 +3,8 @@
 
 use tokio::time::{Duration, Instant};
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_admin::balancer::messages::{BALANCER, Preview, Request, Status};
-use vltava_admin::rpc::Failure;
+use vltava_admin_messages::balancer::{BALANCER, Preview, Request, Status};
+use vltava_admin_messages::rpc::Failure;
 use vltava_metadata::balancer::BalancerReply;
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_metadata::features::BALANCER_VERSION;

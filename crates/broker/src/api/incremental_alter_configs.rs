@@ -1,11 +1,11 @@
 //! IncrementalAlterConfigs: sets, deletes, appends to and subtracts from configs. Other configs keep their values
 //! (KIP-339).
 
-use vltava_admin::balancer::messages::BALANCER;
-use vltava_admin::mirrors::messages::MIRRORS;
-use vltava_admin::redrive_checks::REDRIVE_CHECKS;
-use vltava_admin::reports::REPORTS;
-use vltava_admin::tiering::TIERED_STORAGE;
+use vltava_admin_messages::balancer::BALANCER;
+use vltava_admin_messages::mirrors::messages::MIRRORS;
+use vltava_admin_messages::redrive_checks::REDRIVE_CHECKS;
+use vltava_admin_messages::reports::REPORTS;
+use vltava_admin_messages::tiering::TIERED_STORAGE;
 use vltava_metadata::controller::{ConfigOperation, ControllerError};
 use vltava_protocol::make;
 use vltava_protocol::messages::incremental_alter_configs_request::AlterableConfig;

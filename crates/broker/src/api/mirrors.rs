@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_admin::mirrors::Failure;
-use vltava_admin::mirrors::messages::{Action, MIRRORS, Request};
+use vltava_admin_messages::mirrors::Failure;
+use vltava_admin_messages::mirrors::messages::{Action, MIRRORS, Request};
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::ErrorCode;
 

@@ -1,8 +1,8 @@
 //! A redrive's questions about a destination, which arrive in a tagged field of IncrementalAlterConfigs.
 
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_admin::redrive_checks::{Question, REDRIVE_CHECKS};
-use vltava_admin::rpc::Failure;
+use vltava_admin_messages::redrive_checks::{Question, REDRIVE_CHECKS};
+use vltava_admin_messages::rpc::Failure;
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::ErrorCode;
 

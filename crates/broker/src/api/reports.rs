@@ -1,8 +1,8 @@
 //! The doctor's request for a node's report, which arrives in a tagged field of IncrementalAlterConfigs.
 
 use vltava_acl::{Operation, Resource};
-use vltava_admin::reports::{REPORTS, Request};
-use vltava_admin::rpc::Failure;
+use vltava_admin_messages::reports::{REPORTS, Request};
+use vltava_admin_messages::rpc::Failure;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::BrokerId;

@@ -5,7 +5,7 @@
 //! Restoring settings needs AlterConfigs too.
 
 use vltava_acl::{Operation, Resource};
-use vltava_admin::tiering::{Failure, Request, TIERED_STORAGE};
+use vltava_admin_messages::tiering::{Failure, Request, TIERED_STORAGE};
 use vltava_protocol::messages::TaggedFields;
 
 use crate::api::access::AccessContext;

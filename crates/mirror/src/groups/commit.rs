@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_protocol::make;
 use vltava_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use vltava_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};

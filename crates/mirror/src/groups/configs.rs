@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use vltava_admin::inventory::Kind;
-use vltava_admin::mirrors::Failure;
-use vltava_admin::mirrors::omissions::Omission;
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::mirrors::Failure;
+use vltava_admin_messages::mirrors::omissions::Omission;
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::configs::{ConfigSource, group_config};
 use vltava_metadata::controller::{AlterConfigs, ConfigOperation, ControllerRequest, ControllerResponse};

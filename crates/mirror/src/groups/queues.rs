@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_metadata::features::SHARE_VERSION;
 use vltava_types::{ErrorCode, Offset, TopicPartition};
 

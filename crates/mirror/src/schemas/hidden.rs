@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use vltava_admin::inventory::SCHEMAS_TOPIC;
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_host::task;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES};
 use vltava_protocol::messages::metadata_response::MetadataResponseTopic;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_acl::{AclBinding, AclSet, Operation, PatternType, Permission, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_metadata::controller::security::MAX_STORED;
 use vltava_metadata::mirrors::{MirrorImage, Owned};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD, WILDCARD_PRINCIPAL};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_metadata::controller::security::MAX_STORED;
 
 use super::scope::prefix;

@@ -2,7 +2,7 @@
 //! the source has revoked or changed them.
 
 use vltava_acl::{AclBinding, ResourceType};
-use vltava_admin::mirrors::{Failure, TopicPattern};
+use vltava_admin_messages::mirrors::{Failure, TopicPattern};
 use vltava_metadata::controller::security::{MAX_FILTERS_PER_REQUEST, QuotaAlteration};
 use vltava_metadata::controller::{ControllerRequest, ControllerResponse};
 use vltava_metadata::mirrors::Owned;

@@ -3,7 +3,7 @@
 //! A group's coordinator is the broker that lists it. FindCoordinator is not used, because it can create a topic.
 
 use vltava_acl::Operation;
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_client::ClientError;
 use vltava_protocol::make;
 use vltava_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_client::ClientError;
 use vltava_client::admin::{EARLIEST, EARLIEST_LOCAL, LATEST};
 use vltava_protocol::make;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
-use vltava_admin::mirrors::Failure;
+use vltava_admin_messages::mirrors::Failure;
 use vltava_client::admin::ConfigResourceType;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::security::{QuotaAlteration, check_acl};

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use vltava_admin::mirrors::status::Verification;
+use vltava_admin_messages::mirrors::status::Verification;
 use vltava_types::Offset;
 
 use super::digest::Digest;

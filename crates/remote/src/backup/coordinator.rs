@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, timeout};
-use vltava_admin::inventory::{self, Carriage, Carrier, Kind, SCHEMAS_TOPIC};
+use vltava_admin_messages::inventory::{self, Carriage, Carrier, Kind, SCHEMAS_TOPIC};
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::mirrors::MirrorRecord;
@@ -168,7 +168,7 @@ impl Round<'_> {
             if broker == node.config.node_id {
                 return timeout(limit, inbox.ask(request)).await.map_err(|_| format!("no answer within {limit:?}"))?;
             }
-            let json = host.call(broker, vltava_admin::rpc::to_json(&request), limit).await?;
+            let json = host.call(broker, vltava_admin_messages::rpc::to_json(&request), limit).await?;
             vltava_json::from_slice(&json).map_err(|_| "its answer is from a newer release".to_owned())?
         };
         reply.await.map_err(|error: String| format!("broker {broker}: {error}"))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use vltava_admin::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
 use vltava_host::task;
 use vltava_metadata::controller::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use vltava_metadata::remote::StoreId;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use vltava_admin::inventory::{LeftBehind, SCHEMAS_TOPIC};
+use vltava_admin_messages::inventory::{LeftBehind, SCHEMAS_TOPIC};
 use vltava_metadata::remote::{BackupPoint, StoreId};
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
 

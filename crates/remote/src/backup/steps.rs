@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use vltava_admin::inventory::Kind;
+use vltava_admin_messages::inventory::Kind;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vltava_admin::tiering::Failure;
+use vltava_admin_messages::tiering::Failure;
 use vltava_host::random;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::remote::RemoteChange;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
-use vltava_admin::tiering::Failure;
-use vltava_admin::tiering::restore::GroupsReport;
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::GroupsReport;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{Restore, RestoreState};
 use vltava_types::{ErrorCode, TopicId};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vltava_admin::tiering::Failure;
-use vltava_admin::tiering::restore::{Options, PartitionReport, Plan, State};
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::{Options, PartitionReport, Plan, State};
 use vltava_host::clock;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::CreateTopic;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use vltava_admin::inventory::SCHEMAS_TOPIC;
-use vltava_admin::tiering::Failure;
-use vltava_admin::tiering::restore::{Backups, Options, PartitionReport, Plan, Point, Schemas, State};
+use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::{Backups, Options, PartitionReport, Plan, Point, Schemas, State};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::remote::{BackupPoint, BackupSource, Generation, RestoreSource, StoreId};

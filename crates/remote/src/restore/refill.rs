@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use vltava_admin::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
+use vltava_admin_messages::inventory::{SCHEMAS_TOPIC, skipped_schema_ids};
 use vltava_host::task;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::remote::RestoreState;

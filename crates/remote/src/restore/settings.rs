@@ -8,9 +8,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::time::Instant;
-use vltava_admin::inventory::Kind;
-use vltava_admin::tiering::Failure;
-use vltava_admin::tiering::restore::SettingsReport;
+use vltava_admin_messages::inventory::Kind;
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::SettingsReport;
 use vltava_metadata::controller::security::{QuotaAlteration, ScramAlteration};
 use vltava_metadata::controller::{
     AlterConfigs, ConfigOperation, ControllerError, ControllerRequest, ControllerResponse,

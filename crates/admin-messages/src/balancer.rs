@@ -1,6 +1,8 @@
 //! The requests of `vltava balancer` and `vltava brokers`, and their results. The controller words the names and the
 //! obstacles, so that an older tool shows new ones too.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use vltava_metadata::balancer::{self as controller, BalancerRequest, BrokerState};
 use vltava_types::BrokerId;
@@ -112,6 +114,33 @@ impl Request {
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
         matches!(self, Self::Describe | Self::Preview { .. })
+    }
+}
+
+impl Status {
+    #[must_use]
+    pub fn broker(&self, id: i32) -> Option<&Broker> {
+        self.brokers.iter().find(|broker| broker.id == id)
+    }
+}
+
+impl Obstacle {
+    /// The first partitions, and the number of the others.
+    #[must_use]
+    pub fn names(&self) -> String {
+        match self.partition_count.saturating_sub(self.partitions.len() as u64) {
+            0 => self.partitions.join(", "),
+            more => format!("{} and {more} more", self.partitions.join(", ")),
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.partition_count > 0 {
+            write!(formatter, "cannot move {}: ", self.names())?;
+        }
+        formatter.write_str(&self.text)
     }
 }
 

@@ -1,0 +1,12 @@
+//! What brokers share with the tools that administer them: the requests that Kafka has no API for, their responses, and
+//! the [`inventory`] of a cluster's state.
+//!
+//! `vltava-admin` has the clients of these requests, and re-exports the types. They are not a stable interface.
+
+pub mod balancer;
+pub mod inventory;
+pub mod mirrors;
+pub mod redrive_checks;
+pub mod reports;
+pub mod rpc;
+pub mod tiering;
