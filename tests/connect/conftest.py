@@ -9,14 +9,6 @@ from harness.connect import DistributedWorker, Worker
 from harness.processes import Cluster
 
 
-def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="run the long tests instead of the others")
-
-
-def pytest_collection_modifyitems(config, items):
-    items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
-
-
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     cluster = Cluster(
@@ -65,5 +57,3 @@ def make_worker(cluster, tmp_path):
     yield make
     for worker in workers:
         worker.kill()
-        if worker.process is not None:
-            print("\n".join(worker.log_text().splitlines()[-40:]))

@@ -69,13 +69,3 @@ def compose(tmp_path):
 
 def pytest_collection_modifyitems():
     assert shutil.which("docker"), "a docker engine is needed"
-
-
-@pytest.fixture
-def report(capsys):
-    """Prints a line that shows even when the test passes."""
-    def print_line(line: str) -> None:
-        with capsys.disabled():
-            print(f"\n    {line}", end="", flush=True)
-
-    return print_line

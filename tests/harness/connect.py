@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from . import process_logs
 from .kafka import QUICK_START_JVM, java_command
 from .processes import binary, free_ports, wait_for
 
@@ -63,6 +64,7 @@ class Worker:
                 stdout=log,
                 stderr=log,
             )
+        process_logs.register(self.directory / "worker.log", self.process)
 
     def start(self, *connectors: Settings) -> "Worker":
         def is_healthy() -> bool:

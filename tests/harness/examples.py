@@ -5,6 +5,8 @@ import signal
 import subprocess
 from pathlib import Path
 
+from . import process_logs
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -23,6 +25,7 @@ class Program:
         with log.open("ab") as errors:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors,
                                             text=True)
+        process_logs.register(log, self.process)
 
     def assert_running(self) -> None:
         """Raises an error that `wait_for` does not retry."""

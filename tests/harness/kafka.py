@@ -5,6 +5,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from . import process_logs
 from .processes import Broker, Cluster
 
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
@@ -60,6 +61,7 @@ class KafkaNode(Broker):
                 [*self.home.enter, *command],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
             )
+        process_logs.register(self.log_file, self.process)
 
 
 class KafkaCluster(Cluster):

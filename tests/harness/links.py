@@ -102,9 +102,6 @@ def linked_cluster(directory: Path, brokers: int = 3, controllers: int = 0,
         cluster = Cluster(directory, brokers, controllers > 0, homes=homes, **options)
         try:
             yield cluster, links
-        except Exception:
-            cluster.print_logs()
-            raise
         finally:
             cluster.destroy()
 

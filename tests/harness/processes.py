@@ -11,10 +11,12 @@ import time
 import urllib.error
 import urllib.request
 from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-from . import wire
+from . import process_logs, wire
 
 #: Below the ports that the kernel gives to outgoing connections, so that a restarted broker finds its own free.
 #: Suites that run side by side get separate ranges in TEST_PORTS.
@@ -22,6 +24,17 @@ PORTS = range(*map(int, os.environ.get("TEST_PORTS", "20000..32000").split("..")
 
 #: Ports that were handed out lately, and may not be bound yet.
 RECENT_PORTS: deque[int] = deque(maxlen=len(PORTS) // 10)
+
+#: The usual production settings, for three or more brokers. Both default to 1.
+REPLICATED: dict[str, Any] = {"default_replication_factor": "3", "min_insync_replicas": "2"}
+
+#: For tests that start many classic groups or measure time. By default each new group waits 3 s for more members.
+SHORT_REBALANCE_DELAY: dict[str, Any] = {"group_initial_rebalance_delay_ms": "100"}
+
+
+def replicated_on(brokers: int) -> dict[str, Any]:
+    """`REPLICATED`, or with fewer than three brokers a replica on each."""
+    return dict(REPLICATED) if brokers >= 3 else {"default_replication_factor": str(brokers), "min_insync_replicas": "1"}
 
 
 def binary() -> Path:
@@ -67,6 +80,12 @@ def wait_for(what: str, condition, timeout: float = 30.0, interval: float = 0.05
             problem = error
         time.sleep(interval)
     raise AssertionError(f"timed out after {timeout} s waiting for {what}" + (f" ({problem})" if problem else ""))
+
+
+def cpu_seconds(*pids: int) -> float:
+    """User and system time of all threads of the processes, including threads that have ended."""
+    # This is the clock that clock_getcpuclockid(3) returns. /proc has only hundredths of a second.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
 
 class Home(NamedTuple):
@@ -118,6 +137,7 @@ class Broker:
                 [*self.home.enter, binary(), "serve", file, "--parent", str(os.getpid())],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment, start_new_session=True,
             )
+        process_logs.register(self.log_file, self.process)
 
     @property
     def pid(self) -> int:
@@ -210,6 +230,7 @@ class Cluster:
     """Brokers that vote and serve, or brokers beside nodes that only vote.
 
     With `separate_controller`, each of the `homes` after the brokers' gets a controller; by default there is one.
+    Only identity, listeners, directories and the quorum are set. `overrides` are further settings, with `_` for `.`.
     """
 
     def __init__(self, directory: Path, brokers: int = 3, separate_controller: bool = False,
@@ -231,9 +252,6 @@ class Cluster:
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": voters,
-            "default.replication.factor": str(min(brokers, 3)),
-            "min.insync.replicas": "2" if brokers >= 3 else "1",
-            "group.initial.rebalance.delay.ms": "100",
             **{name.replace("_", "."): value for name, value in overrides.items()},
         }
         for index in range(brokers):
@@ -387,12 +405,22 @@ class Cluster:
                     node.kill()
         assert not stuck, f"nodes {stuck} did not end on SIGTERM"
 
-    def print_logs(self) -> None:
-        for node in self.nodes:
-            state = "runs" if node.runs() else "does not run"
-            print(f"--- node {node.node_id} {state}; the end of {node.log_file}:")
-            print("\n".join(node.log_text().splitlines()[-40:]))
+    def assert_no_panic(self) -> None:
+        assert not (logs := [node.log_file for node in self.nodes if "panicked" in node.log_text()]), logs
 
     def destroy(self) -> None:
         """SIGKILL to all at once."""
         kill_together(self.nodes)
+
+
+AnyCluster = TypeVar("AnyCluster", bound=Cluster)
+
+
+@contextmanager
+def running(cluster: AnyCluster) -> Iterator[AnyCluster]:
+    """Starts the cluster, and kills it at the end of the block."""
+    try:
+        cluster.start()
+        yield cluster
+    finally:
+        cluster.destroy()

@@ -7,13 +7,10 @@ from harness.processes import Cluster
 from schemas.rest import SETTINGS, Registry
 
 
-def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="more kills and more seeds")
-
-
-@pytest.fixture(scope="session")
+@pytest.fixture(params=[pytest.param(False, id="short"), pytest.param(True, id="long", marks=pytest.mark.long)])
 def long(request):
-    return request.config.getoption("--long")
+    """A test that uses this runs twice: the long variant has more seeds or more kills."""
+    return request.param
 
 
 @pytest.fixture(scope="session")

@@ -25,9 +25,8 @@ def every_login(tmp_path_factory) -> Iterator[EveryLogin]:
 
 @pytest.fixture
 def nodes() -> Iterator[list[Broker]]:
-    """Nodes added to this list are killed after the test. Their logs show if it fails."""
+    """Nodes added to this list are killed after the test."""
     started: list[Broker] = []
     yield started
     for node in started:
         node.kill()
-        print(f"--- the end of {node.log_file}:", *node.log_text().splitlines()[-40:], sep="\n")

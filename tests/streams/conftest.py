@@ -1,7 +1,5 @@
 """One broker for the whole suite, and programs that end with their test."""
 
-import os
-
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -18,7 +16,6 @@ SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partiti
 def pytest_addoption(parser):
     parser.addoption("--kafka", action="store_true", help="run on an Apache Kafka broker")
     parser.addoption("--seed", type=int, default=1, help="of the input that is compared with Kafka Streams")
-    parser.addoption("--long", action="store_true", help="more random topologies, and a project outside the checkout")
 
 
 class Topics:
@@ -98,4 +95,3 @@ def start(tmp_path, topics):
     yield start_program
     for program in programs:
         program.kill()
-        print(f"--- {program.log}{os.linesep}{program.log.read_text()[-4000:]}")

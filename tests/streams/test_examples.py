@@ -36,9 +36,8 @@ def test_an_exactly_once_example_runs_with_tls_and_sasl(tmp_path):
         assert run_example("stream_processing", settings) == DOCUMENTED["stream_processing"]
 
 
-def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory, request):
-    if not request.config.getoption("long"):
-        pytest.skip("compiles all dependencies again; needs --long")
+@pytest.mark.long
+def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory):
     project = tmp_path_factory.mktemp("outside")
     [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/develop/streams.md").read_text(), re.DOTALL)
     head = subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=ROOT, text=True).strip()

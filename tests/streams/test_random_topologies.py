@@ -211,25 +211,21 @@ def three_brokers(tmp_path_factory):
         cluster.destroy()
 
 
-def pytest_generate_tests(metafunc):
-    if "seed" in metafunc.fixturenames:
-        metafunc.parametrize("seed", range(48 if metafunc.config.getoption("long") else 4))
-
-
 @pytest.mark.parametrize("is_exactly_once", [False, True])
-def test_an_ordered_backlog_is_not_late_after_two_repartitions(topics, start, tmp_path, request, is_exactly_once):
-    plan = Plan(f"backlog-{is_exactly_once}")
+@pytest.mark.parametrize("records", [4_000, pytest.param(30_000, marks=pytest.mark.long)])
+def test_an_ordered_backlog_is_not_late_after_two_repartitions(topics, start, tmp_path, records, is_exactly_once):
+    plan = Plan(f"backlog-{records}-{is_exactly_once}")
     plan.add("source", topic=plan.topic("stream"))
     plan.add("key_by", second=True)
     plan.add("lookup", tables=[plan.topic("table")], is_left=True)
     plan.add("key_by", second=False)
     plan.add("windows", size=60, advance=60)
-    records = 30_000 if request.config.getoption("long") else 4_000
     # Full batches are sent at once and the last of each partition lingers, so the partitions fall behind each other.
     check(topics, start, tmp_path, plan, random.Random(0), records, is_live=False, is_exactly_once=is_exactly_once,
           restarts=0, batch_size=4096, linger_ms=500, commit_interval_ms=500)
 
 
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 48))])
 def test_a_random_topology_gives_the_results_of_the_test_driver(topics, start, tmp_path, request, seed):
     """Every four seeds cover both guarantees, as a backlog and live. The seeds from 24 run on three brokers."""
     rng = random.Random(seed)

@@ -16,14 +16,6 @@ SETTINGS = {
 }
 
 
-def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="run the long tests instead of the others")
-
-
-def pytest_collection_modifyitems(config, items):
-    items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
-
-
 @pytest.fixture
 def make_cluster(tmp_path_factory):
     started = []

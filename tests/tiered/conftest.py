@@ -22,12 +22,7 @@ QUICK = {
 }
 
 
-def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="run the long tests instead of the others")
-
-
-def pytest_collection_modifyitems(config, items):
-    items[:] = [item for item in items if bool(item.get_closest_marker("long")) == config.getoption("--long")]
+def pytest_collection_modifyitems(items):
     # The others run while the server starts.
     items.sort(key=lambda item: not {"s3", "store"}.isdisjoint(item.fixturenames))
 
