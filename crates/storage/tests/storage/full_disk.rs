@@ -12,6 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use vltava_host::fs;
 use vltava_storage::{Log, LogConfig, LogDir, LogOptions, OffsetCheckpoint, PartitionName, StorageError};
+use vltava_testing::is_alone;
 use vltava_types::{Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::batch::{append, config, create, everything, idempotent, list, read_all};
@@ -221,23 +222,7 @@ async fn full_disk_keeps_all_logs_possibly_incomplete() {
     assert!(!log_dir.is_possibly_incomplete(&first) && log_dir.is_possibly_incomplete(&second));
 }
 
-/// Whether this is a child process that runs only `test`, and so may lower its limits. Otherwise runs that child and
-/// returns false.
-fn is_alone(test: &str) -> bool {
-    const IS_CHILD: &str = "VLTAVA_TEST_IS_CHILD";
-    if std::env::var_os(IS_CHILD).is_some() {
-        return true;
-    }
-    let child = Command::new(std::env::current_exe().expect("the test's own file"))
-        .args(["--exact", &format!("full_disk::{test}")])
-        .env(IS_CHILD, "1")
-        .output()
-        .expect("it runs");
-    assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
-    false
-}
-
-/// Sets the limit on open files, and returns the previous one.
+/// Sets the limit on open files, and returns the previous one. The test needs a process of its own.
 fn allow(current: Option<u64>) -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current, maximum: limit.maximum }).expect("allowed");
@@ -266,7 +251,7 @@ fn count_open(log: &Log) -> usize {
 /// An operation that cannot open a file changes nothing, and succeeds once descriptors are free.
 #[test]
 fn too_many_open_files_is_not_a_disk_failure() {
-    if !is_alone("too_many_open_files_is_not_a_disk_failure") {
+    if !is_alone() {
         return;
     }
     let is_refused = |outcome: Result<(), StorageError>| {
@@ -326,7 +311,7 @@ fn too_many_open_files_is_not_a_disk_failure() {
 
 #[test]
 fn a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure() {
-    if !is_alone("a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure") {
+    if !is_alone() {
         return;
     }
     let enough = getrlimit(Resource::Nofile).current;
@@ -349,7 +334,7 @@ fn a_segment_swap_at_the_open_file_limit_is_not_a_disk_failure() {
 /// Another thread repeatedly takes all free descriptors, so that any open may fail.
 #[test]
 fn running_out_of_descriptors_leaves_no_operation_half_done() {
-    if !is_alone("running_out_of_descriptors_leaves_no_operation_half_done") {
+    if !is_alone() {
         return;
     }
     let directory = tempfile::tempdir().expect("a temporary directory");

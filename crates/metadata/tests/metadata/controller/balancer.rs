@@ -1,0 +1,358 @@
+//! The balancer in the controller, with brokers that report, and that copy when they are told to.
+
+use std::collections::BTreeSet;
+
+use vltava_metadata::balancer::{
+    BalancerReply, BalancerRequest, BrokerState, Condition, DirectoryLoad, LoadReport, Mode, Reason, Rebalance,
+    ReplicaLoad, Status,
+};
+use vltava_metadata::controller::{ControllerConfig, ControllerRequest, ControllerResponse};
+use vltava_metadata::features::{BALANCER_VERSION, FeatureUpdate, SupportedFeatures, UpdateFeatures};
+use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord};
+use vltava_types::{BrokerId, DirectoryId, LeaderEpoch, Offset};
+
+use crate::controller::planner::Dice;
+use crate::controller::world::World;
+
+const TIMEOUT_SECONDS: u32 = 60;
+
+/// Lets every broker that is unfenced report. Each replica has `size` bytes, and the broker `full` has no space.
+fn report(world: &mut World, size: impl Fn(usize) -> u64, full: Option<BrokerId>) {
+    let image = world.image.clone();
+    let mut hosted: std::collections::BTreeMap<BrokerId, Vec<ReplicaLoad>> = Default::default();
+    for (index, (partition, state)) in image.partitions().enumerate() {
+        let replica = ReplicaLoad {
+            partition,
+            size_bytes: size(index),
+            future_bytes: 0,
+            bytes_per_second: size(index) >> 10,
+            high_watermark: Offset(10),
+            is_ready_for_election: true,
+        };
+        state.isr.iter().for_each(|id| hosted.entry(*id).or_default().push(replica));
+    }
+    for broker in image.live_brokers() {
+        let directory = DirectoryLoad {
+            directory_id: DirectoryId::from_random([broker.broker_id.value() as u8; 16]),
+            path: "/data".to_owned(),
+            total_bytes: 1 << 44,
+            available_bytes: if full == Some(broker.broker_id) { 0 } else { 1 << 43 },
+            freeing_bytes: 0,
+            replicas: hosted.remove(&broker.broker_id).unwrap_or_default(),
+        };
+        world.call(&ControllerRequest::ReportLoad(LoadReport {
+            broker_id: broker.broker_id,
+            broker_epoch: broker.broker_epoch,
+            applied: image.offset,
+            is_controller: true,
+            cordoned: String::new(),
+            directories: vec![directory],
+        }));
+    }
+}
+
+/// Lets time pass without any replica catching up.
+fn wait(world: &mut World, seconds: u32) {
+    wait_with_full_disk(world, seconds, None);
+}
+
+fn wait_with_full_disk(world: &mut World, seconds: u32, full: Option<BrokerId>) {
+    for _ in 0..seconds {
+        world.now_ms += 1000;
+        for broker in world.image.clone().live_brokers() {
+            world.run(&format!("heartbeat {}", broker.broker_id));
+        }
+        report(world, |_| 1 << 30, full);
+        world.tick();
+        if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
+            world.controller.on_planned(survey.plan());
+        }
+    }
+}
+
+/// Lets time pass while the leaders add every running replica to the ISR, and remove those that are no longer needed.
+fn replicate(world: &mut World, seconds: u32) {
+    for _ in 0..seconds {
+        wait(world, 1);
+        let image = world.image.clone();
+        for (id, partition) in image.partitions().filter(|(_, partition)| partition.leader.is_some()) {
+            let wanted = partition
+                .replicas
+                .iter()
+                .filter(|it| image.is_active(**it) && !partition.removable_replicas().contains(it));
+            let isr = Vec::from_iter(wanted.map(ToString::to_string)).join(",");
+            world.run(&format!(
+                "isr {}-{} {isr}",
+                image.topic_name(id.topic_id).expect("the topic exists"),
+                id.partition
+            ));
+        }
+    }
+}
+
+fn world(script: &str) -> World {
+    let mut world = World::new(ControllerConfig::default());
+    world.run(&format!("config brokers vltava.balancer.dead.broker.timeout.ms={}", TIMEOUT_SECONDS * 1000));
+    script.split(';').for_each(|line| _ = world.run(line));
+    wait(&mut world, 2);
+    world
+}
+
+fn ask(world: &mut World, request: BalancerRequest) -> Status {
+    match world.call(&ControllerRequest::Balancer(request)) {
+        ControllerResponse::Balancer(Ok(BalancerReply::Status(status))) => status,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn status(world: &mut World) -> Status {
+    ask(world, BalancerRequest::Describe)
+}
+
+fn set(world: &mut World, id: i32, state: Option<BrokerState>) {
+    ask(world, BalancerRequest::SetBrokers { brokers: vec![BrokerId(id)], state });
+}
+
+fn counts(world: &World) -> Vec<usize> {
+    world.image.brokers.keys().map(|id| world.image.replica_count(*id)).collect()
+}
+
+#[track_caller]
+fn assert_obstacle(world: &mut World, text: &str) {
+    let obstacles = status(world).obstacles;
+    assert!(obstacles.iter().any(|obstacle| obstacle.text.contains(text)), "{obstacles:?}");
+}
+
+#[test]
+fn a_dead_brokers_replicas_are_rebuilt_after_the_timeout_of_the_current_controller() {
+    let mut world = world("up 1 2 3 4; create t 4x3; down 4");
+    replicate(&mut world, TIMEOUT_SECONDS - 10);
+    world.elect_controller();
+    replicate(&mut world, TIMEOUT_SECONDS - 10);
+    assert_eq!(counts(&world), [3, 3, 3, 3]);
+    replicate(&mut world, 20);
+    assert_eq!(counts(&world), [4, 4, 4, 0]);
+    assert!(world.image.balancer.moves.is_empty());
+}
+
+#[test]
+fn a_new_broker_is_filled_but_not_with_an_operators_assignment() {
+    let mut world = world("up 1 2; create t 6x2; create manual on=1,2/1,2/1,2; up 3");
+    replicate(&mut world, 60);
+    let manual = |world: &World| {
+        Vec::from_iter(world.image.topic_by_name("manual").unwrap().partitions.iter().map(|it| it.replicas.clone()))
+    };
+    assert_eq!((counts(&world), manual(&world)), (vec![6, 6, 6], vec![vec![BrokerId(1), BrokerId(2)]; 3]));
+    world.run("down 2");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_eq!(manual(&world), vec![vec![BrokerId(1), BrokerId(3)]; 3]);
+}
+
+#[test]
+fn a_rebalance_goes_on_with_the_partitions_that_were_moving_during_its_last_plan() {
+    for moving_seconds in 4..8 {
+        let mut world = world("config brokers vltava.balancer.mode=off; up 1 2 3; create t 2x3; up 4 5 6");
+        let rebalance = Rebalance { excluded: vec![], bytes_per_second: 1 << 20, max_moves: 4 };
+        ask(&mut world, BalancerRequest::SetRebalance(Some(rebalance)));
+        wait(&mut world, moving_seconds);
+        let Status { running, obstacles, .. } = status(&mut world);
+        assert_eq!((running.len(), obstacles), (2, vec![]));
+        replicate(&mut world, 30);
+        assert_eq!((counts(&world), &world.image.balancer.rebalance), (vec![1; 6], &None), "{moving_seconds}");
+    }
+}
+
+#[test]
+fn nothing_moves_while_much_of_the_cluster_is_down() {
+    let mut world = world("up 1 2 3 4 5; create t on=1,2; create u on=3,4; down 2; down 4; down 5");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_obstacle(&mut world, "2 of 4 brokers are down");
+    assert_eq!(counts(&world), [1, 1, 1, 1, 0]);
+}
+
+#[test]
+fn a_replica_on_a_full_disk_is_replaced_at_once_only_while_its_broker_runs() {
+    for (event, is_replaced) in [("isr t-0 1,2", true), ("down 3", false)] {
+        let mut world = world("up 1 2 3 4; create t on=1,2,3");
+        wait_with_full_disk(&mut world, 2, Some(BrokerId(3)));
+        world.run(event);
+        wait_with_full_disk(&mut world, TIMEOUT_SECONDS - 10, Some(BrokerId(3)));
+        assert_eq!(world.image.replica_count(BrokerId(4)) == 1, is_replaced, "{event}");
+    }
+}
+
+#[test]
+fn a_replica_that_may_be_the_last_copy_stays() {
+    let mut world = world("up 1 2 3 4 5; create t on=1; down 1");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_obstacle(&mut world, "no leader to copy from");
+    assert_eq!(counts(&world), [1, 0, 0, 0, 0]);
+}
+
+#[test]
+fn a_move_to_a_broker_that_dies_is_cancelled_and_goes_elsewhere() {
+    let mut world = world("up 1 2 3 4 5; create t on=1,2");
+    set(&mut world, 2, Some(BrokerState::Draining { max_moves: 1 }));
+    wait(&mut world, 3);
+    let first = status(&mut world).running[0].to[1];
+    world.run(&format!("down {first}"));
+    wait(&mut world, 2);
+    assert!(status(&mut world).running[0].obstacle.as_ref().unwrap().contains("fenced"));
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    let replicas = &world.image.partitions().next().unwrap().1.replicas;
+    assert!(replicas.len() == 2 && !replicas.contains(&first) && !replicas.contains(&BrokerId(2)), "{replicas:?}");
+}
+
+#[test]
+fn a_repair_keeps_a_new_copy_that_is_in_sync_and_replaces_only_its_other_target() {
+    let mut world = world("up 1 2 3 4 5 6; create t on=1,2,3 min.insync.replicas=2; down 2; down 3");
+    wait(&mut world, TIMEOUT_SECONDS + 5);
+    let to = status(&mut world).running[0].to.clone();
+    world.run(&format!("isr t-0 1,{}", to[1]));
+    set(&mut world, to[2].value(), Some(BrokerState::Maintenance));
+    wait(&mut world, 5);
+    let partition = world.image.partitions().next().unwrap().1.clone();
+    assert_eq!(partition.isr, to[..2]);
+    assert!(partition.target_replicas().count() == 3 && !partition.replicas.contains(&to[2]), "{partition:?}");
+}
+
+#[test]
+fn a_replica_that_missed_an_unverified_election_stays_until_the_leader_has_committed_more() {
+    // The leader reports a high watermark of 10.
+    for (fork_end, replicas_left) in [(10, 1), (9, 0)] {
+        let mut world = world("up 1 2 3; create t on=1,2; down 2");
+        let (partition, mut state) = (world.image.partitions().next().unwrap().0, ElectionState::default());
+        state.fork_points = vec![(BrokerId(2), Some((LeaderEpoch(0), Offset(fork_end))))];
+        world.commit(&[MetadataRecord::ElectionState { partition, state }]);
+        replicate(&mut world, TIMEOUT_SECONDS + 10);
+        assert_eq!(world.image.replica_count(BrokerId(2)), replicas_left);
+    }
+}
+
+#[test]
+fn a_repair_redirects_an_operators_reassignment_that_cannot_complete() {
+    let mut world = world("up 1 2 3 4; create t on=1,2; down 2; reassign t-0 2,3");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_eq!(counts(&world), [1, 0, 1, 0]);
+}
+
+#[test]
+fn a_redirected_reassignment_is_never_undone() {
+    let mut world = world("up 1 2 3 4; create t on=1; reassign t-0 1,2,3; isr t-0 1,2; down 3");
+    wait(&mut world, TIMEOUT_SECONDS + 5);
+    set(&mut world, 4, Some(BrokerState::Maintenance));
+    wait(&mut world, 5);
+    set(&mut world, 4, None);
+    replicate(&mut world, 5);
+    assert_eq!(counts(&world), [1, 1, 0, 1]);
+}
+
+#[test]
+fn a_drain_outlasts_its_controller_and_its_end_cancels_its_moves() {
+    let mut world = world("config brokers vltava.balancer.mode=off; up 1 2 3; create t 6x2");
+    set(&mut world, 3, Some(BrokerState::Draining { max_moves: 2 }));
+    wait(&mut world, 3);
+    let running = status(&mut world).running;
+    assert_eq!(Vec::from_iter(running.iter().map(|it| (it.reason, it.bytes))), [(Reason::Drain, 1 << 30); 2]);
+    set(&mut world, 3, None);
+    assert_eq!(counts(&world), [4, 4, 4]);
+
+    set(&mut world, 3, Some(BrokerState::Draining { max_moves: 2 }));
+    wait(&mut world, 3);
+    let mut restored = ClusterImage { offset: world.image.offset, ..ClusterImage::default() };
+    restored.replay_all(&world.image.to_records());
+    assert_eq!(restored, world.image);
+    world.elect_controller();
+    replicate(&mut world, 20);
+    world.run("create u 2x2");
+    assert_eq!(counts(&world), [8, 8, 0]);
+}
+
+#[test]
+fn a_broker_in_maintenance_leads_nothing_and_keeps_its_replicas() {
+    let mut world = world("up 1 2 3 4; create t 4x2");
+    set(&mut world, 1, Some(BrokerState::Maintenance));
+    assert_eq!(world.image.partitions_led_by(BrokerId(1)).count(), 1, "it has not confirmed its ISR");
+    replicate(&mut world, 1);
+    assert_eq!(world.image.partitions_led_by(BrokerId(1)).count(), 0);
+    world.run("down 1");
+    replicate(&mut world, TIMEOUT_SECONDS * 2);
+    assert_eq!((counts(&world), status(&mut world).brokers[0].condition), (vec![2; 4], Condition::Maintenance));
+}
+
+#[test]
+fn a_pause_starts_no_move() {
+    let mut world = world("up 1; create t 4x1; up 2");
+    ask(&mut world, BalancerRequest::SetPaused(true));
+    replicate(&mut world, 60);
+    assert_eq!((counts(&world), status(&mut world).waiting_moves), (vec![4, 0], 2));
+    ask(&mut world, BalancerRequest::SetPaused(false));
+    replicate(&mut world, 10);
+    assert_eq!(counts(&world), [2, 2]);
+}
+
+#[test]
+fn an_upgraded_cluster_only_advises() {
+    let mut world = world("up 1; create t 4x1; up 2");
+    world.commit(&[MetadataRecord::FeatureLevel { name: BALANCER_VERSION.name.to_owned(), level: 0 }]);
+    let updates = [(BALANCER_VERSION.name.to_owned(), FeatureUpdate { level: 1, is_downgrade: false })].into();
+    let nodes = [1, 2].map(|id| (BrokerId(id), Some(SupportedFeatures::current()))).into();
+    let records = UpdateFeatures { updates, validate_only: false }.decide(&world.image, &nodes).unwrap();
+    world.commit(&records);
+    replicate(&mut world, 60);
+    let status = status(&mut world);
+    assert_eq!((status.mode, status.advised_moves, counts(&world)), (Mode::Advise, 2, vec![4, 0]));
+}
+
+#[test]
+fn a_cordoned_broker_gets_no_replica() {
+    let mut world = world("up 1 2; create t 2x1; config broker:2 cordoned.log.dirs=/data/");
+    assert!(world.run("config broker:1 cordoned.log.dirs=/other").contains("does not have /other"));
+    assert!(world.run("create u 1x2").contains("log directories cordoned"));
+    assert!(world.run("create u on=2").contains("all its log directories are cordoned"));
+    world.run("create u 4x1");
+    replicate(&mut world, 60);
+    assert_eq!(counts(&world), [5, 1]);
+}
+
+/// A benchmark: `cargo test --release -p vltava-metadata --test metadata large -- --ignored --nocapture`.
+#[test]
+#[ignore = "a benchmark"]
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+fn plans_of_a_large_cluster() {
+    for (case, filled, down, racks) in [
+        ("even", 100, 0, &[0, 1, 2][..]),
+        ("ten new brokers", 90, 0, &[0, 1, 2]),
+        ("doubled", 50, 0, &[0, 1, 2]),
+        ("a dead rack", 100, 33, &[0, 1, 2]),
+        ("one rack of twice the size", 100, 0, &[0, 1, 2, 2]),
+        ("no racks, ten new brokers", 90, 0, &[0]),
+    ] {
+        let mut world = World::new(ControllerConfig { max_partitions_per_request: 100_000, ..Default::default() });
+        world.run("config brokers vltava.balancer.dead.broker.timeout.ms=1000");
+        let start = |world: &mut World, ids: std::ops::Range<i32>| {
+            ids.for_each(|id| _ = world.run(&format!("up {id}@{}", racks[id as usize % racks.len()])))
+        };
+        start(&mut world, 0..filled);
+        (0..67).for_each(|topic| _ = world.run(&format!("create t{topic} 1000x3")));
+        start(&mut world, filled..100);
+        (0..down).for_each(|index| _ = world.run(&format!("down {}", index * 3)));
+        let size = |index: usize| (1 + Dice(index as u64 * 7919).below(1000) as u64).pow(2) << 10;
+        for _ in 0..2 {
+            world.now_ms += 1200;
+            report(&mut world, size, None);
+            world.tick();
+        }
+        let began = std::time::Instant::now();
+        let survey = world.controller.survey_for_preview(&world.image, &[], None, world.now_ms).unwrap();
+        let surveyed = began.elapsed();
+        let preview = survey.preview();
+        let reasons = BTreeSet::from_iter(preview.moves.iter().map(|it| it.reason));
+        let (moves, elapsed) = (preview.moves.len(), began.elapsed());
+        let extent = if preview.is_partial { "partial" } else { "complete" };
+        println!(
+            "{case}: {moves} moves {reasons:?}, {extent}, in {elapsed:?}; {surveyed:?} on the controller's thread"
+        );
+        assert!(filled - down == 100 || moves > 0);
+    }
+}
