@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::Command;
+
+use crate::workspace;
 
 type Layers = BTreeMap<String, BTreeSet<String>>;
 
@@ -28,14 +29,8 @@ fn documented(root: &Path) -> Layers {
 }
 
 /// What the manifests declare (without development dependencies), by crate folder.
-fn declared(root: &Path) -> Layers {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--no-deps", "--format-version=1", "--offline"])
-        .current_dir(root)
-        .output()
-        .expect("cargo runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).expect("cargo prints JSON");
+fn declared() -> Layers {
+    let metadata = workspace::metadata();
     let packages = metadata["packages"].as_array().expect("packages are a list");
     let ours = |name: &str| name == "vltava" || name.starts_with("vltava-");
     packages
@@ -57,9 +52,8 @@ fn declared(root: &Path) -> Layers {
 
 #[test]
 fn crates_depend_only_on_what_the_layer_table_allows() {
-    let root =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels below the root");
-    let (mut documented, mut declared) = (documented(root), declared(root));
+    let root = workspace::root();
+    let (mut documented, mut declared) = (documented(root), declared());
     // The simulator may use every crate.
     documented.remove("sim");
     declared.remove("sim");
@@ -79,8 +73,7 @@ fn crates_depend_only_on_what_the_layer_table_allows() {
 
 #[test]
 fn pure_crates_name_no_runtime_and_no_host() {
-    let root =
-        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels below the root");
+    let root = workspace::root();
     for name in ["types", "metadata", "config", "replication", "coordinator"] {
         let manifest = std::fs::read_to_string(root.join("crates").join(name).join("Cargo.toml")).expect("a manifest");
         let (_, dependencies) = manifest.split_once("[dependencies]").expect("dependencies are declared");

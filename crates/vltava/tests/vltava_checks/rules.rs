@@ -15,7 +15,7 @@ struct Rule<'a> {
 
 #[test]
 fn every_replication_rule_has_tests_that_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is two levels deep");
+    let root = crate::workspace::root();
     let page = std::fs::read_to_string(root.join("docs/internals/replication-rules.md")).expect("the page is readable");
     let rules: Vec<Rule<'_>> = page.split("\n\n").filter_map(parse_rule).collect();
     let numbers: Vec<u32> = rules.iter().map(|rule| rule.number).collect();
