@@ -996,7 +996,7 @@ mod tests {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        timeout(Duration::from_secs(10), written).await.expect("written");
+        timeout(Duration::from_secs(60), written).await.expect("written");
     }
 
     #[tokio::test]

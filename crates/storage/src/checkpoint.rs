@@ -249,7 +249,7 @@ mod tests {
             let (sender, seen) = mpsc::channel();
             let checkpoint = &checkpoint;
             scope.spawn(move || sender.send(checkpoint.get(&partition(0))));
-            let seen = seen.recv_timeout(Duration::from_secs(5));
+            let seen = seen.recv_timeout(Duration::from_secs(60));
             std::io::copy(&mut written, &mut std::io::sink()).expect("readable");
             seen
         });

@@ -859,6 +859,7 @@ async fn requests_behind_a_catch_up_timeout_are_rejected_at_once() {
     let partition_data = vec![make!(produce_request::PartitionProduceData { index: 0, records: None })];
     let topic_data = vec![make!(produce_request::TopicProduceData { name: "later".into(), partition_data })];
     let request = make!(ProduceRequest { acks: 1, timeout_ms: 5000, topic_data });
+    tokio::time::pause();
     let began = Instant::now();
     cluster.ask(9, &request).await;
     let first = began.elapsed();

@@ -291,7 +291,10 @@ async fn stopping_finishes_requests_and_closes_connections() {
     let mut connection = broker.connect().await;
     connection.call(0, &make!(ApiVersionsRequest {})).await.expect("an answer");
     let address = broker.address.clone();
-    timeout(Duration::from_secs(5), broker.server.stop()).await.expect("no request is in flight");
+    // The paused clock advances only if the server waits. It would give a request in flight five seconds.
+    tokio::time::pause();
+    timeout(Duration::from_secs(4), broker.server.stop()).await.expect("no request is in flight");
+    tokio::time::resume();
     assert!(matches!(connection.receive_frame().await, Err(ClientError::Closed | ClientError::Io(_))));
     assert!(Connection::connect(&address, support::options()).await.is_err());
 }

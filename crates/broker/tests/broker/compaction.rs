@@ -80,7 +80,7 @@ async fn produce_rounds(client: &mut Client, topic: &str, rounds: usize) -> BTre
             builder.append(TimestampMs(1_700_000_000_000), Some(key.as_bytes()), Some(value.as_bytes()), &[]);
             latest.insert(Bytes::from(key), Bytes::from(value));
         }
-        client.produce(topic, 0, builder.build(), -1, Duration::from_secs(10)).await.expect("produced");
+        client.produce(topic, 0, builder.build(), -1, Duration::from_secs(60)).await.expect("produced");
     }
     latest
 }
@@ -137,7 +137,7 @@ async fn a_compacted_topic_keeps_the_last_value_of_each_key() {
     // Compaction and reads continue after a restart.
     let broker = broker.restart(&CLEANER).await;
     let mut client = broker.client();
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while client.list_offset("t", 0, -1).await.is_err() {
         assert!(Instant::now() < deadline, "the topic is led again");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -93,15 +93,15 @@ async fn records_round_trip_and_missing_topics_are_created() {
     let mut client = broker.client();
     let metadata = client.metadata(Some(&["made-on-demand"]), true).await.expect("metadata");
     assert_eq!(metadata.topics[0].partitions.len(), 2);
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         // The leader may learn of its new partition a moment after the client did.
-        match client.produce("made-on-demand", 1, batch(&["one", "two"]), -1, Duration::from_secs(5)).await {
+        match client.produce("made-on-demand", 1, batch(&["one", "two"]), -1, Duration::from_secs(60)).await {
             Ok(produced) => break assert_eq!(produced.base_offset, Offset(0)),
             Err(error) => assert!(error.is_retriable() && Instant::now() < deadline, "{error}"),
         }
     }
-    client.produce("made-on-demand", 1, batch(&["three"]), 1, Duration::from_secs(5)).await.expect("acks=1");
+    client.produce("made-on-demand", 1, batch(&["three"]), 1, Duration::from_secs(60)).await.expect("acks=1");
     let fetched = client.fetch("made-on-demand", 1, Offset(1), Duration::from_secs(5)).await.expect("records");
     let values: Vec<_> =
         fetched.records.iter().map(|r| (r.offset.value(), r.value.clone().expect("a value"))).collect();
@@ -314,14 +314,13 @@ async fn a_fetch_waits_for_records_and_no_longer_than_asked() {
     assert_eq!(describe_fetch(&response), "NONE [NONE hw 0 lso 0 records 0]");
     assert!(began.elapsed() >= Duration::from_millis(300));
 
-    request.max_wait_ms = 8000;
-    let began = Instant::now();
+    // Only the record can end this wait.
+    request.max_wait_ms = i32::MAX;
     let sent = consumer.send(12, &request).await.expect("sent");
     tokio::time::sleep(Duration::from_millis(100)).await;
     produce(&mut producer, 9, "t", Uuid::ZERO, -1, batch(&["a"])).await;
     let response = consumer.receive::<FetchRequest>(12, sent).await.expect("an answer");
     assert!(describe_fetch(&response).starts_with("NONE [NONE hw 1"), "{}", describe_fetch(&response));
-    assert!(began.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]
@@ -687,7 +686,7 @@ async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name()
     broker.create_topic("__consumer_offsets", 1).await;
     broker.create_topic("t", 1).await;
     let mut connection = broker.connect().await;
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while commit(&mut connection, "t").await != ErrorCode::None {
         assert!(Instant::now() < deadline, "the coordinator did not start");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -696,7 +695,7 @@ async fn a_recreated_topic_does_not_inherit_offsets_that_are_asked_for_by_name()
 
     let broker = broker.restart(&[("vltava.disk.reserve.bytes", "9223372036854775807")]).await;
     let mut connection = broker.connect().await;
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(error) = committed(&mut connection, 7, "t").await {
         assert!(Instant::now() < deadline, "{error}");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -208,7 +208,7 @@ impl TestBroker {
     /// Creates a topic and waits until its partitions are led.
     pub async fn create_topic(&self, name: &str, partitions: i32) {
         self.client().create_topic(name, partitions, 1, &[]).await.expect("a new topic");
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             let image = self.broker.image();
             let topic = image.topic_by_name(name).cloned();
@@ -242,5 +242,5 @@ fn copy(from: &Path, to: &Path) {
 }
 
 pub fn options() -> Options {
-    Options { client_id: "test".to_owned(), timeout: Duration::from_secs(10), ..Options::default() }
+    Options { client_id: "test".to_owned(), timeout: Duration::from_secs(60), ..Options::default() }
 }

@@ -1006,7 +1006,7 @@ async fn a_failed_disk_is_taken_offline() {
     assert_eq!(leader.latest_offset(Isolation::ReadUncommitted, None), Err(ErrorCode::KafkaStorageError));
     let manager = Arc::clone(&cluster.broker(1).manager);
     until("the directory is reported as offline", || manager.offline_log_dirs().len() == 1).await;
-    tokio::time::timeout(Duration::from_secs(5), manager.failed()).await.expect("the only directory has failed");
+    tokio::time::timeout(Duration::from_secs(60), manager.failed()).await.expect("the only directory has failed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

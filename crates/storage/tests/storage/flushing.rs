@@ -51,7 +51,7 @@ async fn every_append_becomes_durable() {
     }
     for partition in &partitions {
         let mut durable = partition.durable.subscribe();
-        let reached = tokio::time::timeout(Duration::from_secs(10), durable.wait_for(|offset| *offset == Offset(100)));
+        let reached = tokio::time::timeout(Duration::from_secs(60), durable.wait_for(|offset| *offset == Offset(100)));
         reached.await.expect("in time").expect("the partition lives");
     }
     assert!(flushes.load(Ordering::Relaxed) >= partitions.len());

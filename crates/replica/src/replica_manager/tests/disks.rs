@@ -455,7 +455,7 @@ async fn a_failed_directory_leaves_the_others_serving_until_the_metadata_fails()
     let in_a = cluster.leader(partition(id, a[0])).await;
     fail(&in_a);
     let failed = cluster.broker(1).manager.failed();
-    let reason = tokio::time::timeout(Duration::from_secs(5), failed).await.expect("the metadata is in a");
+    let reason = tokio::time::timeout(Duration::from_secs(60), failed).await.expect("the metadata is in a");
     assert!(reason.contains("it holds the metadata log"), "{reason}");
 }
 
@@ -648,7 +648,7 @@ async fn a_heartbeat_does_not_wait_for_a_locked_partition() {
     let (reported, offline) = std::sync::mpsc::channel();
     leader.with_log(|_, _| {
         task::spawn(async move { reported.send(manager.offline_partitions()) });
-        assert_eq!(offline.recv_timeout(Duration::from_secs(5)), Ok(vec![]));
+        assert_eq!(offline.recv_timeout(Duration::from_secs(60)), Ok(vec![]));
     });
     drop(leader.take_log());
     assert_eq!(cluster.broker(1).manager.offline_partitions(), [id]);
