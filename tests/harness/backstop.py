@@ -32,7 +32,9 @@ class Backstop:
         self.cancel()
         seconds = settings.timeout + self.grace_seconds
         self.deadline = time.monotonic() + seconds
-        self.timer = threading.Timer(seconds, self.abort, [item.config.cwd_relative_nodeid(item.nodeid), seconds])
+        # As in pytest's own summary, the file is relative to the directory in which the run began.
+        node_id = f"{os.path.relpath(item.path, item.config.invocation_params.dir)}::{item.nodeid.partition('::')[2]}"
+        self.timer = threading.Timer(seconds, self.abort, [node_id, seconds])
         self.timer.daemon = True
         self.timer.start()
         self.arm_faulthandler()
