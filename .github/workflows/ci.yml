@@ -5,6 +5,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -24,29 +25,15 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt
-      # Debian 12's own Node.js and Go are too old for the clients.
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 20
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: tests/clients/go/go.mod
-          cache-dependency-path: tests/clients/go/go.sum
-      # Installs SeaweedFS, which Debian lacks.
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache@v4
-        with:
-          path: ~/.cache/vltava-ci
-          key: dependencies-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-          restore-keys: dependencies-
+      - uses: ./.github/actions/prepare
       - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
           name: suite-logs
-          path: target/*.log
+          path: |
+            target/*.log
+            target/*-tests/**/*.log
 
   arm:
     name: Workspace tests (Arm)
@@ -78,5 +65,4 @@ jobs:
           # The baseline is an earlier commit.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo install --locked cargo-semver-checks@0.51.0
       - run: cargo xtask compatibility

@@ -1,4 +1,5 @@
-# A tag such as v0.1.3 drafts a release with tarballs and image archives (for `docker load`) for x86-64 and Arm.
+# A tag such as v0.1.4 drafts a release with tarballs and image archives (for `docker load`) for x86-64 and Arm,
+# once CI and the long suites have passed on its commit.
 # Checked with actionlint. It has not run on GitHub yet.
 name: Release
 
@@ -10,6 +11,12 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  long:
+    uses: ./.github/workflows/long.yml
+
   tarball:
     strategy:
       matrix:
@@ -60,7 +67,7 @@ jobs:
           if-no-files-found: error
 
   draft:
-    needs: [tarball, images]
+    needs: [ci, long, tarball, images]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -69,6 +76,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
+          pattern: "{tarball,images}-*"
           path: assets
           merge-multiple: true
       - name: Draft the release with its section of the changelog

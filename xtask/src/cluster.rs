@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -59,11 +59,8 @@ fn binary(profile: &str) -> anyhow::Result<PathBuf> {
 }
 
 impl LocalCluster {
-    pub fn start(binary: &Path) -> anyhow::Result<Self> {
-        Self::start_command(Command::new(binary))
-    }
-
-    pub fn start_command(mut command: Command) -> anyhow::Result<Self> {
+    /// `command` runs the program. Each override has the form `name=value`.
+    pub fn start(mut command: Command, overrides: &[&str]) -> anyhow::Result<Self> {
         let port = free_ports(9).context("cannot find nine consecutive free ports")?;
         let data = target().join(format!("test-cluster-{port}"));
         if data.exists() {
@@ -72,8 +69,7 @@ impl LocalCluster {
         command
             .args(["cluster", "--brokers", "3", "--base-port", &port.to_string(), "--data-dir"])
             .arg(&data)
-            // Suites start many groups one after another; each would wait for Kafka's default of three seconds.
-            .args(["--override", "group.initial.rebalance.delay.ms=200"])
+            .args(overrides.iter().flat_map(|setting| ["--override", setting]))
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
         let mut process = command.spawn().context("cannot start the cluster")?;

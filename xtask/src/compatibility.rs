@@ -1,20 +1,19 @@
 //! Compares the public API of the libraries with that of the last release.
 
-use anyhow::ensure;
+use std::process::Command;
 
 use crate::upgrade::LAST_RELEASE;
-use crate::{cargo, run};
+use crate::{install, root, run};
 
 /// The crates that users write programs against.
 const LIBRARIES: [&str; 3] = ["vltava-client", "vltava-connect", "vltava-streams"];
 
 /// Fails if cargo-semver-checks finds a change that can stop a released program from compiling.
 pub fn check() -> anyhow::Result<()> {
-    let is_installed = cargo().args(["semver-checks", "--version"]).output()?.status.success();
-    ensure!(is_installed, "cargo-semver-checks is missing: run `cargo install --locked cargo-semver-checks`");
     // The tool would infer the release type from the versions, and allow any break from 0.1 to 0.2. A minor release may add
     // and deprecate items, but may break nothing.
-    run(cargo()
+    run(Command::new(install::semver_checks()?)
+        .current_dir(root())
         .args(["semver-checks", "--release-type=minor", "--baseline-rev", LAST_RELEASE])
         .args(LIBRARIES.map(|library| format!("--package={library}"))))
 }

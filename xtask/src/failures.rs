@@ -6,10 +6,8 @@ const MAX_LINE_CHARS: usize = 300;
 /// One line for each failed test of pytest or cargo, with its cause. Without any, the lines that look like errors, or
 /// else the last lines.
 pub fn find(output: &str) -> Vec<String> {
-    let output = output.rsplit_once("\n==== Summary").map_or(output, |(before, _)| before);
     let lines: Vec<_> = output.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let tests: Vec<_> =
-        (0..lines.len()).filter_map(|at| pytest_failure(lines[at]).or_else(|| cargo_failure(&lines[at..]))).collect();
+    let tests: Vec<_> = lines.iter().filter_map(|line| pytest_failure(line)).chain(cargo_failures(&lines)).collect();
     if !tests.is_empty() {
         return tests;
     }
@@ -17,6 +15,21 @@ pub fn find(output: &str) -> Vec<String> {
     let errors: Vec<_> = lines.iter().copied().filter(|line| marks.iter().any(|mark| line.contains(mark))).collect();
     let shown = if errors.is_empty() { &lines[lines.len().saturating_sub(3)..] } else { &errors[..] };
     shown.iter().copied().map(str::to_owned).collect()
+}
+
+/// Whether any test passed. The runners of Rust, Go and Node succeed when a filter selects no test.
+pub fn any_passed(output: &str) -> bool {
+    let is_positive = |word: &str| word.parse::<u32>().is_ok_and(|count| 0 < count);
+    output.lines().any(|line| {
+        let words: Vec<_> = line.split([' ', ',', ';']).filter(|word| !word.is_empty()).collect();
+        match words[..] {
+            // Node's line for a file in which it ran nothing has the file's path.
+            ["ok", _, "-", name, ..] => !name.starts_with('/') && !line.contains("# SKIP"),
+            ["---", "PASS:", ..] => true,
+            [_, "Tests", "run:", count, ..] => is_positive(count),
+            _ => words.windows(2).any(|pair| pair[1] == "passed" && is_positive(pair[0])),
+        }
+    })
 }
 
 /// Shortens the failures of all stages to [`MAX_LINES`], and a line that counts the rest. The stages share the lines.
@@ -36,18 +49,22 @@ fn pytest_failure(line: &str) -> Option<String> {
     failure.split(' ').next()?.contains(".py").then(|| failure.to_owned())
 }
 
-/// The test whose captured output begins at the first line, and its first panic or the error that it returned.
-fn cargo_failure(lines: &[&str]) -> Option<String> {
-    let name = lines[0].strip_prefix("---- ")?.strip_suffix(" stdout ----")?;
-    let cause: Vec<_> = lines[1..]
+/// The tests in the lists that end cargo's test programs, each with its first panic.
+fn cargo_failures(lines: &[&str]) -> Vec<String> {
+    let ends = (0..lines.len()).filter(|&at| lines[at].starts_with("test result: FAILED"));
+    let lists =
+        ends.filter_map(|end| Some(&lines[lines[..end].iter().rposition(|line| *line == "failures:")? + 1..end]));
+    lists.flatten().map(|name| format!("{name} - {}", first_panic(lines, name))).collect()
+}
+
+fn first_panic(lines: &[&str], test: &str) -> String {
+    let thread = format!("thread '{test}' ");
+    let message = lines
         .iter()
-        .copied()
-        .take_while(|line| !line.ends_with(" stdout ----") && *line != "failures:")
-        .skip_while(|line| !line.contains(" panicked at ") && !line.starts_with("Error: "))
-        .take_while(|line| !line.starts_with("note: ") && *line != "stack backtrace:")
-        .map(|line| line.split_once(" panicked at ").map_or(line, |(_, place)| place))
-        .collect();
-    Some(format!("{name} - {}", cause.join(" ")))
+        .skip_while(|line| !line.contains(&thread))
+        .take_while(|line| !["note: ", "stack backtrace:", "test "].iter().any(|next| line.starts_with(next)))
+        .map(|line| line.split_once(" panicked at ").map_or(*line, |(_, place)| place));
+    message.collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -61,27 +78,45 @@ mod tests {
     }
 
     #[test]
-    fn cargo_failures_have_their_panic_or_error() {
-        let output = "---- log::rolls stdout ----
-            a log line
-
+    fn cargo_failures_have_their_panic() {
+        let output = "a log line
+            thread 'log::panics_as_it_should' (6) panicked at log.rs:9:5:
             thread 'log::rolls' (7) panicked at log.rs:1:5:
             assertion failed
               left: 1
             stack backtrace:
                0: unwind
-            ---- opens stdout ----
-            Error: no such file
+            test log::rolls ... FAILED
             failures:
+
+            failures:
+                log::rolls
                 opens
-            error: 1 target failed";
-        assert_eq!(find(output), ["log::rolls - log.rs:1:5: assertion failed left: 1", "opens - Error: no such file"]);
+
+            test result: FAILED. 1 passed; 2 failed";
+        assert_eq!(find(output), ["log::rolls - log.rs:1:5: assertion failed left: 1", "opens - "]);
+    }
+
+    #[test]
+    fn a_filter_that_selects_nothing_is_recognized() {
+        let nothing = "test result: ok. 0 passed; 0 failed; 9 filtered out\ntesting: warning: no tests to run\nPASS
+            ok 1 - reads # SKIP test name does not match pattern\n[INFO] Tests run: 0, Failures: 0";
+        assert!(!any_passed(nothing));
+        for line in [
+            "test result: ok. 2 passed; 0 failed",
+            "=== 1 passed, 30 deselected in 2s ===",
+            "--- PASS: TestRoundTrip (1s)",
+            "    ok 1 - reads",
+            "[INFO] Tests run: 1, Failures: 0",
+        ] {
+            assert!(any_passed(&format!("{nothing}\n{line}")), "{line}");
+        }
     }
 
     #[test]
     fn other_failures_show_their_errors_or_last_lines() {
         assert_eq!(find("Compiling\nerror: unused\n --> a.rs:1\n |"), ["error: unused", "--> a.rs:1"]);
-        assert_eq!(find("a\nb\nc\nkilled\n\n==== Summary\nFAILED 1 s  Simulator"), ["b", "c", "killed"]);
+        assert_eq!(find("a\nb\nc\nkilled\n"), ["b", "c", "killed"]);
     }
 
     #[test]

@@ -5,12 +5,23 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::{root, run, target};
+use crate::{cargo, root, run, target};
 
-pub const NEWEST_KAFKA_PYTHON: &[&str] =
-    &["pytest==9.2.0", "kafka-python==3.0.12", "crc32c", "lz4==4.4.5", "zstandard==0.25.0", "python-snappy==0.7.3"];
+const PYTEST: &str = "pytest==9.2.0";
+const PYTEST_TIMEOUT: &str = "pytest-timeout==2.4.0";
+
+pub const NEWEST_KAFKA_PYTHON: &[&str] = &[
+    PYTEST,
+    PYTEST_TIMEOUT,
+    "kafka-python==3.0.12",
+    "crc32c",
+    "lz4==4.4.5",
+    "zstandard==0.25.0",
+    "python-snappy==0.7.3",
+];
 pub const OLD_KAFKA_PYTHON: &[&str] = &[
-    "pytest==9.2.0",
+    PYTEST,
+    PYTEST_TIMEOUT,
     "kafka-python==2.0.2",
     "crc32c",
     "lz4==4.4.5",
@@ -18,21 +29,34 @@ pub const OLD_KAFKA_PYTHON: &[&str] = &[
     "python-snappy==0.7.3",
     "six==1.17.0",
 ];
-pub const NEWEST_CONFLUENT: &[&str] =
-    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "markdown-it-py==4.4.0", "mdit-py-plugins==0.8.0"];
+const NEWEST_CONFLUENT: &[&str] = &[
+    PYTEST,
+    PYTEST_TIMEOUT,
+    "confluent-kafka==2.16.1",
+    "PyYAML==6.0.3",
+    "markdown-it-py==4.4.0",
+    "mdit-py-plugins==0.8.0",
+];
 /// Everything that the suite in `tests/deploy` needs from PyPI; the schemas of Kubernetes are in kubernetes-validate.
-pub const DEPLOYMENT: &[&str] =
-    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "kubernetes-validate==1.34.1", "cel-python==0.5.0"];
+pub const DEPLOYMENT: &[&str] = &[
+    PYTEST,
+    PYTEST_TIMEOUT,
+    "confluent-kafka==2.16.1",
+    "PyYAML==6.0.3",
+    "kubernetes-validate==1.34.1",
+    "cel-python==0.5.0",
+];
 pub const CONTAINERS: &[&str] =
-    &["pytest==9.2.0", "confluent-kafka==2.16.1", "PyYAML==6.0.3", "testcontainers==4.15.0"];
-pub const OLD_CONFLUENT: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.6.1"];
+    &[PYTEST, PYTEST_TIMEOUT, "confluent-kafka==2.16.1", "PyYAML==6.0.3", "testcontainers==4.15.0"];
+pub const OLD_CONFLUENT: &[&str] = &[PYTEST, PYTEST_TIMEOUT, "confluent-kafka==2.6.1"];
 /// Its librdkafka repeats the SCRAM nonce, as all before 2.6.1 do.
 pub const OLD_SCRAM_CONFLUENT: &[&str] = &["confluent-kafka==2.5.3"];
 /// Playwright drives the Chromium on the PATH, and downloads no browser.
-pub const BROWSER: &[&str] = &["pytest==9.2.0", "confluent-kafka==2.16.1", "playwright==1.66.1"];
+pub const BROWSER: &[&str] = &[PYTEST, PYTEST_TIMEOUT, "confluent-kafka==2.16.1", "playwright==1.66.1"];
 /// grpcio-tools has the Protobuf compiler.
 pub const SCHEMAS: &[&str] = &[
-    "pytest==9.2.0",
+    PYTEST,
+    PYTEST_TIMEOUT,
     "confluent-kafka[avro,json,protobuf]==2.16.1",
     "fastavro==1.14.0",
     "jsonschema==4.26.0",
@@ -40,12 +64,19 @@ pub const SCHEMAS: &[&str] = &[
     "grpcio-tools==1.86.0",
     "playwright==1.66.1",
 ];
-pub const AIOKAFKA: &[&str] = &["pytest==9.2.0", "aiokafka==0.14.0", "cramjam==2.14.0"];
+pub const AIOKAFKA: &[&str] = &[PYTEST, PYTEST_TIMEOUT, "aiokafka==0.14.0", "cramjam==2.14.0"];
+pub const PLOTS: &[&str] = &["matplotlib==3.11.2"];
 pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 
 const ESLINT: &[&str] = &["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.15.1"];
-const SEAWEEDFS: &str = "seaweedfs=4.18";
-const KUSTOMIZE: &str = "sigs.k8s.io/kustomize/kustomize/v5@v5.7.1";
+const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
+
+const ACTIONLINT: &[&str] = &["actionlint=1.7.12", "shellcheck=0.11.0"];
+const KUBERNETES_CLIENTS: &[&str] = &["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0", "kustomize=5.7.1"];
+const SEAWEEDFS: &[&str] = &["seaweedfs=4.18"];
+
+/// The options that give a short-lived JVM the least CPU time.
+pub const QUICK_START_JVM: &str = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC";
 
 /// A virtual environment with these packages; returns its interpreter.
 pub fn python(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
@@ -54,9 +85,15 @@ pub fn python(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
     once(&directory, &packages.join("\n"), || {
         run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&directory))
             .context("a python3 with its venv module is needed (on Debian: apt-get install python3-venv)")?;
-        run(Command::new(&interpreter).args(["-m", "pip", "install", "--quiet"]).args(packages))
+        // Most modules are never imported. The others are compiled on first use.
+        run(Command::new(&interpreter).args(["-m", "pip", "install", "--quiet", "--no-compile"]).args(packages))
     })?;
     Ok(interpreter)
+}
+
+/// The environment of most suites and benchmarks; returns its interpreter.
+pub fn confluent() -> anyhow::Result<PathBuf> {
+    python("confluent-kafka", NEWEST_CONFLUENT)
 }
 
 /// The tests for kafkajs beside their installed packages, where node looks for them; returns the directory.
@@ -136,6 +173,11 @@ pub fn avro() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/schemas/pom.xml", "avro")
 }
 
+/// The user's `MAVEN_OPTS` if there are any, because the JVM refuses two garbage collectors.
+pub fn maven_options() -> String {
+    std::env::var("MAVEN_OPTS").unwrap_or_else(|_| QUICK_START_JVM.to_owned())
+}
+
 fn maven_class_path(pom: &str, name: &str) -> anyhow::Result<PathBuf> {
     let source = root().join(pom);
     let directory = target().join("clients").join(name);
@@ -145,6 +187,7 @@ fn maven_class_path(pom: &str, name: &str) -> anyhow::Result<PathBuf> {
         run(Command::new("mvn")
             .args(["--batch-mode", "--no-transfer-progress", "--quiet", "--file"])
             .arg(&source)
+            .env("MAVEN_OPTS", maven_options())
             .arg("dependency:build-classpath")
             .arg(format!("-Dmdep.outputFile={}", class_path.display())))
         .context("Maven with a JDK 17 or later is needed (on Debian: apt-get install maven default-jdk-headless)")
@@ -152,15 +195,14 @@ fn maven_class_path(pom: &str, name: &str) -> anyhow::Result<PathBuf> {
     Ok(class_path)
 }
 
-/// kustomize, which kubectl has built in; returns the program.
-pub fn kustomize() -> anyhow::Result<PathBuf> {
-    let directory = target().join("clients/kustomize");
-    std::fs::create_dir_all(&directory)?;
-    once(&directory, KUSTOMIZE, || {
-        run(Command::new("go").args(["install", KUSTOMIZE]).env("GOBIN", &directory))
-            .context("Go is needed (on Debian: apt-get install golang-go)")
-    })?;
-    Ok(directory.join("kustomize"))
+/// kubectl, Helm and kustomize; returns their directory.
+pub fn kubernetes_clients() -> anyhow::Result<PathBuf> {
+    conda("kubernetes-clients", KUBERNETES_CLIENTS)
+}
+
+/// actionlint and ShellCheck; returns their directory.
+pub fn actionlint() -> anyhow::Result<PathBuf> {
+    conda("actionlint", ACTIONLINT)
 }
 
 /// The S3 server SeaweedFS, unless `WEED` names one; returns the program.
@@ -168,27 +210,32 @@ pub fn seaweedfs() -> anyhow::Result<PathBuf> {
     if let Some(program) = std::env::var_os("WEED") {
         return Ok(std::path::absolute(program)?);
     }
-    let directory = target().join("clients/seaweedfs");
-    once(&directory, SEAWEEDFS, || {
-        // micromamba refuses a directory that it did not create.
-        std::fs::remove_dir_all(&directory)?;
-        run(Command::new("micromamba").args(["create", "-qy", "-c", "conda-forge", SEAWEEDFS, "-p"]).arg(&directory))
-            .context("SeaweedFS is needed: install micromamba, or set WEED to the path of SeaweedFS's `weed`")
-    })?;
-    Ok(directory.join("bin/weed"))
+    Ok(conda("seaweedfs", SEAWEEDFS).context("set WEED to the path of SeaweedFS's `weed`, or install it")?.join("weed"))
 }
 
-/// kubectl; returns the program.
-pub fn kubectl() -> anyhow::Result<PathBuf> {
-    let source = root().join("tests/deploy/kubectl");
-    let directory = target().join("clients/kubectl");
-    std::fs::create_dir_all(&directory)?;
-    let program = directory.join("kubectl");
-    once(&directory, &std::fs::read_to_string(source.join("go.mod"))?, || {
-        run(Command::new("go").args(["build", "-o"]).arg(&program).arg(".").current_dir(&source))
-            .context("Go is needed (on Debian: apt-get install golang-go)")
+/// Packages of conda-forge; returns the directory of their programs.
+fn conda(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
+    let directory = target().join("clients").join(name);
+    once(&directory, &packages.join("\n"), || {
+        // micromamba refuses a directory that it did not create.
+        std::fs::remove_dir_all(&directory)?;
+        run(Command::new("micromamba")
+            .args(["create", "-qy", "-c", "conda-forge", "-p"])
+            .arg(&directory)
+            .args(packages))
+        .with_context(|| format!("micromamba is needed to install {}", packages.join(", ")))
     })?;
-    Ok(program)
+    Ok(directory.join("bin"))
+}
+
+/// cargo-semver-checks; returns the program.
+pub fn semver_checks() -> anyhow::Result<PathBuf> {
+    let directory = target().join("clients/semver-checks");
+    once(&directory, SEMVER_CHECKS, || {
+        // An optimized build takes far longer than the check.
+        run(cargo().args(["install", "--locked", "--debug", SEMVER_CHECKS, "--root"]).arg(&directory))
+    })?;
+    Ok(directory.join("bin/cargo-semver-checks"))
 }
 
 /// Runs `install` unless it succeeded before for the same contents.

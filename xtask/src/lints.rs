@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::{cargo, install, root, run, sim_cargo};
+use crate::sim::sim_cargo;
+use crate::{cargo, install, root, run};
 
 /// The environment in which cargo compiles the workspace's own crates with clippy, and fails on any warning. One pass then
 /// builds and lints, in about the time of the build alone.
@@ -26,6 +27,15 @@ pub fn all_but_clippy() -> anyhow::Result<()> {
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
     run(cargo().args(["fmt", "--all", "--check"]))
+}
+
+/// actionlint also passes the workflows' scripts to ShellCheck.
+pub fn workflows() -> anyhow::Result<()> {
+    let programs = install::actionlint()?;
+    run(Command::new(programs.join("actionlint"))
+        .arg("-shellcheck")
+        .arg(programs.join("shellcheck"))
+        .current_dir(root()))
 }
 
 /// Runs ruff on every Python file that `ruff.toml` does not exempt, and mypy on those of them that are not tests.

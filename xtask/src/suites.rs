@@ -1,422 +1,208 @@
-//! The suites of `cargo xtask test`. Each ends with its runner's own summary line.
+//! The suites of `cargo xtask test`: when each one runs, and how long it may take.
 
-use std::path::Path;
-use std::process::Command;
+use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
-use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
-use crate::{LongRuns, cargo, chaos, dist, install, lints, pytest, root, run, sim, sim_cargo, smoke, target};
+use crate::cluster::{build_for_tests, build_release};
+use crate::runners::{self, Selection};
+use crate::sim::LongRuns;
+use crate::stage::Timeouts;
+use crate::{chaos, compatibility, install, lints, run, sim, upgrade};
 
-const SEEDS_OF_EACH_CHANGE: u64 = 20;
-const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
-const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
+use Phase::{Brokers, Build, Long, OnRequest, RustTests};
 
-/// Searches thousands of storage seeds, so it belongs to the long suites.
-const OMITTED_SYNCS_TEST: &str = "disabling_any_sync_is_detected";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Suite {
-    /// rustfmt, clippy, ruff, mypy and ESLint.
-    Lints,
-    /// The lints except for clippy, which the run of all suites applies as it compiles the tests.
-    Style,
-    /// Compiles the broker that the suites test.
-    BrokerBuild,
-    /// Compiles the workspace's tests, examples and benchmarks without running them.
-    WorkspaceBuild,
-    /// Unit, property and integration tests of all crates, and the fuzzers' corpora.
-    Workspace,
-    /// Whole clusters on a simulated clock, network and disk.
-    Sim,
-    /// Real broker processes that are killed, stopped, wiped, starved and fed bad input.
-    Cluster,
-    /// Real brokers and real clients under faults from a seed, for a minute.
-    Chaos,
-    /// The command line tools, beside Kafka's own on the same cluster.
-    Cli,
-    /// TLS, SASL, ACLs and quotas, with real brokers and clients.
-    Security,
-    /// kafka-python 2.0.2 and librdkafka 2.5.3 over TLS, with each SASL mechanism.
-    OldSecureClients,
-    /// The Connect worker with files and PostgreSQL, and Kafka's own worker and MirrorMaker 2.
-    Connect,
-    /// Mirrors of Apache Kafka and of another Vltava.
-    Mirror,
-    /// Share groups: timers, dead letters, failovers, and Kafka's Java tools.
-    Queues,
-    /// Streams groups: a Kafka Streams application with `group.protocol=streams`, and the tools.
-    StreamsGroups,
-    /// That application while instances and brokers are killed.
-    LongStreamsGroups,
-    /// Tiered storage and restores, with SeaweedFS and with a directory.
-    Tiered,
-    /// The Kubernetes manifests and the monitoring of the compose file.
-    Deploy,
-    /// The web console, in headless Chromium.
-    Console,
-    /// The schema registry with the serializers of three languages, and schemas in the broker, the console and the tools.
-    Schemas,
-    /// The same requests and settings, sent to Vltava and to Apache Kafka.
-    Differential,
-    /// The commands of the README and the quick start, typed in order, and the tarball.
-    Readme,
-    /// The Streams library beside Kafka Streams and under failures, and the examples.
-    Streams,
-    KafkaPython,
-    #[value(name = "kafka-python-2.0.2")]
-    KafkaPython2,
-    Confluent,
-    #[value(name = "confluent-2.6.1")]
-    Confluent2_6,
-    Aiokafka,
-    Kafkajs,
-    Java,
-    /// The Go clients: franz-go, kafka-go and sarama.
-    #[value(alias = "go")]
-    FranzGo,
-    /// A local cluster, the quick start's client, and the failover demo.
-    Smoke,
-    /// The README's `cargo run` and `cargo install`, and the suite `cluster` on a release build.
-    Release,
-    /// More simulator seeds than CI runs.
-    LongSim,
-    /// Fifteen minutes of chaos from a random seed.
-    LongChaos,
-    /// The Streams suite on Apache Kafka, and a project that depends on the library by its git URL.
-    LongStreams,
-    /// Random regular expressions and host names, compared with Java.
-    LongPatterns,
-    /// More seeds of the file source's model test.
-    LongFiles,
-    /// More seeded chains of Connect's sources, transforms, converters and sinks.
-    LongConnect,
-    /// The schema suite with more kills and more seeds.
-    LongSchemas,
-    /// Mirrors of Kafka 4.4, 3.9 and 2.8, under load and with Kafka Streams, and the migration runbook.
-    LongMirror,
-    /// Tiered storage with more kills, large objects and a slow link, and beside Apache Kafka's.
-    LongTiered,
-    /// The long tests of the suite `cluster`, such as more kinds of damage to one broker's disk.
-    LongCluster,
-    /// Power cuts on ext4, XFS and btrfs, on loop devices. Needs root.
-    PowerCuts,
+pub struct Suite {
+    pub phase: Phase,
+    pub name: &'static str,
+    pub title: &'static str,
+    runner: Runner,
 }
+
+/// `.ci/run` has the first three phases, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    Build,
+    RustTests,
+    Brokers,
+    /// `just test-long`.
+    Long,
+    /// A part or a variant of other suites.
+    OnRequest,
+}
+
+enum Runner {
+    /// Its tests have names, which a filter can select.
+    Tests(fn(&Selection) -> anyhow::Result<()>),
+    Whole(fn() -> anyhow::Result<()>),
+}
+
+const fn tests(
+    phase: Phase,
+    name: &'static str,
+    title: &'static str,
+    run: fn(&Selection) -> anyhow::Result<()>,
+) -> Suite {
+    Suite { phase, name, title, runner: Runner::Tests(run) }
+}
+
+const fn whole(phase: Phase, name: &'static str, title: &'static str, run: fn() -> anyhow::Result<()>) -> Suite {
+    Suite { phase, name, title, runner: Runner::Whole(run) }
+}
+
+/// In each phase of `.ci/run`, lanes take the suites in this order, so the longest come first.
+const SUITES: &[Suite] = &[
+    whole(Build, "style", "rustfmt, ruff, mypy and ESLint", lints::all_but_clippy),
+    whole(Build, "workspace-build", "Build of the broker, the tests and the examples", runners::workspace_build),
+    whole(Build, "sim-build", "Build of the simulator", || run(sim::tests_command().arg("--no-run"))),
+    tests(RustTests, "workspace", "Tests of all crates, and the fuzzers' corpora", runners::workspace),
+    tests(RustTests, "sim", "Whole clusters on a simulated clock, network and disk", runners::simulator),
+    tests(Brokers, "cluster", "Faults on real broker processes, and upgrades", runners::cluster),
+    // Long before chaos, whose new network interfaces make Chromium abort its requests.
+    tests(Brokers, "console", "Web console in Chromium", runners::console),
+    tests(Brokers, "schemas", "Schema registry and serializers", runners::schemas),
+    tests(Brokers, "security", "TLS, SASL, ACLs and quotas", runners::security),
+    tests(Brokers, "cli", "Command line beside Kafka's tools 4.3.1", runners::cli),
+    tests(Brokers, "connect", "Connect, change capture and MirrorMaker 2", runners::connect),
+    tests(Brokers, "differential", "The same requests to Vltava and Apache Kafka 4.4.0", |selection| {
+        run(&mut runners::differential(selection)?)
+    }),
+    tests(Brokers, "tiered", "Tiered storage, backups and restores", runners::tiered),
+    tests(Brokers, "mirror", "Mirrors of Apache Kafka 4.4.0 and Vltava", runners::mirror),
+    tests(Brokers, "chaos", "A minute of faults with a checked history", runners::chaos),
+    tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
+    tests(Brokers, "queues", "Share groups and dead letters", runners::queues),
+    tests(Brokers, "streams", "Streams beside Kafka Streams 4.3.1, and the examples", runners::streams),
+    tests(Brokers, "streams-groups", "Streams groups with Kafka Streams 4.4.0", runners::streams_groups),
+    tests(Brokers, "deploy", "Manifests, the Helm chart and monitoring", |selection| {
+        run(&mut runners::deploy(selection)?)
+    }),
+    tests(Brokers, "java", "Java kafka-clients 4.3.1", runners::java),
+    tests(Brokers, "franz-go", "Go clients: franz-go, kafka-go and sarama", runners::go),
+    tests(Brokers, "confluent", "confluent-kafka 2.16.1", runners::confluent),
+    tests(Brokers, "kafka-python", "kafka-python 3.0.12", |selection| {
+        runners::kafka_python(install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?, selection)
+    }),
+    tests(Brokers, "aiokafka", "aiokafka 0.14.0", runners::aiokafka),
+    tests(Brokers, "kafkajs", "kafkajs 2.2.4", runners::kafkajs),
+    whole(Brokers, "smoke", "Quick start and failover demo", runners::smoke_of_test_build),
+    tests(Brokers, "harness", "The harness's timeouts and selection of tests", runners::harness),
+    tests(Long, "long-cluster", "More faults on real broker processes", runners::cluster),
+    tests(Long, "long-cli", "More of the command line", runners::cli),
+    tests(Long, "long-security", "More of TLS, SASL, ACLs and quotas", runners::security),
+    tests(Long, "long-console", "More of the web console", runners::console),
+    tests(Long, "long-schemas", "More of the schema registry", runners::schemas),
+    tests(Long, "long-connect", "More of Connect and change capture", runners::connect),
+    tests(Long, "long-mirror", "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook", runners::mirror),
+    tests(Long, "long-tiered", "Tiered storage, larger and beside Apache Kafka 4.4.0", runners::tiered),
+    tests(Long, "long-streams", "Streams on Apache Kafka, and as a git dependency", runners::long_streams),
+    tests(Long, "long-streams-groups", "Streams groups under faults, and beside Kafka's tool", runners::streams_groups),
+    tests(Long, "long-differential", "Every version, three brokers and twenty sequences", runners::long_differential),
+    tests(Long, "kafka-python-2.0.2", "kafka-python 2.0.2", |selection| {
+        runners::kafka_python(install::python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON)?, selection)
+    }),
+    tests(Long, "confluent-2.6.1", "confluent-kafka 2.6.1", runners::old_confluent),
+    tests(Long, "old-secure-clients", "Old clients with TLS and SASL", runners::old_secure_clients),
+    tests(Long, "power-cuts", "Power cuts on ext4, XFS and btrfs. Needs root", runners::power_cuts),
+    whole(Long, "long-patterns", "Patterns and host names beside Java", runners::long_patterns),
+    whole(Long, "long-files", "File rotation, more seeds", runners::long_files),
+    whole(Long, "long-sim-storage", "Simulated storage: more seeds, and each sync left out", runners::long_sim_storage),
+    whole(Long, "long-sim-features", "Simulated mirrors, groups and tiering, more seeds", runners::long_sim_features),
+    whole(Long, "long-sim-damage", "Simulated damage to one broker's files", runners::long_sim_damage),
+    whole(Long, "long-sim", "Simulated clusters, more seeds", || {
+        LongRuns::short(runners::SEEDS_OF_EACH_CHANGE, 400).run()?;
+        LongRuns::availability(0, 116).run()
+    }),
+    whole(Long, "long-chaos", "Fifteen minutes of faults from a random seed. Needs root", || {
+        chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"])
+    }),
+    whole(Long, "rolling-upgrade", "From the last release and back, under load", || upgrade::roll(None)),
+    whole(Long, "release", "The README's builds, and the suite `cluster` on a release build", runners::release),
+    whole(Long, "portable", "The tests of storage and the broker without Linux-only calls", runners::portable),
+    whole(Long, "compatibility", "The libraries' public API beside the last release's", compatibility::check),
+    whole(Long, "workflows", "GitHub's workflows, by actionlint", lints::workflows),
+    tests(Long, "containers", "Compose files and Testcontainers, in Docker", runners::containers_with_engine),
+    tests(
+        Long,
+        "kubernetes",
+        "Manifests and the Helm chart on Kubernetes. Needs root and cgroup v1",
+        runners::kubernetes,
+    ),
+    whole(OnRequest, "lints", "rustfmt, clippy, ruff, mypy and ESLint", lints::check),
+    whole(OnRequest, "broker-build", "Build of the broker that the suites test", || build_for_tests().map(drop)),
+];
 
 impl Suite {
-    /// What CI runs, in the order in which lanes take the suites: the longest first.
-    pub const EACH_CHANGE: &[Self] = &[
-        Self::Sim,
-        Self::WorkspaceBuild,
-        Self::Style,
-        Self::Cluster,
-        Self::Security,
-        Self::Cli,
-        Self::Differential,
-        // Long before chaos, whose new network interfaces make Chromium abort its requests.
-        Self::Console,
-        Self::Schemas,
-        Self::Connect,
-        Self::Mirror,
-        Self::Tiered,
-        Self::Readme,
-        Self::Queues,
-        Self::StreamsGroups,
-        Self::Java,
-        Self::FranzGo,
-        Self::Deploy,
-        Self::Confluent,
-        Self::KafkaPython,
-        Self::Aiokafka,
-        Self::Kafkajs,
-        Self::Streams,
-        Self::Chaos,
-        Self::Smoke,
-        Self::Workspace,
-    ];
-
-    /// What `just test-long` runs.
-    pub const LONG: &[Self] = &[
-        Self::Release,
-        Self::KafkaPython2,
-        Self::Confluent2_6,
-        Self::OldSecureClients,
-        Self::LongSim,
-        Self::LongChaos,
-        Self::LongStreams,
-        Self::LongStreamsGroups,
-        Self::LongPatterns,
-        Self::LongFiles,
-        Self::LongConnect,
-        Self::LongSchemas,
-        Self::LongMirror,
-        Self::LongTiered,
-        Self::LongCluster,
-        Self::PowerCuts,
-    ];
-
-    /// Whether the suite depends on no real clock, and so can run at the lowest priority.
-    pub const fn is_processor_bound(self) -> bool {
-        matches!(self, Self::WorkspaceBuild | Self::Lints | Self::Style | Self::Sim | Self::LongSim)
+    pub fn of(phase: Phase) -> impl Iterator<Item = &'static Self> {
+        SUITES.iter().filter(move |suite| suite.phase == phase)
     }
 
-    /// Whether the suite uses the test build of the workspace or of the simulator.
-    pub const fn compiles_tests(self) -> bool {
-        matches!(self, Self::WorkspaceBuild | Self::Workspace | Self::Streams | Self::Sim)
+    /// They only end what hangs, so they allow for a slow machine and a first build.
+    pub const fn timeouts(&self) -> Timeouts {
+        let (suite, rust_test) = match self.phase {
+            Build | OnRequest => (60, 60),
+            RustTests | Brokers => (45, 10),
+            Long => (180, 120),
+        };
+        Timeouts { suite: Duration::from_mins(suite), rust_test: Duration::from_mins(rust_test) }
     }
 
-    /// The suite's name on the command line.
-    pub fn name(self) -> String {
-        self.to_possible_value().expect("no suite is hidden").get_name().to_owned()
-    }
-
-    pub fn title(self) -> String {
-        match self {
-            Self::Differential => "Differential test against Apache Kafka 4.4.0",
-            Self::Readme => "README, quick start and tarball",
-            Self::Lints => "Lints",
-            Self::Style => "rustfmt, ruff, mypy and ESLint",
-            Self::BrokerBuild => "Build of the broker",
-            Self::Release => "Release build: README, quick start and faults",
-            Self::WorkspaceBuild => "Build of the workspace's tests",
-            Self::Smoke => "Quick start and failover demo",
-            Self::LongSim => "Simulator, more seeds",
-            Self::LongChaos => "Chaos, fifteen minutes",
-            Self::Streams => "Streams beside Kafka Streams 4.3.1, and the examples",
-            Self::LongStreams => "Streams on Apache Kafka, and as a git dependency",
-            Self::LongPatterns => "Patterns and host names beside Java",
-            Self::LongFiles => "File rotation, more seeds",
-            Self::LongConnect => "Connect's values, more chains",
-            Self::Schemas => "Schema registry and serializers",
-            Self::LongSchemas => "Schema registry, more kills and seeds",
-            Self::Workspace => "Workspace",
-            Self::Sim => "Simulator",
-            Self::Cluster => "Faults on real broker processes",
-            Self::LongCluster => "More faults on real broker processes",
-            Self::PowerCuts => "Power cuts on real file systems",
-            Self::Chaos => "Chaos with a checked history",
-            Self::Cli => "Command line beside Kafka's tools 4.3.1",
-            Self::Security => "Security: TLS, SASL, ACLs and quotas",
-            Self::OldSecureClients => "Old clients with TLS and SASL",
-            Self::Connect => "Connect and MirrorMaker 2",
-            Self::Mirror => "Mirrors of Apache Kafka 4.4.0 and Vltava",
-            Self::Queues => "Queues: share groups and dead letters",
-            Self::StreamsGroups => "Streams groups with Kafka Streams 4.4.0",
-            Self::LongStreamsGroups => "Streams groups under faults, and beside Kafka's tool",
-            Self::LongMirror => "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook",
-            Self::Tiered => "Tiered storage and restores",
-            Self::LongTiered => "Tiered storage, larger and beside Apache Kafka 4.4.0",
-            Self::Deploy => "Deployment: manifests and monitoring",
-            Self::Console => "Web console in Chromium",
-            Self::KafkaPython => "kafka-python 3.0.12",
-            Self::KafkaPython2 => "kafka-python 2.0.2",
-            Self::Confluent => "confluent-kafka 2.16.1",
-            Self::Confluent2_6 => "confluent-kafka 2.6.1",
-            Self::Aiokafka => "aiokafka 0.14.0",
-            Self::Kafkajs => "kafkajs 2.2.4",
-            Self::Java => "Java kafka-clients 4.3.1",
-            Self::FranzGo => "Go clients: franz-go, kafka-go, sarama",
-        }
-        .to_owned()
-    }
-
-    pub fn run(self) -> anyhow::Result<()> {
-        match self {
-            Self::Lints => lints::check(),
-            Self::Style => lints::all_but_clippy(),
-            Self::WorkspaceBuild => run(cargo().args(["build", "--workspace", "--all-targets"])),
-            Self::BrokerBuild => build_for_tests().map(drop),
-            Self::Smoke => build_for_tests().and_then(|binary| smoke(|| Command::new(&binary))),
-            Self::Release => release(),
-            Self::LongSim => sim(&["--test", "storage"].map(str::to_owned))
-                .and_then(|()| {
-                    run(sim_cargo("test", "sim").args(["--test", "mirror"]).env("VLTAVA_MIRROR_SEEDS", "40"))
-                })
-                .and_then(|()| {
-                    run(sim_cargo("test", "sim").args(["--test", "share_groups"]).env("VLTAVA_SHARE_SEEDS", "0..100"))
-                })
-                .and_then(|()| {
-                    run(sim_cargo("test", "sim")
-                        .args(["--test", "streams_groups"])
-                        .env("VLTAVA_STREAMS_SEEDS", "0..100"))
-                })
-                .and_then(|()| {
-                    run(sim_cargo("test", "sim").args(["--test", "tiering"]).env("VLTAVA_TIERING_SEEDS", "0..40"))
-                })
-                .and_then(|()| run(sim_cargo("test", "sim").args(["--test", "damage"]).env("VLTAVA_DAMAGE", "matrix")))
-                .and_then(|()| LongRuns::short(SEEDS_OF_EACH_CHANGE, 400).run())
-                .and_then(|()| LongRuns::availability(0, 116).run()),
-            Self::LongChaos => {
-                chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"].map(str::to_owned))
-            }
-            Self::Workspace => run(cargo().args(["test", "--workspace", "--no-fail-fast"])),
-            Self::Sim => run(sim_cargo("test", "sim")
-                .args(["--", "--skip", OMITTED_SYNCS_TEST])
-                .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))
-            .and_then(|()| LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run())
-            .and_then(|()| LongRuns::availability(0, AVAILABILITY_SEEDS_OF_EACH_CHANGE).run()),
-            Self::Cluster => run(&mut process_tests("cluster")?),
-            Self::LongCluster => run(process_tests("cluster")?.arg("--long")),
-            Self::PowerCuts => run(&mut process_tests("power")?),
-            Self::Security => {
-                install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?;
-                install::kafkajs()?;
-                run(process_tests("security")?.env("CLIENTS", target().join("clients")))
-            }
-            Self::OldSecureClients => {
-                install::python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON)?;
-                install::python("confluent-kafka-2.5.3", install::OLD_SCRAM_CONFLUENT)?;
-                let mut tests = process_tests("security")?;
-                run(tests
-                    .args(["-k", "test_clients.py"])
-                    .env("CLIENTS", target().join("clients"))
-                    .env("OLD_CLIENTS", "1"))
-            }
-            Self::Console => {
-                let mut tests = pytest(install::python("browser", install::BROWSER)?, "tests/console", &[]);
-                tests.arg("--basetemp").arg(target().join("console-tests"));
-                run(tests.env("VLTAVA_BINARY", build_for_tests()?))
-            }
-            Self::Schemas => schemas(&[]),
-            Self::LongSchemas => schemas(&["--long"]),
-            Self::Streams => streams(&[]),
-            Self::LongStreams => streams(&["--kafka", "--long", "--seed", "2"]),
-            Self::LongPatterns => run(cargo()
-                .args(["test", "-p", "vltava-security", "--lib", "java_peer", "--", "--ignored"])
-                .env("TOOLS_CLASS_PATH", install::kafka_tools()?)),
-            Self::LongFiles => {
-                run(cargo().args(["test", "-p", "vltava-connect", "--lib", "file::", "--", "--ignored"]))
-            }
-            Self::Differential => differential(&[]),
-            Self::Readme => run(readme(&build_for_tests()?)?.arg("--built")),
-            Self::Chaos => chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"].map(str::to_owned)),
-            Self::Cli => with_cluster(&mut process_tests("cli")?),
-            Self::Connect => run(process_tests("connect")?.env("CONNECT_CLASS_PATH", install::connect()?)),
-            Self::LongConnect => {
-                run(process_tests("connect")?.arg("--long").env("CONNECT_CLASS_PATH", install::connect()?))
-            }
-            Self::Mirror => run(process_tests("mirror")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?)),
-            Self::Queues => run(&mut process_tests("queues")?),
-            Self::StreamsGroups => {
-                run(process_tests("streams_groups")?.env("TOOLS_CLASS_PATH", install::kafka_streams()?))
-            }
-            Self::LongStreamsGroups => {
-                run(process_tests("streams_groups")?.arg("--long").env("TOOLS_CLASS_PATH", install::kafka_streams()?))
-            }
-            Self::LongMirror => {
-                install::kafka_broker()?;
-                install::old_kafka_brokers()?;
-                run(process_tests("mirror")?.arg("--long"))
-            }
-            Self::Tiered => run(process_tests("tiered")?.env("WEED", install::seaweedfs()?)),
-            Self::LongTiered => run(process_tests("tiered")?
-                .arg("--long")
-                .env("WEED", install::seaweedfs()?)
-                .env("TOOLS_CLASS_PATH", install::tiered_kafka_broker()?)),
-            Self::Deploy => {
-                let python = install::python("deployment", install::DEPLOYMENT)?;
-                let mut tests = pytest(python, "tests/deploy", &[]);
-                tests.arg("--basetemp").arg(target().join("deploy-tests")).env("WEED", install::seaweedfs()?);
-                run(tests.env("KUSTOMIZE", install::kustomize()?).env("VLTAVA_BINARY", build_for_tests()?))
-            }
-            Self::KafkaPython => python("kafka-python", install::NEWEST_KAFKA_PYTHON, &["test_kafka_python.py"]),
-            Self::KafkaPython2 => python("kafka-python-2.0.2", install::OLD_KAFKA_PYTHON, &["test_kafka_python.py"]),
-            Self::Confluent => python(
-                "confluent-kafka",
-                install::NEWEST_CONFLUENT,
-                &[
-                    "test_confluent.py",
-                    "test_confluent_transactions.py",
-                    "test_confluent_consumer_protocol.py",
-                    "test_confluent_share.py",
-                ],
-            ),
-            Self::Confluent2_6 => python(
-                "confluent-kafka-2.6.1",
-                install::OLD_CONFLUENT,
-                &["test_confluent.py", "test_confluent_transactions.py"],
-            ),
-            Self::Aiokafka => python("aiokafka", install::AIOKAFKA, &["test_aiokafka.py"]),
-            Self::Kafkajs => {
-                let directory = install::kafkajs()?;
-                with_cluster(Command::new("node").args(["--test", "--test-concurrency=1"]).current_dir(directory))
-            }
-            Self::Java => with_cluster(
-                Command::new("mvn")
-                    .args(["--batch-mode", "--no-transfer-progress", "test"])
-                    .arg(format!("-Doutput={}", target().join("clients/java").display()))
-                    .current_dir(root().join("tests/clients/java")),
-            ),
-            Self::FranzGo => with_cluster(
-                Command::new("go")
-                    .args(["test", "-count=1", "-v", "./..."])
-                    .current_dir(root().join("tests/clients/go")),
-            ),
+    pub fn run(&self, filter: Option<String>) -> anyhow::Result<()> {
+        match self.runner {
+            Runner::Tests(run) => run(&Selection { filter, is_long: self.name.starts_with("long-") }),
+            Runner::Whole(run) if filter.is_none() => run(),
+            Runner::Whole(_) => anyhow::bail!("the suite {} has no named tests, so it takes no filter", self.name),
         }
     }
 }
 
-fn release() -> anyhow::Result<()> {
-    let binary = build_release()?;
-    smoke(cargo_run)?;
-    run(&mut readme(&binary)?)?;
-    run(&mut process_tests_of("cluster", &binary)?)
+/// Reads a suite's name on the command line, and lists the suites in the help.
+pub fn parser() -> impl TypedValueParser<Value = &'static Suite> {
+    let value = |suite: &Suite| {
+        PossibleValue::new(suite.name).help(suite.title).aliases((suite.name == "franz-go").then_some("go"))
+    };
+    PossibleValuesParser::new(SUITES.iter().map(value)).map(move |name| {
+        SUITES.iter().find(|suite| value(suite).matches(&name, false)).expect("clap has checked the name")
+    })
 }
 
-fn readme(binary: &Path) -> anyhow::Result<Command> {
-    let mut tests = process_tests_of("readme", binary)?;
-    tests.env("VLTAVA_TARBALL", dist::build(binary)?);
-    Ok(tests)
-}
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
 
-pub fn differential(arguments: &[String]) -> anyhow::Result<()> {
-    run(process_tests("differential")?.env("TOOLS_CLASS_PATH", install::kafka_broker()?).args(arguments))
-}
+    use super::*;
+    use crate::root;
 
-/// The build of the workspace's tests also builds the examples, so this usually compiles nothing.
-fn streams(arguments: &[&str]) -> anyhow::Result<()> {
-    Suite::WorkspaceBuild.run()?;
-    run(process_tests("streams")?.env("VLTAVA_EXAMPLES", target().join("debug/examples")).args(arguments))
-}
+    /// The contents of the folder's test files.
+    fn test_files(folder: &Path) -> Vec<String> {
+        let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let is_test = |name: &str| name.starts_with("test_") && name.ends_with(".py");
+        let tests = paths.filter(|path| is_test(&path.file_name().unwrap().to_string_lossy()));
+        tests.map(|path| std::fs::read_to_string(path).unwrap()).collect()
+    }
 
-fn schemas(arguments: &[&str]) -> anyhow::Result<()> {
-    run(pytest(install::python("schemas", install::SCHEMAS)?, "tests/schemas", arguments)
-        .arg("--basetemp")
-        .arg(target().join("schemas-tests"))
-        .env("VLTAVA_BINARY", build_for_tests()?)
-        .env("NODE_SERIALIZERS", install::schema_serializers()?)
-        .env("AVRO_CLASS_PATH", install::avro()?))
-}
+    #[test]
+    fn every_python_test_belongs_to_a_suite() {
+        let is_suite = |name: &str| SUITES.iter().any(|suite| suite.name == name && suite.phase != OnRequest);
+        let folders = std::fs::read_dir(root().join("tests")).unwrap().map(|entry| entry.unwrap().path());
+        for folder in folders.filter(|path| path.is_dir()) {
+            let name = folder.file_name().unwrap().to_string_lossy().replace('_', "-").replace("power", "power-cuts");
+            let files = test_files(&folder);
+            assert!(files.is_empty() || is_suite(&name), "no suite runs {}", folder.display());
+            // The harness's own tests write files with the mark.
+            let has_long_tests = name != "harness" && files.iter().any(|file| file.contains("mark.long"));
+            assert!(!has_long_tests || is_suite(&format!("long-{name}")), "no suite runs the long tests of {name}");
+        }
+    }
 
-/// The pytest suite in `tests/<name>`, given the broker's binary and Apache Kafka's jars.
-pub fn process_tests(name: &str) -> anyhow::Result<Command> {
-    process_tests_of(name, &build_for_tests()?)
-}
-
-pub fn process_tests_of(name: &str, binary: &Path) -> anyhow::Result<Command> {
-    let python = install::python("confluent-kafka", install::NEWEST_CONFLUENT)?;
-    let mut tests = pytest(python, &format!("tests/{name}"), &[]);
-    tests.arg("--basetemp").arg(target().join(format!("{name}-tests")));
-    tests.env("VLTAVA_BINARY", binary).env("TOOLS_CLASS_PATH", install::kafka_tools()?);
-    Ok(tests)
-}
-
-/// The manifests through kubectl itself, which takes minutes to build.
-pub fn kubectl() -> anyhow::Result<()> {
-    let python = install::python("deployment", install::DEPLOYMENT)?;
-    let mut tests = pytest(python, "tests/deploy", &["test_kubectl.py"]);
-    tests.arg("--basetemp").arg(target().join("kubectl-tests"));
-    run(tests.env("KUBECTL", install::kubectl()?))
-}
-
-fn python(name: &str, packages: &[&str], files: &[&str]) -> anyhow::Result<()> {
-    let python = install::python(name, packages)?;
-    with_cluster(&mut pytest(python, "tests/clients/python", files))
-}
-
-/// Runs a client's tests against three fresh brokers.
-fn with_cluster(tests: &mut Command) -> anyhow::Result<()> {
-    let cluster = LocalCluster::start(&build_for_tests()?)?;
-    let outcome = run(tests.env("BOOTSTRAP_SERVERS", &cluster.bootstrap));
-    cluster.finish(outcome)
+    #[test]
+    fn every_test_of_a_python_client_belongs_to_a_suite() {
+        let runners = include_str!("runners.rs");
+        let folder = root().join("tests/clients/python");
+        for entry in std::fs::read_dir(&folder).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            assert!(!name.starts_with("test_") || runners.contains(&name), "no suite runs {name}");
+        }
+        assert!(!test_files(&folder).iter().any(|file| file.contains("mark.long")));
+    }
 }

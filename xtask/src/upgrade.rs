@@ -4,18 +4,15 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::build_release;
-use crate::{cargo, install, root, run, target};
+use crate::{cargo, install, python_module, root, run, target};
 
-/// The commit of release 0.1.2.
-pub const LAST_RELEASE: &str = "b2f62a8";
+/// The commit of release 0.1.3.
+pub const LAST_RELEASE: &str = "db78b2b";
 
 /// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
     let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
-    run(Command::new(install::python("confluent-kafka", install::NEWEST_CONFLUENT)?)
-        .args(["-B", "-m", "upgrade.rolling"])
-        .args([old, build_release()?])
-        .current_dir(root().join("tests")))
+    run(python_module(install::confluent()?, "upgrade.rolling").args([old, build_release()?]))
 }
 
 fn build_last_release() -> anyhow::Result<PathBuf> {
