@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import doctor
 from harness.history import EAGER
 from harness.log_files import assert_replicas_identical
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, wait_for
 from harness.pulse import Pulse
 from harness.small_disk import SmallDisk
 
@@ -134,6 +134,7 @@ class Run:
                 log_segment_bytes=str(4 * MIB), replica_lag_time_max_ms="3000", offsets_topic_num_partitions="3",
                 vltava_disk_reserve_bytes=str(8 * MIB), vltava_metadata_reserve_bytes=str(4 * MIB),
                 log_segment_delete_delay_ms="1000", transaction_state_log_num_partitions="3",
+                **REPLICATED, **SHORT_REBALANCE_DELAY,
             )
             disks = {broker.node_id: SmallDisk(broker.data, self.options.disk_mib) for broker in cluster.brokers}
             try:

@@ -13,7 +13,7 @@ import pytest
 
 from chaos.network import Network
 from harness import wire
-from harness.processes import Cluster, Home, wait_for
+from harness.processes import REPLICATED, Cluster, Home, wait_for
 
 DNS_DELAY_SECONDS = 2.5
 
@@ -62,7 +62,7 @@ def test_a_cluster_forms_and_replicates_when_dns_is_slow(tmp_path):
         resolver.write_text(f"nameserver {name_server}\n")
         with_resolver = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/resolv.conf && exec "$@"', resolver)
         homes = [Home(home.host, home.enter + with_resolver) for home in map(network.home, network.nodes)]
-        cluster = Cluster(tmp_path, homes=homes)
+        cluster = Cluster(tmp_path, homes=homes, **REPLICATED)
         cleanup.callback(cluster.destroy)
         for settings in (broker.settings for broker in cluster.brokers):
             settings["advertised.listeners"] = settings["listeners"]

@@ -13,7 +13,7 @@ import pytest
 from chaos.network import Network
 from harness import wire
 from harness.kafka import java_command
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 from performance.growth import requests
 
 HERE = Path(__file__).parent
@@ -77,7 +77,7 @@ def test_clients_reach_the_new_leader_and_coordinator_while_the_cut_lasts(tmp_pa
 
     with Network(3) as network, ExitStack() as cleanup:
         homes = [network.home(node) for node in network.nodes]
-        cluster = Cluster(tmp_path, homes=homes, offsets_topic_num_partitions="1")
+        cluster = Cluster(tmp_path, homes=homes, offsets_topic_num_partitions="1", **REPLICATED)
         cleanup.callback(cluster.destroy)
         controller = cluster.start().broker(cluster.controller())
         leader = controller if is_controller else cluster.others(controller)[0]

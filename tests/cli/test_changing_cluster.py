@@ -20,7 +20,8 @@ DRAIN = "brokers drain 1 --at-a-time 1"
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("moves")
-    with running(Cluster(directory, 2, separate_controller=True, vltava_balancer_max_disk_percent="100")) as cluster:
+    with running(Cluster(directory, 2, separate_controller=True, vltava_balancer_max_disk_percent="100",
+                         default_replication_factor="2")) as cluster:
         yield cluster
 
 

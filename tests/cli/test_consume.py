@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 from confluent_kafka import Producer
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 
 from shell import DEADLINE, Shell, running
 
@@ -60,7 +60,7 @@ def write(producer, topic, numbers, key=str):
 @pytest.fixture(scope="module")
 def readers(tmp_path_factory):
     settings = {"log_cleaner_backoff_ms": "100", "log_message_timestamp_after_max_ms": str(START)}
-    with running(Cluster(tmp_path_factory.mktemp("consume"), 1, **settings)) as cluster:
+    with running(Cluster(tmp_path_factory.mktemp("consume"), 1, **settings, **SHORT_REBALANCE_DELAY)) as cluster:
         readers = Readers(cluster.bootstrap)
         readers.shell.run("topics create plain transactional odd growing trimmed --partitions 2")
         readers.shell.run("topics create compacted --partitions 2 --config cleanup.policy=compact "

@@ -3,13 +3,13 @@
 import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 
 from conftest import run_ours
 
 
 def test_tools_answer_right_after_a_broker_was_killed(tmp_path):
-    cluster = Cluster(tmp_path / "cluster").start()
+    cluster = Cluster(tmp_path / "cluster", **REPLICATED).start()
     try:
         check(cluster)
     finally:

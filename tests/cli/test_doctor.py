@@ -8,7 +8,7 @@ import time
 
 from confluent_kafka import Producer
 from harness import certificates
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.secure import SecureCluster, key_store
 from upgrade import archives, fixture
 
@@ -96,7 +96,7 @@ def test_the_age_of_a_transaction_does_not_depend_on_its_timestamps(tmp_path):
 
 
 def test_voters_brokers_and_partitions(tmp_path):
-    with running(Cluster(tmp_path, 4)) as cluster:
+    with running(Cluster(tmp_path, 4, **REPLICATED)) as cluster:
         shell = Shell(cluster.bootstrap)
         for topic, assignment in {"alone": "4", "pair": "1:4", "triple": "1:2:4", "moved": "1"}.items():
             shell.create(topic, assignment)
@@ -135,7 +135,7 @@ def test_voters_brokers_and_partitions(tmp_path):
 
 
 def test_a_single_voter_grows_to_three(tmp_path):
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, **REPLICATED)
     first = cluster.broker(1).settings["controller.quorum.voters"].split(",")[0]
     cluster.broker(1).settings["controller.quorum.voters"] = first
     for broker in cluster.brokers[1:]:
@@ -149,7 +149,7 @@ def test_a_single_voter_grows_to_three(tmp_path):
 
 
 def test_advertised_addresses_that_lead_nowhere_or_elsewhere(tmp_path):
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, **REPLICATED)
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         cluster.broker(2).settings["advertised.listeners"] = f"PLAINTEXT://127.0.0.1:{closed.getsockname()[1]}"

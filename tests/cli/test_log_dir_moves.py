@@ -41,7 +41,7 @@ class Moves:
 
 @pytest.fixture
 def moves(kafka_tools, tmp_path):
-    cluster = Cluster(tmp_path / "cluster", brokers=2)
+    cluster = Cluster(tmp_path / "cluster", brokers=2, default_replication_factor="2")
     for broker in cluster.brokers:
         broker.settings["log.dirs"] = f"{broker.directory / 'a'},{broker.directory / 'b'}"
     try:

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import wire
-from harness.processes import Cluster, binary, free_ports, kill_together, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, binary, free_ports, kill_together, wait_for
 from harness.secure import SecureCluster
 
 from shell import DEADLINE, Shell, running
@@ -145,7 +145,7 @@ def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
 
 
 def test_a_lost_quorum(tmp_path, lines):
-    with running(Cluster(tmp_path)) as cluster:
+    with running(Cluster(tmp_path, **REPLICATED, **SHORT_REBALANCE_DELAY)) as cluster:
         shell = Shell(cluster.bootstrap)
         survivor = cluster.broker(cluster.controller())
         own, first, second = (broker.node_id for broker in (survivor, *cluster.others(survivor)))

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 from harness.kafka import KafkaCluster
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 
 from queueing import SMALL, Queue
 from shell import DEADLINE, running
@@ -112,7 +112,7 @@ def test_the_doctor_reports_blocked_dead_letters(cluster):
 
 @pytest.mark.parametrize(("mode", "fault"), [("batch_optimized", "kill"), ("record_limit", "pause")])
 def test_a_member_follows_new_leaders(tmp_path, mode, fault):
-    with running(Cluster(tmp_path, **SMALL)) as cluster:
+    with running(Cluster(tmp_path, **SMALL, **REPLICATED)) as cluster:
         victim = cluster.broker(3)
         queue = Queue(cluster.broker(1).address, "jobs")
         queue.tools.create("jobs", "1:2:3,2:3:1,3:1:2")

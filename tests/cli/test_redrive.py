@@ -4,7 +4,7 @@ import signal
 import time
 
 import pytest
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 from harness.secure import AUTHORIZER
 
 from queueing import SMALL, Queue
@@ -133,7 +133,7 @@ def test_a_compacted_topic_gets_old_values_only_on_request(address):
 
 def test_destinations_are_checked_for_a_user_who_may_describe_neither_the_queue_nor_their_configs(tmp_path):
     settings = {"authorizer_class_name": AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
-    with running(Cluster(tmp_path, 3, **SMALL, **settings)) as cluster:
+    with running(Cluster(tmp_path, 3, **SMALL, **settings, **REPLICATED)) as cluster:
         queue, other = Queue(cluster.bootstrap, "jobs").create(), Queue(cluster.bootstrap, "foreign").create()
         table = Queue(cluster.bootstrap, "table").create()
         table.shell.run("configs set topic table cleanup.policy=compact")

@@ -23,7 +23,7 @@ from harness.balancing import (
 )
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
-from harness.processes import LOOPBACK, Broker, Cluster, binary, free_ports, kill_together, wait_for
+from harness.processes import LOOPBACK, REPLICATED, Broker, Cluster, binary, free_ports, kill_together, wait_for
 
 TOPIC = "balanced"
 INTERVAL_MS = 500
@@ -103,7 +103,7 @@ def admin_of(cluster: Cluster) -> AdminClient:
 def test_a_destroyed_broker_is_rebuilt_and_a_new_one_is_filled(make_cluster, report):
     partitions = 8
     # All brokers stop together at the end, and would wait for each other.
-    cluster = make_cluster(4, controlled_shutdown_enable="false", **PROMPT)
+    cluster = make_cluster(4, controlled_shutdown_enable="false", **PROMPT, **REPLICATED)
     assert status(cluster)["mode"] == "continuous"
     create_topic(cluster, TOPIC, partitions)
     producer = RunningProducer(cluster.bootstrap, TOPIC, keys=64, per_second=200).start()
@@ -142,7 +142,7 @@ def test_a_destroyed_broker_is_rebuilt_and_a_new_one_is_filled(make_cluster, rep
 
 
 def test_off_and_advise_move_nothing_until_the_mode_changes(make_cluster):
-    cluster = make_cluster(2, vltava_balancer_mode="off", **PROMPT)
+    cluster = make_cluster(2, vltava_balancer_mode="off", **PROMPT, default_replication_factor="2")
     create_topic(cluster, TOPIC, 6, replicas=2)
     before = assignment(cluster, TOPIC)
     add_node(cluster, 3)
@@ -163,7 +163,7 @@ def test_off_and_advise_move_nothing_until_the_mode_changes(make_cluster):
 
 @pytest.mark.long
 def test_advise_only_advises_a_repair(make_cluster):
-    cluster = make_cluster(3, vltava_balancer_mode="advise", **PROMPT)
+    cluster = make_cluster(3, vltava_balancer_mode="advise", **PROMPT, **REPLICATED)
     create_topic(cluster, TOPIC, 3, replicas=2)
     before = assignment(cluster, TOPIC)
     kill(cluster, cluster.broker(3))
@@ -175,7 +175,7 @@ def test_advise_only_advises_a_repair(make_cluster):
 
 
 def test_explicit_assignments_stay_except_for_repairs(make_cluster):
-    cluster = make_cluster(4, **PROMPT)
+    cluster = make_cluster(4, **PROMPT, **REPLICATED)
     admin = admin_of(cluster)
     admin.create_topics([NewTopic(TOPIC, 3, replica_assignment=[[1, 2]] * 3)])[TOPIC].result(30)
     create_topic(cluster, "reassigned", 1, replicas=2)
@@ -200,7 +200,7 @@ def test_explicit_assignments_stay_except_for_repairs(make_cluster):
 
 @pytest.mark.parametrize("roles", ["broker,controller", pytest.param("controller", marks=pytest.mark.long)])
 def test_a_dead_voter_is_replaced_only_by_a_spare_controller(make_cluster, roles):
-    cluster = make_cluster(3, **PROMPT)
+    cluster = make_cluster(3, **PROMPT, **REPLICATED)
     add_node(cluster, 4)
     kill(cluster, cluster.broker(3))
     wait_until_dead(cluster, 3)
@@ -232,7 +232,7 @@ def test_the_timeout_of_a_dedicated_controller_starts_when_it_stops(make_cluster
 
 @pytest.mark.long
 def test_nothing_moves_while_much_of_the_cluster_is_down(make_cluster):
-    cluster = make_cluster(4, separate_controller=True, vltava_balancer_mode="off", **PROMPT)
+    cluster = make_cluster(4, separate_controller=True, vltava_balancer_mode="off", **PROMPT, **REPLICATED)
     admin = admin_of(cluster)
     admin.create_topics([NewTopic(TOPIC, 3, replica_assignment=[[1, 3], [2, 4], [3, 4]])])[TOPIC].result(30)
     cluster.wait_in_sync(TOPIC)
@@ -254,7 +254,7 @@ def test_nothing_moves_while_much_of_the_cluster_is_down(make_cluster):
 
 @pytest.mark.long
 def test_an_only_copy_waits_for_its_broker(make_cluster):
-    cluster = make_cluster(3, **PROMPT)
+    cluster = make_cluster(3, **PROMPT, **REPLICATED)
     create_topic(cluster, TOPIC, 3, replicas=1, min_insync_replicas="1")
     written, before = fill(cluster, TOPIC, [2] * 3), assignment(cluster, TOPIC)
     kill(cluster, cluster.broker(3))
@@ -268,7 +268,8 @@ def test_an_only_copy_waits_for_its_broker(make_cluster):
 
 @pytest.mark.long
 def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_cluster):
-    cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT)
+    cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT,
+                           default_replication_factor="2")
     create_topic(cluster, TOPIC, 3, replicas=2)
     written = fill(cluster, TOPIC, [64] * 3)
     admin = admin_of(cluster)
@@ -298,7 +299,7 @@ def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_clust
 
 
 def test_new_partitions_avoid_a_drained_broker(make_cluster):
-    cluster = make_cluster(3, vltava_balancer_mode="off", **PROMPT)
+    cluster = make_cluster(3, vltava_balancer_mode="off", **PROMPT, **REPLICATED)
     ask(cluster, {"Drain": {"brokers": [3], "max_moves": 20}})
     create_topic(cluster, TOPIC, 3, replicas=2)
     admin = admin_of(cluster)

@@ -134,17 +134,16 @@ def observe(cluster: Cluster) -> dict:
 
 
 def test_cordons_work_as_in_kafka(tmp_path):
-    cluster = Cluster(tmp_path, 2, **PROMPT)
+    cluster = Cluster(tmp_path, 2, **PROMPT, default_replication_factor="2")
     try:
         assert observe(cluster) == AS_IN_KAFKA | ACCEPTED
     finally:
-        cluster.print_logs()
         cluster.destroy()
 
 
 @pytest.mark.long
 def test_the_balancer_fills_no_cordoned_broker_and_empties_none(make_cluster):
-    cluster = make_cluster(2, **PROMPT)
+    cluster = make_cluster(2, **PROMPT, default_replication_factor="2")
     create_topic(cluster, TOPIC, 6, replicas=1)
     assert alter_broker_config(cluster, 1, CORDONED, "*")[0] == "NONE"
     cluster.broker(1).settings[CORDONED] = "*"

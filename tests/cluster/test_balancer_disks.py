@@ -29,12 +29,12 @@ SMALL = PROMPT | {
 
 
 @pytest.fixture
-def on_small_disks(tmp_path, request):
+def on_small_disks(tmp_path):
     """Starts brokers whose log directories each have a file system. Returns those by broker and name."""
     clusters, disks = [], {}
 
     def start(brokers: int, names: str) -> tuple[Cluster, dict[tuple[int, str], SmallDisk]]:
-        cluster = Cluster(tmp_path, brokers, **SMALL)
+        cluster = Cluster(tmp_path, brokers, **SMALL, default_replication_factor=str(min(brokers, 3)))
         clusters.append(cluster)
         for broker in cluster.brokers:
             for name in names:
@@ -45,8 +45,6 @@ def on_small_disks(tmp_path, request):
 
     yield start
     for cluster in clusters:
-        if getattr(request.node, "failed_in_call", True):
-            cluster.print_logs()
         cluster.destroy()
     for disk in disks.values():
         disk.unmount()
@@ -142,7 +140,7 @@ def test_no_disk_is_filled_to_relieve_another(on_small_disks):
 
 @pytest.mark.long
 def test_the_replicas_of_a_failed_directory_are_rebuilt(tmp_path):
-    cluster = Cluster(tmp_path, 3, **PROMPT, min_insync_replicas="1")
+    cluster = Cluster(tmp_path, 3, **PROMPT, min_insync_replicas="1", default_replication_factor="3")
     victim = cluster.broker(1)
     good, failing = victim.directory / "a", victim.directory / "b"
     victim.settings["log.dirs"] = f"{good},{failing}"
@@ -168,5 +166,4 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt(tmp_path):
         wait_settled(cluster)
         assert read_all(cluster.bootstrap, TOPIC, 6) == written
     finally:
-        cluster.print_logs()
         cluster.destroy()

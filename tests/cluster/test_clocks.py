@@ -13,7 +13,7 @@ from harness import doctor, wire
 from harness.clocks import FAKE_CLOCK
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
-from harness.processes import Broker, Cluster, Home, wait_for
+from harness.processes import REPLICATED, Broker, Cluster, Home, wait_for
 
 DAY = 86_400
 PARTITIONS = range(3)
@@ -65,7 +65,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset = tmp_path / "clock-offset"
     faked = with_clock_offset(offset)
     cluster = make_cluster(homes=[faked, Home("127.0.0.1"), Home("127.0.0.1")], log_retention_check_interval_ms="100",
-                           offsets_retention_check_interval_ms="100", offsets_topic_num_partitions="3")
+                           offsets_retention_check_interval_ms="100", offsets_topic_num_partitions="3", **REPLICATED)
     wrong = cluster.broker(1)
     create_topic(cluster, "live", 3, message_timestamp_type="LogAppendTime")
     create_topic(cluster, "expired", 3)
@@ -111,7 +111,8 @@ def sole_voter(tmp_path, request):
     """Two brokers, of which only the first is a voter, and the file that shifts its clock."""
     offset = tmp_path / "clock-offset"
     homes = [with_clock_offset(offset), Home("127.0.0.1")]
-    cluster = Cluster(tmp_path, 2, homes=homes, offsets_topic_num_partitions="1", log_retention_check_interval_ms="100")
+    cluster = Cluster(tmp_path, 2, homes=homes, offsets_topic_num_partitions="1", log_retention_check_interval_ms="100",
+                      default_replication_factor="2")
     request.addfinalizer(cluster.destroy)
     other = cluster.broker(2)
     other.settings["process.roles"] = "broker"

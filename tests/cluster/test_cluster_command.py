@@ -1,4 +1,4 @@
-"""`vltava serve` and `vltava cluster` as a user types them (issue 2, "Start")."""
+"""`vltava serve` and `vltava cluster` as a user types them."""
 
 import os
 import re
@@ -150,8 +150,7 @@ def test_a_port_that_is_taken_is_told_in_plain_words(command):
 
 
 def test_serve_without_arguments_is_a_broker_on_localhost_9092(command, tmp_path):
-    if listens(9092):
-        pytest.skip("something listens on port 9092 already")
+    wait_for("port 9092 to be free, which this test needs", lambda: not listens(9092), 120)
     broker = command("serve")
     wait_for("the broker", lambda: listens(9092))
     produce("localhost:9092", "first", b"light")

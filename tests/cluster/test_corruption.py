@@ -1,4 +1,4 @@
-"""Bits that flip on disk: found by the scrub, never read by a client, and repaired from another replica (issue 3)."""
+"""Bits that flip on disk: found by the scrub, never read by a client, and repaired from another replica."""
 
 import time
 
@@ -8,7 +8,7 @@ from conftest import create_topic
 from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
-from harness.processes import Broker, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Broker, wait_for
 
 TOPIC = "watched"
 
@@ -31,7 +31,9 @@ def flip_bit(broker: Broker) -> str:
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_a_flipped_bit_is_found_and_repaired_under_load(make_cluster, report, role):
     cluster = make_cluster(
-        vltava_scrub_interval_ms="500", vltava_scrub_bytes_per_second=str(100 << 20), log_roll_ms="1000"
+        vltava_scrub_interval_ms="500", vltava_scrub_bytes_per_second=str(100 << 20), log_roll_ms="1000",
+        **REPLICATED,
+        **SHORT_REBALANCE_DELAY,
     )
     create_topic(cluster, TOPIC, partitions=1)
     producer = RunningProducer(cluster.bootstrap, TOPIC, per_second=500).start()

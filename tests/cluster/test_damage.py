@@ -14,7 +14,7 @@ from conftest import create_topic
 from harness import damage, wire
 from harness.history import read_all
 from harness.log_files import batches, partition_directory
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 from harness.recovery import offline
 
 #: Each broker is the preferred leader of one partition.
@@ -102,7 +102,7 @@ def logs_are_equal(cluster, partition):
 ])
 def test_no_record_is_lost_and_the_replicas_become_equal(make_cluster, tmp_path, target, change, ending):
     cluster = make_cluster(vltava_scrub_interval_ms="500", vltava_controlled_shutdown_timeout_ms="1000",
-                           offsets_topic_num_partitions="1")
+                           offsets_topic_num_partitions="1", **REPLICATED)
     damaged, _, first_to_end = cluster.brokers
     create_topic(cluster, TOPIC, PARTITIONS, segment_ms=str(SEGMENT_MS))
     writer, snapshot = Writer(cluster), tmp_path / "snapshot"
@@ -142,7 +142,7 @@ def test_no_record_is_lost_and_the_replicas_become_equal(make_cluster, tmp_path,
 @pytest.mark.long
 @pytest.mark.parametrize("order", [(1, 2, 3), (1, 3, 2)])
 def test_histories_stay_apart_if_a_restored_voter_and_a_lagging_one_fork_the_metadata(make_cluster, tmp_path, order):
-    cluster = make_cluster(vltava_controlled_shutdown_timeout_ms="1000")
+    cluster = make_cluster(vltava_controlled_shutdown_timeout_ms="1000", **REPLICATED)
     restored, current, lagging = map(cluster.broker, order)
     create_topic(cluster, TOPIC, PARTITIONS)
     writer = Writer(cluster)

@@ -13,7 +13,7 @@ from harness import wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.loop_disk import file_system, frozen
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
 
 TOPIC = "orders"
@@ -41,7 +41,7 @@ def set_config(cluster, *arguments):
 
 @pytest.mark.parametrize("io_uring", ["true", "false"])
 def test_killing_all_brokers_with_several_data_threads_loses_nothing(make_cluster, io_uring):
-    cluster = make_cluster(vltava_data_threads="3", vltava_io_uring_enable=io_uring)
+    cluster = make_cluster(vltava_data_threads="3", vltava_io_uring_enable=io_uring, **REPLICATED)
     create_topic(cluster, TOPIC, PARTITIONS)
     producer = RunningProducer(cluster.bootstrap, TOPIC, keys=200, per_second=1000).start()
     wait_for("the journals", lambda: all((broker.data / "vltava-journal-1").exists() for broker in cluster.brokers), 60)
@@ -92,7 +92,7 @@ def test_acknowledged_appends_reach_their_segments_when_another_process_fills_th
 
 def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path):
     with file_system(tmp_path / "disk.img", 256, []) as disk:
-        cluster = Cluster(tmp_path / "cluster", 3, vltava_durability="page-cache")
+        cluster = Cluster(tmp_path / "cluster", 3, vltava_durability="page-cache", **REPLICATED)
         blocked = cluster.broker(1)
         blocked.settings |= {"log.dirs": str(disk / "data"), "metadata.log.dir": str(tmp_path / "metadata")}
         try:
@@ -110,7 +110,7 @@ def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path)
 
 
 def test_the_streams_of_a_follower_share_its_throttle(make_cluster):
-    cluster = make_cluster(num_replica_fetchers="8")
+    cluster = make_cluster(num_replica_fetchers="8", **REPLICATED)
     create_topic(cluster, TOPIC, 16, follower_replication_throttled_replicas="*")
     set_config(cluster, "broker", "3", "follower.replication.throttled.rate=200000")
     follower = cluster.broker(3)

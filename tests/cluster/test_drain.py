@@ -8,7 +8,7 @@ from conftest import create_topic
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER, RunningProducer, check, read_all
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command, rows
 
 TOPIC = "drained"
@@ -34,7 +34,7 @@ def hosted(cluster, broker: int) -> list[int]:
 
 
 def test_a_drained_broker_can_go(make_cluster, report):
-    cluster = make_cluster(4, default_replication_factor="3", min_insync_replicas="2")
+    cluster = make_cluster(4, **REPLICATED)
     create_topic(cluster, TOPIC, PARTITIONS)
     producer = RunningProducer(cluster.bootstrap, TOPIC, keys=96, per_second=500).start()
     for partition in range(PARTITIONS):
@@ -97,7 +97,8 @@ def test_a_drain_that_was_broken_off_goes_on(make_cluster):
 
 
 def test_a_drain_outlasts_the_death_of_its_broker_which_was_the_controller(make_cluster):
-    cluster = make_cluster(min_insync_replicas="1", vltava_balancer_max_disk_percent="100")
+    cluster = make_cluster(min_insync_replicas="1", vltava_balancer_max_disk_percent="100",
+                           default_replication_factor="3")
     create_topic(cluster, TOPIC, 3, replicas=2)
     leaving = cluster.broker(cluster.controller())
     other = cluster.others(leaving)[0]
@@ -120,7 +121,7 @@ def test_a_drain_outlasts_the_death_of_its_broker_which_was_the_controller(make_
 
 
 def test_a_dead_broker_is_drained(make_cluster):
-    cluster = make_cluster(min_insync_replicas="1")
+    cluster = make_cluster(min_insync_replicas="1", default_replication_factor="3")
     create_topic(cluster, TOPIC, 3, replicas=2)
     count = len(hosted(cluster, 3))
     assert count > 0

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import create_topic
 from harness import wire
 from harness.history import read_all
-from harness.processes import Cluster, free_ports, wait_for
+from harness.processes import REPLICATED, Cluster, free_ports, wait_for
 from harness.startup import command, formation_id, refusal
 from test_voters import add, ours, quorum, remove, voters
 
@@ -18,7 +18,7 @@ VOTERS, SERVERS = "controller.quorum.voters", "controller.quorum.bootstrap.serve
 @pytest.fixture
 def nodes(tmp_path):
     """Three nodes with a fixed cluster id and no quorum settings, not started."""
-    cluster = Cluster(tmp_path, 3, cluster_id="4L6g3nShT-eMCtK--X86sw")
+    cluster = Cluster(tmp_path, 3, cluster_id="4L6g3nShT-eMCtK--X86sw", **REPLICATED)
     for node in cluster.nodes:
         del node.settings[VOTERS]
     yield cluster

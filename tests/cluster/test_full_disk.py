@@ -1,4 +1,4 @@
-"""Disks without room: records are refused and everything else goes on, until there is room again (issue 3)."""
+"""Disks without room: records are refused and everything else goes on, until there is room again."""
 
 import subprocess
 import time
@@ -13,7 +13,7 @@ from conftest import create_topic
 from harness import doctor
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
 
 TOPIC = "stored"
@@ -32,12 +32,10 @@ def small_disks(tmp_path, request):
         replica_lag_time_max_ms=str(getattr(request, "param", 3000)), log_segment_bytes=str(MIB),
         offsets_topic_num_partitions="3",
         log_retention_check_interval_ms="500", log_segment_delete_delay_ms="200",
+        **REPLICATED,
     )
     disks = {broker.node_id: SmallDisk(broker.data, 24) for broker in cluster.brokers}
     yield cluster.start(), disks
-    for node in cluster.nodes:
-        print(f"--- the end of {node.log_file}:")
-        print("\n".join(node.log_text().splitlines()[-40:]))
     cluster.destroy()
     for disk in disks.values():
         disk.unmount()

@@ -15,7 +15,7 @@ from conftest import create_topic
 from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.links import Links, linked_cluster
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.slow_disk import SlowDisks
 from harness.small_disk import SmallDisk
 
@@ -92,10 +92,8 @@ def scene(tmp_path, request) -> Iterator[Scene]:
     # In memory, the healthy disks are fast whatever else the machine writes.
     memory = SmallDisk(tmp_path / "nodes", 2048)
     request.addfinalizer(memory.unmount)
-    with linked_cluster(memory.path, controllers=1, **settings) as (cluster, links):
+    with linked_cluster(memory.path, controllers=1, **settings, **REPLICATED) as (cluster, links):
         yield Scene(cluster, links, SlowDisks(tmp_path, cluster.brokers))
-        if getattr(request.node, "failed_in_call", False):
-            cluster.print_logs()
 
 
 def test_a_leader_that_is_cut_from_its_followers_hands_over(scene, report):

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from test_log_output import write_to_new_topic
 
 from harness import doctor, wire
-from harness.processes import Cluster, binary, kill_together, wait_for
+from harness.processes import Cluster, binary, kill_together, replicated_on, wait_for
 from harness.small_disk import SmallDisk
 
 LOST = "the metadata quorum is lost"
@@ -47,7 +47,7 @@ def assert_lost(broker):
 
 @pytest.mark.parametrize(("voters", "survivors"), [(3, "leader"), (3, "follower"), (5, "leader follower")])
 def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster, voters, survivors):
-    cluster = make_cluster(voters)
+    cluster = make_cluster(voters, **replicated_on(voters))
     leader = cluster.broker(cluster.controller())
     survivors = [{"leader": leader, "follower": cluster.others(leader)[0]}[role] for role in survivors.split()]
     for broker in survivors:

@@ -17,7 +17,8 @@ FIRST_SEGMENT = f"t-0/{0:020}.log"
 
 def start(make_cluster, brokers=2, **settings):
     cluster = make_cluster(brokers, separate_controller=True, min_insync_replicas="1", offsets_topic_num_partitions="1",
-                           vltava_controlled_shutdown_timeout_ms="500", **settings)
+                           vltava_controlled_shutdown_timeout_ms="500", **settings,
+                           default_replication_factor=str(min(brokers, 3)))
     create_topic(cluster, "t", replicas=brokers)
     append(cluster.broker(1), "t", [b"shared"])
     return cluster, *cluster.brokers

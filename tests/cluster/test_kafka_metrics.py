@@ -45,7 +45,7 @@ def tool(name, broker, *arguments):
 @pytest.fixture
 def cluster(tmp_path):
     """Two brokers, and a controller that serves metrics too."""
-    cluster = Cluster(tmp_path, 2, separate_controller=True)
+    cluster = Cluster(tmp_path, 2, separate_controller=True, default_replication_factor="2")
     try:
         yield cluster.start()
     finally:

@@ -4,13 +4,13 @@ from contextlib import ExitStack, closing
 
 from conftest import create_topic
 
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 from harness.running_totals import PARTITIONS, Instance, Ledger
 
 
 def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(make_cluster, tmp_path, report):
     # With one partition each, the leaders of the internal topics are the coordinators.
-    cluster = make_cluster(transaction_state_log_num_partitions="1", offsets_topic_num_partitions="1")
+    cluster = make_cluster(transaction_state_log_num_partitions="1", offsets_topic_num_partitions="1", **REPLICATED)
     for topic in ("payments", "totals"):
         create_topic(cluster, topic, PARTITIONS)
     with closing(Ledger(cluster.bootstrap)) as ledger, ExitStack() as cleanup:

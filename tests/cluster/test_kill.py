@@ -1,4 +1,4 @@
-"""SIGKILL, twenty times, under load (issue 2, item 3)."""
+"""SIGKILL, twenty times, under load."""
 
 import random
 import time
@@ -9,7 +9,7 @@ from conftest import create_topic
 from harness import wire
 from harness.history import RunningConsumer, RunningProducer, check, read_all, summary
 from harness.log_files import assert_replicas_identical
-from harness.processes import wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, wait_for
 from harness.pulse import Pulse
 
 TOPIC = "kills"
@@ -45,7 +45,7 @@ def arrange(cluster, kind: str):
 
 @pytest.mark.parametrize("durability", ["flush"])
 def test_sigkill_of_leader_and_controller_loses_and_repeats_nothing(make_cluster, report, durability):
-    cluster = make_cluster(vltava_durability=durability)
+    cluster = make_cluster(vltava_durability=durability, **REPLICATED, **SHORT_REBALANCE_DELAY)
     create_topic(cluster, TOPIC, PARTITIONS)
     create_topic(cluster, PULSE)
     pulse = Pulse(cluster, PULSE).start()

@@ -1,4 +1,4 @@
-"""Several log directories: replicas move between them under load (KIP-113), and one of them may fail (issue 3)."""
+"""Several log directories: replicas move between them under load (KIP-113), and one of them may fail."""
 
 import struct
 import time
@@ -10,7 +10,7 @@ from conftest import create_topic
 from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import batches
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 
 TOPIC = "moved"
 ALTER_REPLICA_LOG_DIRS, DESCRIBE_LOG_DIRS = 34, 35
@@ -18,13 +18,10 @@ ALTER_REPLICA_LOG_DIRS, DESCRIBE_LOG_DIRS = 34, 35
 
 @pytest.fixture
 def two_directories(tmp_path):
-    cluster = Cluster(tmp_path / "cluster", 3, log_segment_bytes=str(1 << 20))
+    cluster = Cluster(tmp_path / "cluster", 3, log_segment_bytes=str(1 << 20), **REPLICATED)
     for broker in cluster.brokers:
         broker.settings["log.dirs"] = f"{broker.directory / 'a'},{broker.directory / 'b'}"
     yield cluster.start()
-    for node in cluster.nodes:
-        print(f"--- the end of {node.log_file}:")
-        print("\n".join(node.log_text().splitlines()[-30:]))
     cluster.destroy()
 
 

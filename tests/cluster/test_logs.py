@@ -8,11 +8,11 @@ import time
 
 import pytest
 from conftest import create_topic
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 
 
 def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cluster):
-    cluster = make_cluster(log_format=None)
+    cluster = make_cluster(log_format=None, **REPLICATED)
     create_topic(cluster, "orders", 1)
     leader = cluster.leader("orders")
     follower = cluster.others(leader)[0]
@@ -49,7 +49,7 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
 def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_cluster, monkeypatch, levels):
     if levels:
         monkeypatch.setenv("VLTAVA_LOG", levels)
-    cluster = make_cluster()
+    cluster = make_cluster(**REPLICATED)
     controller = cluster.broker(cluster.controller())
     cluster.others(controller)[0].kill()
 

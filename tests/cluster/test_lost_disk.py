@@ -1,4 +1,4 @@
-"""Brokers that come back with less than they had (issue 2, item 5)."""
+"""Brokers that come back with less than they had."""
 
 import time
 

@@ -100,6 +100,7 @@ def test_producers_that_were_pushed_back_finish(make_cluster: Callable[..., Clus
 
 
 @pytest.mark.long
+@pytest.mark.cgroup_v1
 @pytest.mark.parametrize(("protocol", "threads"), [("PLAINTEXT", "1"), ("PLAINTEXT", "16"), ("SSL", "16")])
 def test_five_thousand_clients_fit_into_a_container(
     tmp_path: Path, batch: bytes, report: Callable[[str], None], protocol: str, threads: str,

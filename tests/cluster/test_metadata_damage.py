@@ -4,7 +4,7 @@ import shutil
 
 from conftest import create_topic
 from harness import doctor
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 from harness.startup import command, fingerprint, refusal
 
 METADATA = "__cluster_metadata-0"
@@ -28,7 +28,7 @@ def test_a_sole_voter_stops_and_leaves_its_damaged_log_unchanged(make_cluster):
 
 
 def test_a_damaged_voter_waits_for_a_leader_and_then_rejoins(make_cluster):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **REPLICATED)
     victim, *others = cluster.brokers
     create_topic(cluster, "orders", replicas=3)
     victim.stop()
@@ -50,7 +50,7 @@ def test_a_damaged_voter_waits_for_a_leader_and_then_rejoins(make_cluster):
 
 
 def test_voters_from_backups_of_different_ages_elect_the_newest(make_cluster):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **REPLICATED)
     for broker in cluster.brokers:
         create_topic(cluster, f"before-{broker.node_id}", replicas=3)
         broker.stop()
@@ -64,7 +64,7 @@ def test_voters_from_backups_of_different_ages_elect_the_newest(make_cluster):
 
 
 def test_a_damaged_directory_of_another_cluster_is_refused(make_cluster):
-    victim = make_cluster(3).broker(1)
+    victim = make_cluster(3, **REPLICATED).broker(1)
     victim.stop()
     (victim.data / METADATA / "quorum-state").write_text("")
     identity = victim.data / "meta.properties"

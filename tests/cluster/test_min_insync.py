@@ -1,4 +1,4 @@
-"""Two of three brokers down (issue 2, item 6)."""
+"""Two of three brokers down."""
 
 import time
 
@@ -8,7 +8,7 @@ from conftest import create_topic
 from harness import wire
 from harness.history import EAGER, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import kill_together, wait_for
+from harness.processes import REPLICATED, kill_together, wait_for
 
 TOPIC = "scarce"
 
@@ -26,7 +26,7 @@ def produce_until_accepted(cluster, value: bytes) -> None:
 
 
 def test_with_a_controller_alive_writes_are_refused_with_not_enough_replicas(make_cluster, report):
-    cluster = make_cluster(separate_controller=True)
+    cluster = make_cluster(separate_controller=True, **REPLICATED)
     create_topic(cluster, TOPIC)
     accepted = []
     for number in range(20):

@@ -9,7 +9,7 @@ from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
 from harness.links import linked_cluster
-from harness.processes import kill_together, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, kill_together, wait_for
 
 
 def write(broker, value):
@@ -41,7 +41,8 @@ def round_trip(cluster, value):
 @pytest.mark.parametrize("fault", ["killed", "cut"])
 def test_transactions_and_groups_work_without_the_quorum(tmp_path, fault):
     settings = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}
-    with linked_cluster(tmp_path, brokers=3, controllers=3, **settings) as (cluster, links):
+    with linked_cluster(tmp_path, brokers=3, controllers=3, **settings, **REPLICATED,
+                        **SHORT_REBALANCE_DELAY) as (cluster, links):
         create_topic(cluster.start(), "replicated", 3)
         create_topic(cluster, "single", 3, replicas=1)
         round_trip(cluster, "before")
@@ -65,7 +66,7 @@ def test_the_last_node_serves_committed_records(cluster):
 
 
 def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(tmp_path):
-    with linked_cluster(tmp_path, brokers=3, controllers=1) as (cluster, links):
+    with linked_cluster(tmp_path, brokers=3, controllers=1, **REPLICATED) as (cluster, links):
         create_topic(cluster.start(), "orders")
         former = cluster.leader("orders")
         producer = Producer({"bootstrap.servers": former.address, "log_level": 0, **EAGER})
@@ -80,7 +81,7 @@ def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(
 
 
 def test_brokers_that_are_cut_off_together_serve_their_own_partitions_and_give_up_the_others(tmp_path):
-    with linked_cluster(tmp_path, brokers=4, controllers=1) as (cluster, links):
+    with linked_cluster(tmp_path, brokers=4, controllers=1, **REPLICATED) as (cluster, links):
         former = cluster.start().broker(1)
         admin = AdminClient({"bootstrap.servers": former.address, "log_level": 0})
         admin.create_topics([NewTopic("orders", 2, replica_assignment=[[1, 2], [1, 3]],

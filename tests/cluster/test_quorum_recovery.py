@@ -14,7 +14,7 @@ from test_voters import add, ours, quorum, remove, start_learner, voters
 from conftest import create_topic
 from harness import log_files
 from harness.history import EAGER, read_all
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, wait_for
 from harness.recovery import log_end, offline
 from harness.startup import command, fingerprint, formation_id, refusal
 from upgrade import fixture
@@ -120,7 +120,7 @@ def test_stale_metadata_elects_the_longest_log_and_reuses_no_epoch_or_producer_i
 
 @pytest.mark.parametrize("is_copied", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_learners_log_replaces_that_of_a_dedicated_controller(make_cluster, is_copied):
-    cluster = make_cluster(2, separate_controller=True)
+    cluster = make_cluster(2, separate_controller=True, default_replication_factor="2")
     written, (controller,) = filled(cluster), cluster.controllers
     cluster.destroy()
     controller.wipe()
@@ -140,7 +140,7 @@ def test_a_learners_log_replaces_that_of_a_dedicated_controller(make_cluster, is
 
 @pytest.mark.long
 def test_recoveries_from_the_same_backup_keep_the_records_between_them(make_cluster, tmp_path):
-    cluster = make_cluster(2, separate_controller=True)
+    cluster = make_cluster(2, separate_controller=True, default_replication_factor="2")
     written, (controller,) = filled(cluster), cluster.controllers
     cluster.destroy()
     backup = shutil.copytree(controller.data / METADATA, tmp_path / METADATA)
@@ -228,7 +228,7 @@ def test_an_old_quorum_that_runs_stops_when_the_recovered_node_starts(cluster):
 
 @pytest.mark.long
 def test_lost_brokers_are_not_awaited(make_cluster):
-    cluster = make_cluster(min_insync_replicas="1")
+    cluster = make_cluster(min_insync_replicas="1", default_replication_factor="3")
     written, survivor = filled(cluster), cluster.broker(1)
     cluster.destroy()
     offline(survivor, "recover", "--lost-brokers", "2,3")
@@ -239,7 +239,7 @@ def test_lost_brokers_are_not_awaited(make_cluster):
 
 @pytest.mark.long
 def test_an_open_transaction_is_aborted_and_a_committed_one_stays(make_cluster):
-    cluster = make_cluster(transaction_state_log_num_partitions="1")
+    cluster = make_cluster(transaction_state_log_num_partitions="1", **REPLICATED)
     create_topic(cluster, TOPIC)
 
     def begin(value):
@@ -268,7 +268,7 @@ def test_a_cluster_at_the_first_releases_feature_levels(tmp_path, request):
     with tarfile.open(Path(fixture.__file__).with_name("d515edb.tar.gz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
-    cluster = Cluster(tmp_path / "stopped", 3)
+    cluster = Cluster(tmp_path / "stopped", 3, **REPLICATED)
     request.addfinalizer(cluster.destroy)
     written, (old, lost, survivor) = filled(cluster.start()), cluster.brokers
     wait_voters(survivor, {1, 2, 3})

@@ -5,6 +5,7 @@ import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import create_topic
+from harness.processes import REPLICATED
 
 SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 RACKS = ["a", "b", "c"]
@@ -48,7 +49,7 @@ def produce(bootstrap: str, values: list[bytes]) -> None:
 
 
 def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make_cluster):
-    cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR)
+    cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR, **REPLICATED)
     create_topic(cluster, "near")
     values = [b"%06d" % index + bytes(2000) for index in range(3000)]
     produce(cluster.bootstrap, values[:1500])
@@ -74,7 +75,7 @@ def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make
 
 
 def test_without_a_selector_everybody_reads_from_the_leader(make_cluster):
-    cluster = make_cluster(racks=RACKS)
+    cluster = make_cluster(racks=RACKS, **REPLICATED)
     create_topic(cluster, "near")
     values = [b"%06d" % index + bytes(2000) for index in range(500)]
     produce(cluster.bootstrap, values)

@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import wire
 from harness.balancing import assignment, filler
 from harness.history import EAGER, read_all
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 
 TOPIC = "reassigned"
 
@@ -20,7 +20,7 @@ RECORDS = 256
 
 @pytest.mark.parametrize("change", ["move", "removal", "maintenance"])
 def test_the_successor_has_every_acks_1_record(make_cluster, change):
-    cluster = make_cluster(3, broker_session_timeout_ms="30000", vltava_balancer_mode="off")
+    cluster = make_cluster(3, broker_session_timeout_ms="30000", vltava_balancer_mode="off", **REPLICATED)
     # The controller is the new replica, so that the pause causes no election in the quorum.
     new = cluster.broker(cluster.controller())
     leader, successor = cluster.others(new)

@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, Resourc
 from harness.history import EAGER
 from harness.kafka import KafkaCluster
 from harness.log_files import assert_replicas_identical
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, wait_for
 
 TOPIC = "spread"
 PARTITIONS = 6
@@ -50,7 +50,7 @@ def throttles(admin: AdminClient) -> dict[str, str]:
 
 @pytest.fixture
 def kafka(tmp_path):
-    cluster = KafkaCluster(tmp_path, 3, min_insync_replicas="1")
+    cluster = KafkaCluster(tmp_path, 3, min_insync_replicas="1", default_replication_factor="3")
     try:
         yield cluster.start()
     finally:
@@ -92,7 +92,7 @@ def resume_the_rebalance(cluster: Cluster, admin: AdminClient) -> str:
 
 
 def test_a_killed_rebalance_finishes_and_sets_no_throttle(make_cluster):
-    cluster = make_cluster(vltava_balancer_max_disk_percent="100")
+    cluster = make_cluster(vltava_balancer_max_disk_percent="100", **REPLICATED)
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     kill_a_slow_rebalance(cluster, admin)
     assert not throttles(admin)
@@ -102,7 +102,8 @@ def test_a_killed_rebalance_finishes_and_sets_no_throttle(make_cluster):
 
 
 def test_a_rebalance_names_the_goal_that_it_cannot_reach(make_cluster):
-    cluster = make_cluster(2, vltava_balancer_min_imbalance_bytes="1000", vltava_balancer_max_disk_percent="100")
+    cluster = make_cluster(2, vltava_balancer_min_imbalance_bytes="1000", vltava_balancer_max_disk_percent="100",
+                           default_replication_factor="2")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[1]])])[TOPIC].result(30)
     assert run(cluster, "perf", "produce", TOPIC, "--records", "10", "--size", "100000").returncode == 0
@@ -136,7 +137,7 @@ def test_the_command_rebalances_and_drains_a_cluster_without_a_balancer(kafka):
 
 
 def test_fenced_draining_and_excluded_brokers_get_nothing(make_cluster):
-    cluster = make_cluster(4, min_insync_replicas="1")
+    cluster = make_cluster(4, min_insync_replicas="1", default_replication_factor="3")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     create_on_two_brokers(cluster, admin)
     admin.create_topics([NewTopic("drained", 1, replica_assignment=[[3]])])["drained"].result(30)

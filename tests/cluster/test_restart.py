@@ -1,4 +1,4 @@
-"""The whole cluster down at once, and up again (issue 2, item 8)."""
+"""The whole cluster down at once, and up again."""
 
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition

@@ -6,7 +6,7 @@ from conftest import create_topic
 from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, wait_for
 
 TOPIC = "roles"
 PARTITIONS = 2
@@ -18,7 +18,7 @@ def wait_for_writes(producer: RunningProducer, moment: float) -> None:
 
 
 def test_brokers_beside_a_controller_survive_each_others_death(make_cluster, report):
-    cluster = make_cluster(2, separate_controller=True)
+    cluster = make_cluster(2, separate_controller=True, default_replication_factor="2", **SHORT_REBALANCE_DELAY)
     (controller,) = cluster.controllers
     assert cluster.controller() == controller.node_id
     create_topic(cluster, TOPIC, PARTITIONS, replicas=2)

@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 from conftest import create_topic
 from harness import doctor
 from harness.history import EAGER, read_all
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
 
 FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
@@ -61,7 +61,7 @@ def damage_topic_ids(broker):
 
 
 def test_a_replica_without_its_topic_id_is_kept_and_fetched_again(make_cluster):
-    cluster = make_cluster(min_insync_replicas="2", **FREQUENT_SWEEPS)
+    cluster = make_cluster(**REPLICATED, **FREQUENT_SWEEPS)
     fill(cluster, DAMAGE)
     victim = cluster.broker(1)
     cluster.stop()
@@ -135,7 +135,7 @@ def test_a_copy_with_two_topics_is_not_served_if_its_segment_lists_cannot_separa
 
 
 def test_topics_deleted_during_an_outage_raise_no_alert(make_cluster):
-    cluster = make_cluster(**FREQUENT_SWEEPS)
+    cluster = make_cluster(**FREQUENT_SWEEPS, **REPLICATED)
     fill(cluster, ["deleted", "recreated"])
     absent, other, _ = cluster.brokers
     absent.stop()
@@ -224,7 +224,7 @@ def write_alone(cluster, topics):
 
 @pytest.mark.long
 def test_a_leader_that_wrote_alone_gets_its_topic_id_back(make_cluster):
-    cluster = make_cluster(separate_controller=True, min_insync_replicas="1")
+    cluster = make_cluster(separate_controller=True, min_insync_replicas="1", default_replication_factor="3")
     victim = write_alone(cluster, DAMAGE)
     damage_topic_ids(victim)
     victim.start()
@@ -239,7 +239,7 @@ def test_a_leader_that_wrote_alone_gets_its_topic_id_back(make_cluster):
 @pytest.mark.long
 def test_records_that_an_in_sync_replica_lacks_stay_a_last_copy(make_cluster):
     cluster = make_cluster(separate_controller=True, min_insync_replicas="1", vltava_set_aside_max_bytes="0",
-                           **FREQUENT_SWEEPS)
+                           **FREQUENT_SWEEPS, default_replication_factor="3")
     victim = write_alone(cluster, ["tail"])
     segment = victim.data / "tail-0" / f"{0:020}.log"
     damaged = bytearray(segment.read_bytes())

@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import create_topic
 from harness import certificates, secure, wire
 from harness.links import linked_cluster
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import REPLICATED, Broker, Cluster, wait_for
 
 #: Long enough that a busy machine expires no session.
 SESSION_SECONDS = 5
@@ -54,7 +54,7 @@ def secure_controller_listeners(cluster: Cluster, directory: Path) -> None:
 
 @pytest.mark.parametrize("is_secure", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_voters_300_ms_apart_form_a_cluster_and_replace_their_leader(tmp_path: Path, is_secure: bool) -> None:
-    with linked_cluster(tmp_path) as (cluster, links):
+    with linked_cluster(tmp_path, **REPLICATED) as (cluster, links):
         if is_secure:
             secure_controller_listeners(cluster, tmp_path / "certificates")
         links.delay(links.nodes, round_trip_ms=300)
@@ -66,7 +66,8 @@ def test_voters_300_ms_apart_form_a_cluster_and_replace_their_leader(tmp_path: P
 
 
 def test_a_controller_that_is_cut_from_a_broker_hands_over_instead_of_fencing_it(tmp_path: Path) -> None:
-    with linked_cluster(tmp_path, brokers=2, controllers=3, **SESSION) as (cluster, links):
+    with linked_cluster(tmp_path, brokers=2, controllers=3, **SESSION,
+                        default_replication_factor="2") as (cluster, links):
         create_topic(cluster.start(), "orders", partitions=2, replicas=2)
         before, old = leaders(cluster), cluster.controller()
         links.cut(old, 2)
@@ -86,7 +87,8 @@ def test_a_controller_that_is_too_far_away_to_commit_is_replaced(tmp_path: Path)
 
 @pytest.mark.long
 def test_a_returning_quorum_fences_no_broker(tmp_path: Path) -> None:
-    with linked_cluster(tmp_path, brokers=2, controllers=3, **SESSION) as (cluster, links):
+    with linked_cluster(tmp_path, brokers=2, controllers=3, **SESSION,
+                        default_replication_factor="2") as (cluster, links):
         create_topic(cluster.start(), "orders", partitions=2, replicas=2)
         before = leaders(cluster)
         links.cut([node.node_id for node in cluster.controllers], links.nodes)

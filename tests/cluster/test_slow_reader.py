@@ -1,4 +1,4 @@
-"""Consumers that ask for much and read nothing: they hold up nobody, and cost the broker little (issue 3)."""
+"""Consumers that ask for much and read nothing: they hold up nobody, and cost the broker little."""
 
 import os
 import socket

@@ -7,7 +7,7 @@ import pytest
 from conftest import create_topic
 from harness import wire
 from harness.history import read_all
-from harness.processes import Cluster, free_ports, wait_for
+from harness.processes import Cluster, free_ports, replicated_on, wait_for
 from harness.startup import command, fingerprint, refusal
 
 METADATA = "__cluster_metadata-0"
@@ -20,7 +20,8 @@ def unstarted(tmp_path):
     clusters = []
 
     def make(brokers):
-        clusters.append(Cluster(tmp_path / str(len(clusters)), brokers, cluster_id="4L6g3nShT-eMCtK--X86sw"))
+        clusters.append(Cluster(tmp_path / str(len(clusters)), brokers, cluster_id="4L6g3nShT-eMCtK--X86sw",
+                                **replicated_on(brokers)))
         return clusters[-1]
 
     yield make

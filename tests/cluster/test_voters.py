@@ -7,7 +7,7 @@ import pytest
 
 from conftest import create_topic
 from harness.kafka import java_command
-from harness.processes import Broker, Cluster, binary, free_ports, kill_together, wait_for
+from harness.processes import REPLICATED, Broker, Cluster, binary, free_ports, kill_together, wait_for
 
 
 def ours(*arguments: str) -> subprocess.CompletedProcess:
@@ -73,7 +73,7 @@ def wait_until_caught_up(via: Broker, node_id: int) -> None:
 
 @pytest.mark.parametrize("tool", [ours, kafkas])
 def test_a_dead_voter_is_replaced_for_good(make_cluster, tool):
-    cluster = make_cluster(vltava_metadata_snapshot_interval_entries="10")
+    cluster = make_cluster(vltava_metadata_snapshot_interval_entries="10", **REPLICATED)
     first, second, third = cluster.brokers
     third.kill()
     fourth = start_learner(cluster, 4)

@@ -1,4 +1,4 @@
-"""A leader that stands still for 30 seconds and comes back believing that it leads (issue 2, item 4)."""
+"""A leader that stands still for 30 seconds and comes back believing that it leads."""
 
 import time
 

@@ -52,8 +52,6 @@ def tutorial(tmp_path, zookeeper):
     yield make
     for cluster in clusters:
         cluster.destroy()
-        for broker in cluster.brokers:
-            print(f"--- {broker.log_file}", *broker.log_text().splitlines()[-30:], sep="\n")
 
 
 def start_until(message, *brokers):

@@ -6,7 +6,10 @@ import pytest
 from database import Database
 
 from harness.connect import DistributedWorker, Worker
-from harness.processes import Cluster
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster
+
+#: Many tests wait for a failed task to restart.
+SHORT_RESTART_BACKOFF = {"vltava.restart.backoff.ms": 200, "vltava.restart.backoff.max.ms": 1000}
 
 
 @pytest.fixture(scope="session")
@@ -16,6 +19,7 @@ def cluster(tmp_path_factory):
         group_min_session_timeout_ms="1000",
         offsets_topic_num_partitions="3",
         transaction_state_log_num_partitions="3",
+        **REPLICATED, **SHORT_REBALANCE_DELAY,
     )
     try:
         yield cluster.start(180)
@@ -41,16 +45,12 @@ def name(request):
 
 @pytest.fixture
 def make_worker(cluster, tmp_path):
+    """Makes a worker that is not started yet. Vltava's have a short restart back-off."""
     workers = []
 
     def make(settings=None, kind=Worker, **options):
         if kind in (Worker, DistributedWorker):
-            settings = {
-                "vltava.rest.file.directory": tmp_path,
-                "vltava.restart.backoff.ms": 200,
-                "vltava.restart.backoff.max.ms": 1000,
-                **(settings or {}),
-            }
+            settings = {"vltava.rest.file.directory": tmp_path, **SHORT_RESTART_BACKOFF, **(settings or {})}
         workers.append(kind(tmp_path / f"worker-{len(workers)}", cluster.bootstrap, settings=settings, **options))
         return workers[-1]
 

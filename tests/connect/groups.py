@@ -10,7 +10,7 @@ from harness.connect import TIMEOUT, DistributedWorker, Settings, Worker, group_
 from harness.processes import Cluster, wait_for
 
 #: A lost worker's tasks move within seconds.
-QUICK: Settings = {
+SHORT_SESSIONS: Settings = {
     "session.timeout.ms": 4000,
     "heartbeat.interval.ms": 300,
     "scheduled.rebalance.max.delay.ms": 0,
@@ -24,9 +24,8 @@ def start_group(
     make_worker: Callable[..., DistributedWorker], group: str, size: int, settings: Settings | None = None
 ) -> list[DistributedWorker]:
     """The first worker is the leader."""
-    workers = [
-        make_worker({**group_settings(group), **QUICK, **(settings or {})}, DistributedWorker) for _ in range(size)
-    ]
+    common = {**group_settings(group), **SHORT_SESSIONS, **(settings or {})}
+    workers = [make_worker(common, DistributedWorker) for _ in range(size)]
     for worker in workers:
         worker.start()
     return workers

@@ -15,7 +15,7 @@ import pytest
 from test_postgres import sink, source
 
 from harness.connect import TIMEOUT
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 from schemas.rest import SETTINGS, Registry
 
 SEED = int(os.environ.get("SEED", "1"))
@@ -199,7 +199,7 @@ def stages(chain, registry_url, zone, transform):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("chains"), 1, **SETTINGS)
+    cluster = Cluster(tmp_path_factory.mktemp("chains"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start()
     finally:

@@ -10,7 +10,7 @@ from database import Database
 from records import consume
 
 from harness.connect import TIMEOUT
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 from schemas.rest import SETTINGS as REGISTRY_SETTINGS
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);"
@@ -492,7 +492,7 @@ def test_rights_and_certificates(worker, cluster, database, source, name, tmp_pa
 
 @pytest.fixture(scope="module")
 def registry_url(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("registry"), 1, **REGISTRY_SETTINGS)
+    cluster = Cluster(tmp_path_factory.mktemp("registry"), 1, **REGISTRY_SETTINGS, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start(180).broker(1).registry_url
     finally:

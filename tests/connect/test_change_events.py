@@ -15,7 +15,7 @@ from test_postgres import PLAIN_JSON, encoded, expect_rows
 
 from harness.connect import TIMEOUT, JavaWorker, Worker
 from harness.kafka import QUICK_START_JVM, class_path, java_command
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 from schemas.rest import SETTINGS
 
 SIDES = ["java", "ours"]
@@ -34,7 +34,7 @@ class DebeziumWorker(JavaWorker):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """One broker, with a schema registry."""
-    cluster = Cluster(tmp_path_factory.mktemp("broker"), 1, **SETTINGS)
+    cluster = Cluster(tmp_path_factory.mktemp("broker"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start()
     finally:

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from groups import QUICK, owner, start_group, stored, wait_for_state
+from groups import SHORT_SESSIONS, owner, start_group, stored, wait_for_state
 from records import append, consume, expect_text, file_sink, file_source, produce
 
 from harness.connect import TIMEOUT, DistributedWorker, group_settings, write_properties
@@ -317,7 +317,7 @@ def test_unsafe_topics_and_settings_are_refused(make_worker, cluster, name):
         ({"session.timeout.ms": 500}, "cannot join group"),
         ({"config.storage.topic": f"{name}-other"}, f"have config.storage.topic={name}-config"),
     ]:
-        worker = make_worker({**group_settings(name), **QUICK, **settings}, DistributedWorker)
+        worker = make_worker({**group_settings(name), **SHORT_SESSIONS, **settings}, DistributedWorker)
         worker.launch()
         assert worker.process.wait(TIMEOUT) == 1
         assert message in worker.log_text()

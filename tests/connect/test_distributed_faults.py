@@ -10,10 +10,10 @@ import time
 import pytest
 from changes import capture, offset, read, wait_for_offset
 from database import PASSWORD, Database
-from groups import QUICK, owner
+from groups import SHORT_SESSIONS, owner
 
 from harness.connect import TIMEOUT, DistributedWorker, group_settings
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, binary, wait_for
 
 #: Longer than the sessions of workers and brokers.
 OUTAGE = 6
@@ -31,7 +31,8 @@ DIGEST = "SELECT count(*), md5(string_agg(t::text, ',' ORDER BY id)) FROM t"
 @pytest.fixture
 def cluster(tmp_path):
     settings = {"offsets_topic_num_partitions": "2", "transaction_state_log_num_partitions": "2"}
-    cluster = Cluster(tmp_path / "cluster", group_min_session_timeout_ms="1000", **settings)
+    cluster = Cluster(tmp_path / "cluster", group_min_session_timeout_ms="1000", **settings,
+                      **REPLICATED, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start(180)
     finally:
@@ -112,7 +113,7 @@ def test_the_target_equals_the_source(make_worker, cluster, database, exactly_on
         INSERT INTO t SELECT n, 0, repeat(md5(n::text), 8) FROM generate_series(1, {size}) n""")
     # The quota keeps the snapshot from ending before its faults.
     set_quota(cluster, "--add-config", "producer_byte_rate=30000")
-    settings = {**group_settings("faults"), **QUICK, "exactly.once.source.support": exactly_once}
+    settings = {**group_settings("faults"), **SHORT_SESSIONS, "exactly.once.source.support": exactly_once}
     workers = [make_worker(settings, DistributedWorker).start() for _ in range(3)]
     workers[1].create(capture(source, "copy") | {"name": "source", **SMALL_STEPS})
     workers[2].create(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from changes import PLAIN_JSON, capture, read
-from groups import QUICK, wait_for_state
+from groups import SHORT_SESSIONS, wait_for_state
 from records import append, consume, expect_text, file_sink, file_source
 
 from harness.connect import TIMEOUT, DistributedWorker, JavaWorker, group_settings
@@ -28,7 +28,7 @@ def test_each_continues_where_the_other_stopped(make_worker, cluster, database, 
     name = f"handover_{exactly_once}"
     source = database.create(name)
     source.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)")
-    settings = {**group_settings(name), **QUICK, **PLAIN_JSON, "exactly.once.source.support": exactly_once}
+    settings = {**group_settings(name), **SHORT_SESSIONS, **PLAIN_JSON, "exactly.once.source.support": exactly_once}
     java = make_worker(settings | {"session.timeout.ms": 30_000}, JavaWorker, mode="Distributed", jars=jars)
     ours = make_worker(settings | {"session.timeout.ms": 2000}, DistributedWorker)
     steps = []

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Consumer
 from records import append, consume, expect_text, file_sink, file_source, produce
 
-from harness.connect import TIMEOUT, write_properties
+from harness.connect import TIMEOUT, Worker, write_properties
 from harness.processes import binary, free_ports, wait_for
 
 SAMPLES = Path(__file__).parents[2] / "deploy/dist/config"
@@ -33,6 +33,17 @@ def home(tmp_path, cluster):
         "plugin.path=libs/connect-file-4.3.1.jar\n",
     )
     return tmp_path
+
+
+def test_a_file_is_copied_with_default_settings(make_cluster, tmp_path):
+    source, sink = tmp_path / "in", tmp_path / "out"
+    source.write_text("one\ntwo\n")
+    worker = Worker(tmp_path / "worker", make_cluster(1).bootstrap)
+    try:
+        worker.start(file_source("lines", source), file_sink("lines", sink))
+        expect_text(sink, "one\ntwo\n")
+    finally:
+        worker.kill()
 
 
 def test_the_tutorial_follows_appended_lines_and_resumes_after_a_stop(home, cluster):

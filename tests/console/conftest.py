@@ -48,14 +48,6 @@ def broker(cluster):
 
 
 @pytest.fixture
-def make_cluster(tmp_path):
-    """Makes a cluster for one test, and does not start it."""
-    clusters = []
-
-    def make(brokers=1, **settings):
-        clusters.append(Cluster(tmp_path / f"cluster-{len(clusters)}", brokers, **SMALL, **settings))
-        return clusters[-1]
-
-    yield make
-    for cluster in clusters:
-        cluster.destroy()
+def new_cluster(new_cluster):
+    """One broker by default, with small internal topics."""
+    return lambda brokers=1, **settings: new_cluster(brokers, **SMALL, **settings)

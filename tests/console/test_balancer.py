@@ -5,13 +5,15 @@ from playwright.sync_api import expect
 from console.pages import actions, click, create_topic, produce, row, visit
 from console.test_findings import run, wait_agreed
 from console.test_narrow import OUTSIDE
+from harness.processes import REPLICATED
 
 RACK = "<img src=x onerror=alert(1)>"
 
 
-def test_advice_a_move_a_pause_and_a_dead_broker(page, make_cluster, tmp_path):
-    cluster = make_cluster(3, racks=["a", "a", RACK], vltava_balancer_mode="advise", vltava_balancer_interval_ms="500",
-                           vltava_balancer_max_disk_percent="100", vltava_balancer_throttle_bytes_per_second="1024")
+def test_advice_a_move_a_pause_and_a_dead_broker(page, new_cluster, tmp_path):
+    cluster = new_cluster(3, racks=["a", "a", RACK], vltava_balancer_mode="advise", vltava_balancer_interval_ms="500",
+                          vltava_balancer_max_disk_percent="100", vltava_balancer_throttle_bytes_per_second="1024",
+                          **REPLICATED)
     broker = cluster.start().brokers[0]
     run(broker, "kafka-topics --create --topic orders --replica-assignment 1:2")
     create_topic(cluster, "everywhere")

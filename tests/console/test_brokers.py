@@ -4,11 +4,11 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 from playwright.sync_api import expect
 
 from console.pages import click, row, visit
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 
-def test_another_brokers_configs_are_shown_and_changed(page, make_cluster):
-    cluster = make_cluster(3, ssl_key_password="not-for-pages").start()
+def test_another_brokers_configs_are_shown_and_changed(page, new_cluster):
+    cluster = new_cluster(3, ssl_key_password="not-for-pages", **REPLICATED).start()
     own, other = cluster.brokers[:2]
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
 

@@ -8,9 +8,9 @@ from console.pages import click, row, visit
 from harness.processes import binary, free_ports
 
 
-def test_connectors_are_shown_after_the_workers_own_login(page, make_cluster, tmp_path):
+def test_connectors_are_shown_after_the_workers_own_login(page, new_cluster, tmp_path):
     [port] = free_ports(1)
-    cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
+    cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
     visit(page, cluster.brokers[0], "connect")
     expect(page.get_by_role("alert")).to_contain_text(f"Cannot read Connect's status at http://127.0.0.1:{port}")
 

@@ -14,9 +14,9 @@ from harness.processes import free_ports, wait_for
 NAME = "copy ž+?#%"
 
 
-def test_a_connectors_life(page, make_cluster, tmp_path):
+def test_a_connectors_life(page, new_cluster, tmp_path):
     [port] = free_ports(1)
-    cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
+    cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
     form, path = page.get_by_role("dialog"), f"/connectors/{quote(NAME)}"
 
     def act(button, confirmation=None, state=None):
@@ -84,7 +84,7 @@ def test_a_connectors_life(page, make_cluster, tmp_path):
         assert worker_get(port, "/connectors") == ["lines"]
 
 
-def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(make_cluster):
+def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(new_cluster):
     config = {"connector.class": "Jdbc", "connection.password": "first", "wallet": "second", "table": "a"}
     offsets = '{"offsets":[{"partition":{},"offset":{"lsn":18446744073709551617}}]}'
     answers = {
@@ -111,7 +111,7 @@ def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(make_c
     with ThreadingHTTPServer(("127.0.0.1", free_ports(1)[0]), Worker) as server:
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}/connect/"
-        broker = make_cluster(vltava_console_connect_url=url).start().brokers[0]
+        broker = new_cluster(vltava_console_connect_url=url).start().brokers[0]
 
         def ask(route, **body):
             status, text = request(broker, f"/api/connector/{route}", {"name": "db", **body})
@@ -133,7 +133,7 @@ def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(make_c
         server.shutdown()
 
 
-def test_gaps_and_skipped_records_are_shown_as_text(page, make_cluster):
+def test_gaps_and_skipped_records_are_shown_as_text(page, new_cluster):
     message = "<b>offsets 3 to 9</b> were deleted"
     task = {"id": 0, "state": "RUNNING", "skipped_records": 1234, "gaps": 1,
             "last_gap": {"time_ms": 1_769_860_800_000, "message": message}}
@@ -148,7 +148,7 @@ def test_gaps_and_skipped_records_are_shown_as_text(page, make_cluster):
 
     with ThreadingHTTPServer(("127.0.0.1", free_ports(1)[0]), Worker) as server:
         threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
-        cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{server.server_port}").start()
+        cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{server.server_port}").start()
         visit(page, cluster.brokers[0], "connect")
         expect(page.locator("tbody .badge.warn")).to_have_text(["1 gap", "1,234 skipped records"])
         page.get_by_role("link", name="db", exact=True).click()

@@ -26,24 +26,24 @@ def test_other_sites_are_refused_and_probes_are_not(cluster, broker):
         assert response.headers["content-security-policy"].startswith("default-src 'none'; script-src 'self';")
 
 
-def test_an_unused_console_starts_nothing(make_cluster):
-    broker = make_cluster(vltava_console_hosts="proxy.example").start().brokers[0]
+def test_an_unused_console_starts_nothing(new_cluster):
+    broker = new_cluster(vltava_console_hosts="proxy.example").start().brokers[0]
     assert f"console at http://127.0.0.1:{broker.http_port}/" in broker.log_text()
     assert "console" not in threads(broker)
     assert request(broker, "/api/cluster", host="proxy.example", origin="https://proxy.example")[0] == 200
     assert "console" in threads(broker)
 
 
-def test_the_console_can_be_switched_off(make_cluster):
-    broker = make_cluster(vltava_console_enable="false").start().brokers[0]
+def test_the_console_can_be_switched_off(new_cluster):
+    broker = new_cluster(vltava_console_enable="false").start().brokers[0]
     assert "console at" not in broker.log_text()
     assert request(broker, "/") == (
         404, "there are /livez, /readyz and /metrics; the console is off (vltava.console.enable)\n")
     assert request(broker, "/api/cluster")[0] == 404
 
 
-def test_a_bad_setting_stops_the_start(make_cluster):
-    broker = make_cluster(vltava_console_listener_name="OTHER").brokers[0]
+def test_a_bad_setting_stops_the_start(new_cluster):
+    broker = new_cluster(vltava_console_listener_name="OTHER").brokers[0]
     broker.start()
     assert broker.process.wait(60) != 0
     assert "vltava.console.listener.name is OTHER, which is not a client listener" in broker.log_text()

@@ -6,11 +6,11 @@ import subprocess
 from playwright.sync_api import expect
 
 from console.pages import create_topic, produce, visit, wait_healthy
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 
 
-def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, make_cluster):
-    cluster = make_cluster(3).start()
+def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, new_cluster):
+    cluster = new_cluster(3, **REPLICATED).start()
     create_topic(cluster, "orders")
     leader = cluster.leader("orders")
     watcher = cluster.others(leader)[0]
@@ -47,8 +47,8 @@ def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, make_clus
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
-def test_a_broker_without_a_quorum_explains_itself(page, make_cluster):
-    broker = make_cluster(3).brokers[0]
+def test_a_broker_without_a_quorum_explains_itself(page, new_cluster):
+    broker = new_cluster(3, **REPLICATED).brokers[0]
     broker.start()
     wait_for("the HTTP listener", lambda: broker.get("/livez")[0] == 200)
     visit(page, broker)

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from console.pages import click, create_topic, produce, request, visit, wait_healthy
 from console.test_narrow import OUTSIDE
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 
 SHOWN = """() => ({
   badge: document.querySelector("a.health")?.className,
@@ -41,8 +41,8 @@ def wait_agreed(page, broker, *texts):
     wait_for(f"agreement on {texts}", agree, 90)
 
 
-def test_a_full_disk(page, make_cluster, tmp_path):
-    [broker] = make_cluster(vltava_disk_reserve_bytes=str(1 << 60)).brokers
+def test_a_full_disk(page, new_cluster, tmp_path):
+    [broker] = new_cluster(vltava_disk_reserve_bytes=str(1 << 60)).brokers
     broker.start()
     wait_for("a full disk", lambda: "is full" in broker.get("/readyz")[1], 60)
     visit(page, broker)
@@ -61,8 +61,8 @@ def test_a_full_disk(page, make_cluster, tmp_path):
     wait_agreed(page, broker)
 
 
-def test_a_failing_mirror_and_blocked_dead_letters(page, make_cluster, tmp_path):
-    source, cluster = make_cluster().start(), make_cluster().start()
+def test_a_failing_mirror_and_blocked_dead_letters(page, new_cluster, tmp_path):
+    source, cluster = new_cluster().start(), new_cluster().start()
     [broker] = cluster.brokers
     create_topic(source, "orders")
     create_topic(cluster, "jobs")
@@ -85,8 +85,8 @@ def test_a_failing_mirror_and_blocked_dead_letters(page, make_cluster, tmp_path)
     wait_agreed(page, broker)
 
 
-def test_many_tabs_are_answered_while_a_broker_hangs(page, make_cluster):
-    cluster = make_cluster(3).start()
+def test_many_tabs_are_answered_while_a_broker_hangs(page, new_cluster):
+    cluster = new_cluster(3, **REPLICATED).start()
     watcher, victim, _ = cluster.brokers
     visit(page, watcher, "findings")
     wait_healthy(page, watcher)

@@ -3,13 +3,13 @@
 from playwright.sync_api import expect
 
 from console.pages import create_topic, visit, wait_healthy
-from harness.processes import kill_together
+from harness.processes import REPLICATED, kill_together
 
 ROUTES = ["findings", "topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 
 
-def test_every_page_says_that_it_is_stale(page, make_cluster):
-    cluster = make_cluster(3).start()
+def test_every_page_says_that_it_is_stale(page, new_cluster):
+    cluster = new_cluster(3, **REPLICATED).start()
     create_topic(cluster, "orders")
     watcher = cluster.broker(cluster.controller())
     visit(page, watcher)

@@ -27,8 +27,8 @@ def preview_promotion(page, force=False):
     form.get_by_label("Type the mirror's name").fill("old")
 
 
-def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, make_cluster, tmp_path):
-    target = make_cluster().start()
+def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, new_cluster, tmp_path):
+    target = new_cluster().start()
     [broker], state = target.brokers, page.locator(".tile strong").first
     create_topic(cluster, "migrated")
     produce(cluster, "migrated", [{"value": "x"}] * 30)
@@ -89,8 +89,8 @@ def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, make
     expect(page.get_by_text("No other cluster is mirrored")).to_be_visible()
 
 
-def test_a_password_is_literal_and_a_forced_promotion_lists_its_losses(page, make_cluster, tmp_path):
-    source, target, [port] = make_cluster(), make_cluster().start(), free_ports(1)
+def test_a_password_is_literal_and_a_forced_promotion_lists_its_losses(page, new_cluster, tmp_path):
+    source, target, [port] = new_cluster(), new_cluster().start(), free_ports(1)
     source.brokers[0].settings["listeners"] += f",USERS://127.0.0.1:{port}"
     source.brokers[0].settings |= {
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",

@@ -9,8 +9,8 @@ from console.pages import create_topic, produce, row, visit
 from harness.processes import binary
 
 
-def test_state_lag_and_problems_are_shown(page, cluster, make_cluster, tmp_path):
-    target = make_cluster().start()
+def test_state_lag_and_problems_are_shown(page, cluster, new_cluster, tmp_path):
+    target = new_cluster().start()
 
     def mirror(line):
         subprocess.run([binary(), "mirror", *line.split(), "-b", target.bootstrap, "--timeout", "60"], check=True)

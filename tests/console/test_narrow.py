@@ -17,9 +17,9 @@ OUTSIDE = """() => [...document.querySelectorAll("td, a, button, input, select, 
   .map((element) => element.outerHTML.slice(0, 100))"""
 
 
-def test_every_page_and_form_fits_390_pixels(page, make_cluster, tmp_path):
+def test_every_page_and_form_fits_390_pixels(page, new_cluster, tmp_path):
     [port] = free_ports(1)
-    cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
+    cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()
     create_topic(cluster, TOPIC, 2)
     value = json.dumps({"sku": "A" * 200, "level": 2**63})
     produce(cluster, TOPIC, [{"key": "k" * 100, "value": value, "headers": [("trace", "t" * 99)], "partition": 0}] * 3)

@@ -24,8 +24,8 @@ def test_the_buttons_depend_on_the_topic(page, cluster, broker):
     assert not any(internal[change] for change in ("produce", "purge", "add_partitions", "delete"))
 
 
-def test_the_buttons_depend_on_the_brokers_settings(page, make_cluster):
-    cluster = make_cluster(delete_topic_enable="false").start()
+def test_the_buttons_depend_on_the_brokers_settings(page, new_cluster):
+    cluster = new_cluster(delete_topic_enable="false").start()
     [broker] = cluster.brokers
     create_topic(cluster, "kept")
     visit(page, broker, "topic?name=kept")

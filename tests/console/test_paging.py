@@ -61,8 +61,8 @@ def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broke
         producer.abort_transaction(60)
 
 
-def test_backwards_over_the_gaps_of_compaction(make_cluster):
-    cluster = make_cluster(log_cleaner_backoff_ms="50").start()
+def test_backwards_over_the_gaps_of_compaction(new_cluster):
+    cluster = new_cluster(log_cleaner_backoff_ms="50").start()
     create_topic(cluster, "compacted", 2, {"cleanup.policy": "compact", "segment.ms": "50",
                                            "min.cleanable.dirty.ratio": "0"})
     keys = [*range(60), *["same"] * 5000, *range(60, 70), *["other"] * 5000]

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 
 from console.pages import click, create_topic, produce, row, visit, watermarks
 from console.test_narrow import OUTSIDE
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 
 NAME = "<img/src=x/onerror=alert(1)>?a=b&c#d"
 
@@ -21,8 +21,8 @@ def run(broker, line):
     subprocess.run(command(broker, line), check=True, timeout=120, stdout=subprocess.DEVNULL)
 
 
-def test_records_by_state_and_blocked_dead_letters(page, make_cluster, tmp_path):
-    cluster = make_cluster(group_share_max_record_lock_duration_ms="600000").start()
+def test_records_by_state_and_blocked_dead_letters(page, new_cluster, tmp_path):
+    cluster = new_cluster(group_share_max_record_lock_duration_ms="600000").start()
     [broker] = cluster.brokers
     create_topic(cluster, "jobs")
     three_hours_ago = int(time.time() - 3 * 3600) * 1000
@@ -56,8 +56,8 @@ def test_records_by_state_and_blocked_dead_letters(page, make_cluster, tmp_path)
     expect(page.get_by_role("alert")).to_contain_text("group")
 
 
-def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, make_cluster):
-    cluster = make_cluster(3).start()
+def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, new_cluster):
+    cluster = new_cluster(3, **REPLICATED).start()
     broker = cluster.broker(1)
     run(broker, "kafka-topics --create --topic jobs --replica-assignment 1,3")
     cluster.wait_in_sync("jobs")
@@ -71,8 +71,8 @@ def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, make_clust
     expect(page.locator(".tile strong")).to_have_text([*"–––––"])
 
 
-def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, make_cluster, tmp_path):
-    cluster = make_cluster().start()
+def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, new_cluster, tmp_path):
+    cluster = new_cluster().start()
     [broker], form = cluster.brokers, page.get_by_role("dialog")
     create_topic(cluster, "jobs")
     produce(cluster, "jobs", [{"value": "x"}] * 3)

@@ -15,9 +15,9 @@ READS = {"login", "logout", "records", "connect", "connect/plugins", "connect/pl
          "connector/config", "connector/topics", "connector/offsets"}
 
 
-def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_cluster, tmp_path):
+def test_a_read_only_console_refuses_every_change_and_offers_none(page, new_cluster, tmp_path):
     [port] = free_ports(1)
-    cluster = make_cluster(vltava_console_read_only="true", vltava_console_connect_url=f"http://127.0.0.1:{port}")
+    cluster = new_cluster(vltava_console_read_only="true", vltava_console_connect_url=f"http://127.0.0.1:{port}")
     broker = cluster.start().brokers[0]
     create_topic(cluster, "orders")
     produce(cluster, "orders", [{"value": "visible"}])
@@ -47,9 +47,9 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(page, make_clu
     expect(page.get_by_text("Read-only")).to_be_visible()
 
 
-def test_each_action_needs_its_acl(make_cluster, tmp_path):
+def test_each_action_needs_its_acl(new_cluster, tmp_path):
     [port, users_port] = free_ports(2)
-    cluster = make_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}")
+    cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}")
     broker = cluster.brokers[0]
     broker.settings["listeners"] += f",USERS://127.0.0.1:{users_port}"
     broker.settings |= {

@@ -49,8 +49,8 @@ def test_a_read_without_an_end_reports_a_misspelled_field(cluster, tmp_path):
             process.kill()
 
 
-def test_the_records_of_every_kind_of_group_are_decoded(page, make_cluster):
-    cluster = make_cluster().start()
+def test_the_records_of_every_kind_of_group_are_decoded(page, new_cluster):
+    cluster = new_cluster().start()
     create_topic(cluster, "t")
     produce(cluster, "t", [{"value": "x"}])
     consume(cluster, "t", "--group", "old", "--max", "1")

@@ -9,13 +9,13 @@ from console.pages import create_topic, numbers, offsets, produce, read_pages, r
 from harness.object_store import FileStore
 from harness.processes import wait_for
 
-QUICK = {"remote.log.manager.task.interval.ms": "200", "log.retention.check.interval.ms": "200",
-         "log.initial.task.delay.ms": "0", "remote.fetch.max.wait.ms": "1"}
+SHORT_TIERING_TIMERS = {"remote.log.manager.task.interval.ms": "200", "log.retention.check.interval.ms": "200",
+                        "log.initial.task.delay.ms": "0", "remote.fetch.max.wait.ms": "1"}
 
 
-def test_both_tiers_are_shown_and_read(page, make_cluster, tmp_path):
+def test_both_tiers_are_shown_and_read(page, new_cluster, tmp_path):
     store = FileStore(tmp_path / "store")
-    cluster = make_cluster(**store.settings, **QUICK).start()
+    cluster = new_cluster(**store.settings, **SHORT_TIERING_TIMERS).start()
     (broker,) = cluster.brokers
     create_topic(cluster, "history", configs={"remote.storage.enable": "true", "local.retention.ms": "1"})
     produce(cluster, "history", [{"value": "x" * 100}] * 120)

@@ -1,5 +1,5 @@
 """The manifests through kubectl itself: `kubectl kustomize`, and create and apply as client dry runs. Building kubectl takes
-minutes, so that only `cargo xtask kubectl` runs this; the other tests here use kustomize, which is the same library."""
+minutes, so that these are long tests; the other tests here use kustomize, which is the same library."""
 
 import json
 import os
@@ -14,7 +14,7 @@ import yaml
 MANIFESTS = Path(__file__).resolve().parents[2] / "deploy/k8s"
 KUBECTL = os.environ.get("KUBECTL")
 
-pytestmark = pytest.mark.skipif(not KUBECTL, reason="run by `cargo xtask kubectl`")
+pytestmark = pytest.mark.long
 
 #: What an API server serves, by group and version: name, kind, and whether it belongs to a namespace.
 SERVED = {
@@ -39,6 +39,11 @@ def discovery() -> dict[str, dict]:
             {"name": name, "singularName": kind.lower(), "kind": kind, "namespaced": namespaced,
              "verbs": ["create", "get", "list", "patch"]} for name, kind, namespaced in kinds]}
     return documents
+
+
+@pytest.fixture(autouse=True)
+def requires_kubectl():
+    assert KUBECTL, "KUBECTL must name the program; `cargo xtask kubectl` builds it"
 
 
 class EmptyCluster(BaseHTTPRequestHandler):

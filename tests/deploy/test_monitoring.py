@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER
-from harness.processes import Cluster, free_ports, wait_for
+from harness.processes import REPLICATED, Cluster, free_ports, wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 PROMETHEUS = ROOT / "deploy/compose/prometheus"
@@ -129,7 +129,7 @@ def cluster(tmp_path):
     promtool()
     (tmp_path / "store").mkdir()
     tiered = {"remote.log.storage.system.enable": "true", "vltava.remote.storage.url": (tmp_path / "store").as_uri()}
-    cluster = Cluster(tmp_path / "cluster", 3, **tiered).start()
+    cluster = Cluster(tmp_path / "cluster", 3, **tiered, **REPLICATED).start()
     yield cluster
     cluster.destroy()
 

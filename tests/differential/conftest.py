@@ -14,7 +14,6 @@ from scope import Scope
 def pytest_addoption(parser):
     parser.addoption("--seed", type=int, default=1, help="seeds the sequences and the choice of versions")
     parser.addoption("--all-versions", action="store_true", help="send every case in every version")
-    parser.addoption("--three-brokers", action="store_true", help="also compare clusters of three brokers")
     parser.addoption("--sequences", type=int, default=2, help="random sequences; both clusters restart in between")
     parser.addoption("--request-memory-mib", type=int, default=16, help="the memory limit of test_limits.py")
     parser.addoption("--steps", type=int, default=150, help="requests of each workload in a sequence")

@@ -5,18 +5,20 @@ import pytest
 from batches import batch
 from endpoint import BARRIER_TOPIC
 from harness.kafka import KafkaCluster
-from harness.processes import Cluster
+from harness.processes import REPLICATED, Cluster
 from intended import assert_all_intended
 from pair import SETTINGS, Pair
 from resources import TIMEOUT_MS, Member, Producer, Topic
 from shares import ACCEPT, WAIT_MS, Worker
 
+# Starts three more JVMs.
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
-def pair(tmp_path_factory, pytestconfig):
-    if not pytestconfig.getoption("three_brokers"):
-        pytest.skip("starts three more JVMs; pass --three-brokers")
-    clusters = [kind(tmp_path_factory.mktemp(kind.__name__), 3, **SETTINGS) for kind in (KafkaCluster, Cluster)]
+def pair(tmp_path_factory):
+    clusters = [kind(tmp_path_factory.mktemp(kind.__name__), 3, **SETTINGS,
+                     **REPLICATED) for kind in (KafkaCluster, Cluster)]
     try:
         pair = Pair(*(cluster.start() for cluster in clusters))
         create(pair, BARRIER_TOPIC, [1])

@@ -7,6 +7,7 @@ The listener CLIENT is SASL_SSL with all mechanisms, and MUTUAL is SSL with clie
 import json
 import time
 from pathlib import Path
+from typing import Any
 
 from . import certificates
 from .processes import free_ports
@@ -16,10 +17,14 @@ from .secure import SecureCluster, password
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 ISSUER, AUDIENCE = "https://issuer.example", "vltava"
 
+#: Small internal topics, and a session that handshakes on a busy machine cannot outlast.
+SMALL_WITH_LONG_SESSION = {"offsets_topic_num_partitions": "1", "transaction_state_log_num_partitions": "1",
+                           "broker_session_timeout_ms": "30000"}
+
 
 class EveryLogin(SecureCluster):
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory, 1, "SASL_SSL", "SSL", authorizer=True)
+    def __init__(self, directory: Path, **overrides: Any) -> None:
+        super().__init__(directory, 1, "SASL_SSL", "SSL", authorizer=True, **overrides)
         self.mutual = f"127.0.0.1:{free_ports(1)[0]}"
         self.token_file = directory / "token"
         self.token_file.write_text(self.issue_token("alice"))
@@ -34,9 +39,6 @@ class EveryLogin(SecureCluster):
             "sasl.oauthbearer.jwks.endpoint.url": (directory / "keys.json").as_uri(),
             "sasl.oauthbearer.expected.issuer": ISSUER,
             "sasl.oauthbearer.expected.audience": AUDIENCE,
-            "offsets.topic.num.partitions": "1",
-            "transaction.state.log.num.partitions": "1",
-            "broker.session.timeout.ms": "30000",
         }
 
     def issue_token(self, subject: str) -> str:

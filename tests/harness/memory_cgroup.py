@@ -5,8 +5,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
 from .processes import LOOPBACK, Home
 
 
@@ -27,8 +25,7 @@ def memory_cgroup(limit: int) -> Iterator[MemoryCgroup]:
     """A child of this process's cgroup. Its processes must end before the block does."""
     own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
     parent = Path("/sys/fs/cgroup/memory" + own.get("memory", ""))
-    if not os.access(parent, os.W_OK):
-        pytest.skip("needs a writable memory cgroup of version 1")
+    assert os.access(parent, os.W_OK), "needs a writable memory cgroup of version 1, or TEST_WITHOUT=cgroup_v1"
     path = parent / f"vltava-test-{os.getpid()}"
     path.mkdir()
     try:

@@ -34,7 +34,12 @@ SHORT_REBALANCE_DELAY: dict[str, Any] = {"group_initial_rebalance_delay_ms": "10
 
 def replicated_on(brokers: int) -> dict[str, Any]:
     """`REPLICATED`, or with fewer than three brokers a replica on each."""
-    return dict(REPLICATED) if brokers >= 3 else {"default_replication_factor": str(brokers), "min_insync_replicas": "1"}
+    return {"default_replication_factor": str(min(brokers, 3)), "min_insync_replicas": "2" if brokers >= 3 else "1"}
+
+
+def benchmark_settings(brokers: int) -> dict[str, Any]:
+    """The settings with which the published figures were measured, for Vltava and for Kafka."""
+    return replicated_on(brokers) | SHORT_REBALANCE_DELAY
 
 
 def binary() -> Path:

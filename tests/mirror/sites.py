@@ -16,7 +16,7 @@ from sources import jars
 
 from harness.kafka import KafkaCluster
 from harness.object_store import FileStore
-from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, binary, free_ports, wait_for
 from harness.secure import AUTHORIZER, Access, password
 
 SETTINGS = {
@@ -79,11 +79,11 @@ class Site:
         self.registry: HttpRegistry | TopicRegistry
         if store:
             store.directory.mkdir(exist_ok=True)
-            self.cluster = Cluster(directory, 1)
+            self.cluster = Cluster(directory, 1, **SHORT_REBALANCE_DELAY)
             own = BACKUP | store.settings | {"vltava.schema.registry.listener": self.registry_address}
             self.registry = HttpRegistry(self.registry_address)
         else:
-            self.cluster = KafkaCluster(directory, 1, jars=jars("4.4"))
+            self.cluster = KafkaCluster(directory, 1, jars=jars("4.4"), **SHORT_REBALANCE_DELAY)
             own = {"share.coordinator.state.topic.num.partitions": "1"}
             self.registry = TopicRegistry(self.cluster)
         (self.broker,) = self.cluster.brokers

@@ -9,7 +9,7 @@ from mirroring import TIMEOUT, create, run, status, wait_status
 from sources import jars
 
 from harness.kafka import KafkaCluster
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 from harness.running_totals import PARTITIONS, Instance, Ledger
 
 
@@ -25,7 +25,7 @@ def pay_until(ledger, instance, what, condition=lambda: True):
 
 @pytest.mark.long
 def test_kafka_streams_stops_on_kafka_and_ends_with_exact_totals(start, tmp_path):
-    kafka, vltava = start(KafkaCluster, jars=jars("4.4")), start(brokers=3)
+    kafka, vltava = start(KafkaCluster, jars=jars("4.4")), start(brokers=3, **REPLICATED)
     for topic in ["payments", "totals"]:
         create(kafka, topic, PARTITIONS)
     run(vltava, f"mirror create m --source {kafka.bootstrap}")

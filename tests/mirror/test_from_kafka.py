@@ -12,6 +12,7 @@ from mirroring import (
 from sources import ZooKeeperCluster, jars
 
 from harness.kafka import KafkaCluster
+from harness.processes import REPLICATED
 
 
 def transact(client, rounds):
@@ -25,7 +26,7 @@ def test_records_transactions_and_groups_keep_their_offsets(start):
     # A killed Kafka broker forgets the deletions since its last checkpoint.
     kafka = start(KafkaCluster, jars=jars("4.4"), log_retention_ms="-1", log_initial_task_delay_ms="0",
                   log_flush_start_offset_checkpoint_interval_ms="200")
-    vltava = start(brokers=3)
+    vltava = start(brokers=3, **REPLICATED)
     for name in ["orders", "payments", "emptied"]:
         create(kafka, name)
     plain, transactional = producer(kafka), producer(kafka, "payer")

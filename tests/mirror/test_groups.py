@@ -70,7 +70,8 @@ def test_a_group_without_members_that_still_commits_is_reported(start):
 
 @pytest.mark.long
 def test_an_offline_coordinator_on_the_source_is_a_problem(start):
-    source, target = start(brokers=2, separate_controller=True, offsets_topic_replication_factor="1"), start()
+    source, target = start(brokers=2, separate_controller=True, offsets_topic_replication_factor="1",
+                           default_replication_factor="2"), start()
     write(producer(source), "t", 1)
     commit(source, "g", "t", 1)
     follow(source, target)

@@ -10,7 +10,7 @@ from mirroring import (
 )
 
 from harness.object_store import FileStore
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 TIERED = {"remote.storage.enable": "true", "local.retention.ms": "1"}
 
@@ -50,7 +50,7 @@ def test_the_copy_is_tiered_and_follows_the_deletions_of_the_source(start, store
 
 @pytest.mark.long
 def test_a_new_leader_compares_an_uploaded_batch_and_only_the_source_deletes(start, store):
-    source, target = start(log_retention_check_interval_ms="3600000"), start(brokers=3, **store)
+    source, target = start(log_retention_check_interval_ms="3600000"), start(brokers=3, **store, **REPLICATED)
     create(source, "t", configs={"retention.ms": "1000"})
     write(producer(source), "t", 10)
     follow(source, target)
@@ -99,7 +99,7 @@ def lose_markers(source, before_ends=lambda: None):
 
 @pytest.fixture
 def unclean(start, store):
-    source = start(brokers=3, **store)
+    source = start(brokers=3, **store, **REPLICATED)
     configs = TIERED | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"}
     admin = AdminClient({"bootstrap.servers": source.bootstrap})
     admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]], config=configs)])["t"].result(TIMEOUT)

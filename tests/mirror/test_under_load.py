@@ -14,7 +14,7 @@ from mirroring import TIMEOUT, create, producer, read, run, status, write
 from sources import jars
 
 from harness.kafka import KafkaCluster, java_command
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 PARTITIONS = 3
 CONSUMED = ["orders", "payments"]
@@ -101,8 +101,8 @@ def librdkafka_group(cluster, count):
 @pytest.mark.long
 @pytest.mark.parametrize("release", ["4.4", "3.9"])
 def test_nothing_is_lost_moved_or_repeated(start, release):
-    kafka = start(KafkaCluster, 3, jars=jars(release), log_cleaner_backoff_ms="1000")
-    vltava = start(brokers=3, log_cleaner_backoff_ms="1000")
+    kafka = start(KafkaCluster, 3, jars=jars(release), log_cleaner_backoff_ms="1000", **REPLICATED)
+    vltava = start(brokers=3, log_cleaner_backoff_ms="1000", **REPLICATED)
     for topic, configs in [("orders", {}), ("payments", {}), ("balances", COMPACTED)]:
         create(kafka, topic, PARTITIONS, configs)
     with closing(Load(kafka)) as load:

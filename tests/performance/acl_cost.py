@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import Broker, Cluster, wait_for  # noqa: E402
+from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 from read_cost import FETCH, processor_seconds  # noqa: E402
 
 CREATE_ACLS, TOPIC_TYPE, LITERAL, PREFIXED, READ, WRITE, ALLOW = 30, 2, 3, 4, 3, 4, 3
@@ -108,7 +108,7 @@ def main() -> None:
         brokers = []
         for count, settings in ((0, {}), (arguments.acls, AUTHORIZER)):
             cluster = Cluster(directory / str(count), 1, False, None, None, None, **settings,
-                              vltava_durability="page-cache")
+                              vltava_durability="page-cache", **benchmark_settings(1))
             stack.callback(cluster.destroy)
             brokers.append(cluster.start().brokers[0])
             prepare(brokers[-1], count)

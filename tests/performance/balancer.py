@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import balancing
 from harness.history import read_all
 from harness.log_files import assert_replicas_identical, partition_directory
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 from .cluster import client, programs
 from .cluster.loads import Load
@@ -154,7 +154,8 @@ def main() -> None:
     programs.build_load_program()
     with tempfile.TemporaryDirectory() as directory:
         racks = [f"rack-{index % RACKS}" for index in range(options.brokers)]
-        cluster = Cluster(Path(directory), options.brokers, separate_controller=True, racks=racks)
+        cluster = Cluster(Path(directory), options.brokers, separate_controller=True, racks=racks,
+                          **benchmark_settings(options.brokers))
         for node in cluster.nodes:
             node.settings |= SETTINGS | dict(each.split("=", 1) for each in options.set)
         try:

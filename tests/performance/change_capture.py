@@ -23,7 +23,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from connect.database import PASSWORD, Database
 from harness.connect import TIMEOUT, Worker
 from harness.debezium import CONNECTOR, DebeziumWorker
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 from performance.connect import CONNECT_JVM
 
 WORKERS = ["debezium", "debezium-tuned", "vltava"]
@@ -154,7 +154,7 @@ def main() -> None:
     parser.add_argument("--workers", nargs="+", choices=WORKERS, default=WORKERS[1:])
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="vltava-change-capture-") as temporary:
-        database, cluster = Database(), Cluster(Path(temporary) / "cluster", 1)
+        database, cluster = Database(), Cluster(Path(temporary) / "cluster", 1, **benchmark_settings(1))
         try:
             database.start()
             run(arguments, database, cluster.start(), Path(temporary))

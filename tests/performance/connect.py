@@ -17,7 +17,7 @@ from pathlib import Path
 
 from harness.connect import TIMEOUT, JavaWorker, Worker
 from harness.kafka import PRODUCTION_JVM
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 WORKERS = ["java", "java-tuned", "vltava"]
 LINE_BYTES = 100
@@ -79,7 +79,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="vltava-connect-") as temporary:
         directory = Path(temporary)
         write_lines(directory / "lines", arguments.lines)
-        cluster = Cluster(directory / "cluster", arguments.brokers)
+        cluster = Cluster(directory / "cluster", arguments.brokers, **benchmark_settings(arguments.brokers))
         try:
             cluster.start()
             print("| worker | records/s | peak resident memory, MB |\n|---|---|---|")

@@ -18,7 +18,7 @@ from playwright.sync_api import sync_playwright
 
 from console.pages import launch, request, visit
 from harness import wire
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 from performance.many_partitions import create_topic
 
 PAGE_LIMIT_MS = 300
@@ -58,7 +58,7 @@ def main() -> int:
         off, on = (statistics.median(idle_megabytes(Path(directory, f"{enable}-{run}"), enable) for run in range(3))
                    for enable in ("false", "auto"))
         print(f"idle broker: {off:.1f} MB without the console, {on:.1f} MB with it unused ({on - off:+.1f} MB)")
-        cluster = Cluster(Path(directory, "large"), 1, vltava_durability="page-cache")
+        cluster = Cluster(Path(directory, "large"), 1, vltava_durability="page-cache", **benchmark_settings(1))
         try:
             broker = cluster.start().brokers[0]
             fill(broker, max(2, arguments.partitions // PARTITIONS_PER_TOPIC), arguments.groups)
@@ -70,7 +70,7 @@ def main() -> int:
 
 
 def idle_megabytes(directory: Path, enable: str) -> float:
-    cluster = Cluster(directory, 1, vltava_console_enable=enable)
+    cluster = Cluster(directory, 1, vltava_console_enable=enable, **benchmark_settings(1))
     try:
         cluster.start()
         time.sleep(1)

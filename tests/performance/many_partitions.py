@@ -18,7 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import Cluster, wait_for  # noqa: E402
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 CREATE_TOPICS = 19
 PARTITIONS_PER_TOPIC = 1000
@@ -96,7 +96,7 @@ def main() -> None:
     options = arguments.parse_args()
     directory = Path(tempfile.mkdtemp(dir=options.directory))
     topics = [f"many-{index}" for index in range(-(-options.partitions // PARTITIONS_PER_TOPIC))]
-    cluster = Cluster(directory, 1, vltava_disk_reserve_bytes="0")
+    cluster = Cluster(directory, 1, vltava_disk_reserve_bytes="0", **benchmark_settings(1))
     [broker] = cluster.brokers
     try:
         cluster.start()

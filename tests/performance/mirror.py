@@ -27,7 +27,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from harness.connect import TIMEOUT, JavaWorker
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import Cluster, benchmark_settings, binary, wait_for
 from performance.cluster.probes import compiler_cpu_seconds, cpu_seconds, prioritized_compilers
 from performance.cluster.results import WARM_COMPILER_PERCENT
 from performance.connect import CONNECT_JVM
@@ -183,13 +183,13 @@ def compare_memory(source: Cluster, directory: Path, brokers: int, backlog: Back
     def peak(cluster: Cluster) -> float:
         return peak_megabytes(*(broker.pid for broker in cluster.brokers))
 
-    with running(Cluster(directory / f"ordinary-{brokers}", brokers)) as cluster:
+    with running(Cluster(directory / f"ordinary-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
         create(cluster, backlog)
         vltava(cluster, "offsets", backlog.topic)
         idle = peak(cluster)
         fill(cluster, backlog)
         written = peak(cluster)
-    with running(Cluster(directory / f"mirrored-{brokers}", brokers)) as cluster:
+    with running(Cluster(directory / f"mirrored-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
         vltava(cluster, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic)
         vltava(cluster, "mirror", "status", "m", "--wait")
         mirrored = peak(cluster)
@@ -206,13 +206,15 @@ def main() -> None:
     arguments = parser.parse_args()
     with ExitStack() as cleanup:
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="vltava-mirror-")))
-        kafka = KafkaCluster(directory / "kafka", 1, PRODUCTION_JVM, socket_send_buffer_bytes="-1")
+        kafka = KafkaCluster(directory / "kafka", 1, PRODUCTION_JVM, socket_send_buffer_bytes="-1",
+                             **benchmark_settings(1))
         source = cleanup.enter_context(running(kafka))
         if arguments.rounds:
             backlog = Backlog("backlog", 6, arguments.records, arguments.compression)
             create(source, backlog)
             fill(source, backlog)
-            with running(Cluster(directory / "target", 1, auto_create_topics_enable="false")) as target:
+            with running(Cluster(directory / "target", 1, auto_create_topics_enable="false",
+                                 **benchmark_settings(1))) as target:
                 compare_rates(source, target, backlog, arguments.rounds)
         if arguments.partitions:
             backlog = Backlog("wide", arguments.partitions, arguments.records, arguments.compression)

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 from harness import wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster, java_command
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 from .growth import requests
 from .growth.__main__ import cpu_seconds
@@ -90,9 +90,11 @@ def running(system: str, brokers: int, options: argparse.Namespace) -> Iterator[
     settings = SETTINGS | {"num.partitions": str(options.partitions)}
     with tempfile.TemporaryDirectory(dir=options.directory) as directory:
         if system == "kafka":
-            cluster: Cluster = KafkaCluster(Path(directory), brokers, PRODUCTION_JVM, **settings)
+            cluster: Cluster = KafkaCluster(Path(directory), brokers, PRODUCTION_JVM, **settings,
+                                            **benchmark_settings(brokers))
         else:
-            cluster = Cluster(Path(directory), brokers, False, None, None, None, vltava_durability=system, **settings)
+            cluster = Cluster(Path(directory), brokers, False, None, None, None, vltava_durability=system, **settings,
+                              **benchmark_settings(brokers))
         try:
             yield cluster.start()
         finally:

@@ -15,7 +15,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness import wire
-from harness.processes import Cluster
+from harness.processes import Cluster, benchmark_settings
 from harness.quotas import set_quota
 
 TOPIC = "load"
@@ -74,7 +74,7 @@ def main() -> None:
     parser.add_argument("--quota", type=int, default=2_000_000, help="bytes per second, shared by two clients")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(Path(directory), 1)
+        cluster = Cluster(Path(directory), 1, **benchmark_settings(1))
         try:
             cluster.start()
             with cluster.brokers[0].connect() as connection:

@@ -18,7 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import Cluster, wait_for  # noqa: E402
+from harness.processes import Cluster, benchmark_settings, wait_for
 from many_partitions import create_topic, leads  # noqa: E402
 
 FETCH = 1
@@ -66,7 +66,8 @@ def read(connection: wire.Connection, batches: int) -> int:
 
 def measure(binary: str, directory: Path, megabytes: int) -> None:
     os.environ["VLTAVA_BINARY"] = binary
-    cluster = Cluster(directory / Path(binary).name, 1, vltava_durability="page-cache", vltava_disk_reserve_bytes="0")
+    cluster = Cluster(directory / Path(binary).name, 1, vltava_durability="page-cache", vltava_disk_reserve_bytes="0",
+                      **benchmark_settings(1))
     try:
         [broker] = cluster.start(180).brokers
         with wire.Connection(broker.port, 120) as connection:

@@ -26,7 +26,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import wire
 from harness.log_files import batches, partition_directory
-from harness.processes import Broker, Cluster, Home, free_ports, wait_for
+from harness.processes import Broker, Cluster, Home, benchmark_settings, free_ports, wait_for
 from schemas.rest import Registry, framed, record
 
 CORES = sorted(os.sched_getaffinity(0))
@@ -54,7 +54,7 @@ def running(has_registry: bool, durability: str = "flush") -> Iterator[Cluster]:
         cluster = Cluster(Path(directory), 1, homes=[Home("127.0.0.1", ("taskset", "-c", str(CORES[0])))],
                           vltava_schema_registry_listener=f"127.0.0.1:{free_ports(1)[0]}" if has_registry else "",
                           log_segment_delete_delay_ms="0", broker_session_timeout_ms="30000",
-                          vltava_durability=durability)
+                          vltava_durability=durability, **benchmark_settings(1))
         try:
             yield cluster.start()
         finally:

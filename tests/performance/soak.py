@@ -1,4 +1,4 @@
-"""Hours in the life of a cluster: does anything grow? (issue 3, item 6)
+"""Hours in the life of a cluster: does anything grow?
 
     python3 tests/performance/soak.py [--minutes 30] [--rate 3000] [--history FILE]
 
@@ -25,7 +25,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from harness.processes import Cluster  # noqa: E402
+from harness.processes import Cluster, benchmark_settings
 
 EVENTS, STATE = "events", "state"
 PARTITIONS = 6
@@ -190,7 +190,7 @@ def main() -> int:
     options = arguments.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="vltava-soak-"))
     cluster = Cluster(directory, 3, log_retention_check_interval_ms="5000", log_segment_delete_delay_ms="5000",
-                      log_cleaner_backoff_ms="2000", offsets_topic_segment_bytes=str(MEGABYTE))
+                      log_cleaner_backoff_ms="2000", offsets_topic_segment_bytes=str(MEGABYTE), **benchmark_settings(3))
     samples = []
     try:
         cluster.start()

@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.examples import example_command
 from harness.kafka import class_path
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 PARTITIONS = 4
 WINDOWS = 2
@@ -130,7 +130,7 @@ def main() -> None:
     parser.add_argument("--guarantee", choices=["at_least_once", "exactly_once_v2"], default="at_least_once")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-streams-") as directory:
-        cluster = Cluster(Path(directory, "cluster"), 1)
+        cluster = Cluster(Path(directory, "cluster"), 1, **benchmark_settings(1))
         try:
             compare(cluster.start(), Path(directory), options)
         finally:

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from harness import wire
 from harness.object_store import BUCKET, FileStore, S3Server, S3Store
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 from tiered.tiering import LATEST, MIB, Topic, metric
 
 RECORDS_PER_BATCH = 64
@@ -41,7 +41,8 @@ SETTINGS = {
 @contextmanager
 def running(parent: str | None, settings: dict[str, str], brokers: int = 1) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(dir=parent) as directory:
-        cluster = Cluster(Path(directory), brokers, False, None, None, "human", **SETTINGS | settings)
+        cluster = Cluster(Path(directory), brokers, False, None, None, "human",
+                          **benchmark_settings(brokers) | SETTINGS | settings)
         try:
             yield cluster.start()
         finally:

@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
 
 from harness.kafka import PRODUCTION_JVM, KafkaNode
-from harness.processes import Broker, wait_for
+from harness.processes import Broker, benchmark_settings, wait_for
 from harness.secure import SecureCluster
 
 PARTITIONS = 4
@@ -85,7 +85,8 @@ def processor_seconds(broker: Broker) -> float:
 def measure(directory: Path, protocol: str, is_kafka: bool, options: argparse.Namespace) -> dict[str, Result]:
     cluster = SecureCluster(directory, 1, protocol, "PLAINTEXT", ssl_cipher_suites=CIPHER_SUITE,
                             vltava_durability="page-cache", log_segment_delete_delay_ms="0",
-                            offsets_topic_replication_factor="1", offsets_topic_num_partitions="1")
+                            offsets_topic_replication_factor="1", offsets_topic_num_partitions="1",
+                            **benchmark_settings(1))
     broker = KafkaNode(cluster.brokers[0], PRODUCTION_JVM) if is_kafka else cluster.brokers[0]
     access = cluster.access("alice")
     settings = {"bootstrap.servers": broker.address, **access.librdkafka()}

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from harness import wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster, KafkaNode, java_command
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 
 SYSTEMS = ["kafka", "page-cache", "flush"]
 TOPIC = "load"
@@ -126,10 +126,11 @@ def measure(system: str, directory: Path, options: argparse.Namespace) -> tuple[
     """Commits per second, and the other cells of the system's row."""
     partitions = str(options.partitions)
     if system == "kafka":
-        cluster: Cluster = KafkaCluster(directory, 3, PRODUCTION_JVM, num_partitions=partitions)
+        cluster: Cluster = KafkaCluster(directory, 3, PRODUCTION_JVM, num_partitions=partitions,
+                                        **benchmark_settings(3))
         warm_up = options.kafka_warm_up
     else:
-        cluster = Cluster(directory, num_partitions=partitions, vltava_durability=system)
+        cluster = Cluster(directory, num_partitions=partitions, vltava_durability=system, **benchmark_settings(3))
         warm_up = options.warm_up
     with ExitStack() as cleanup:
         cleanup.callback(cluster.destroy)

@@ -17,7 +17,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import Cluster, wait_for  # noqa: E402
+from harness.processes import Cluster, benchmark_settings, wait_for
 from many_partitions import create_topic, leads  # noqa: E402
 
 PARTITIONS = 1000
@@ -41,7 +41,8 @@ def main() -> None:
     directory = Path(tempfile.mkdtemp(dir=arguments.parse_args().directory))
     batch = wire.record_batch([bytes(1000)])
     print(f"{'partitions':<12}{'page-cache':>12}{'flush':>12}  (ms)")
-    clusters = {mode: Cluster(directory / mode, 1, vltava_durability=mode) for mode in ("page-cache", "flush")}
+    clusters = {mode: Cluster(directory / mode, 1, vltava_durability=mode, **benchmark_settings(1))
+                for mode in ("page-cache", "flush")}
     try:
         for cluster in clusters.values():
             cluster.start()

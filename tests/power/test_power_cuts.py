@@ -9,7 +9,7 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, replicated_on, wait_for
 from harness.slow_disk import SlowDisks, has_commits_in_both_journal_files
 from harness.startup import command
 from power.disk import MKFS_OPTIONS, Disk, is_available
@@ -24,7 +24,8 @@ class PoweredCluster(Cluster):
 
     def __init__(self, directory, brokers, file_system, stack):
         super().__init__(directory, brokers, log_cleaner_backoff_ms="200", log_roll_ms="1000",
-                         offsets_topic_num_partitions="1", transaction_state_log_num_partitions="1")
+                         offsets_topic_num_partitions="1", transaction_state_log_num_partitions="1",
+                         **replicated_on(brokers))
         self.disks = {broker: stack.enter_context(closing(Disk(broker.data, file_system))) for broker in self.brokers}
         self.client = {"bootstrap.servers": self.bootstrap, "log_level": 0, **EAGER}
         stack.callback(self.destroy)
@@ -48,11 +49,11 @@ class PoweredCluster(Cluster):
 
 @pytest.fixture(params=MKFS_OPTIONS)
 def start(request, tmp_path):
-    if request.param != "ext4" and not is_available(request.param):
-        pytest.skip(f"needs mkfs.{request.param} and the loaded kernel module")
+    name = request.param
+    assert is_available(name), f"needs mkfs.{name} and the loaded kernel module, or TEST_WITHOUT={name}"
     with ExitStack() as stack:
         def start(brokers, sync_ms=0):
-            cluster = PoweredCluster(tmp_path, brokers, request.param, stack)
+            cluster = PoweredCluster(tmp_path, brokers, name, stack)
             if sync_ms:
                 disks = SlowDisks(tmp_path, cluster.brokers)
                 for broker in cluster.brokers:

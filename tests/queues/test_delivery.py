@@ -18,6 +18,15 @@ BACKOFF, MAX_BACKOFF = "vltava.share.redelivery.backoff.ms", "vltava.share.redel
 LOCK_DURATION = "share.record.lock.duration.ms"
 
 
+def test_a_released_record_is_delivered_again_with_default_settings(new_cluster):
+    group = ShareGroup(new_cluster(1).start())
+    group.produce(b"a")
+    member = group.member()
+    member.take()
+    member.acknowledge(0, RELEASE)
+    assert acquired(member.fetch(MaxWaitMs=600_000)) == {0: 2}
+
+
 def test_the_backoff_doubles_and_its_end_wakes_a_fetch(group):
     group.configure({BACKOFF: "100"})
     group.produce(b"a")

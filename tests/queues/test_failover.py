@@ -6,7 +6,7 @@ import pytest
 
 from endpoint import TOPIC
 from harness import doctor
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 from share_group import ShareGroup, configure, create_topic
 from shares import ACCEPT, REJECT, RELEASE
 
@@ -18,7 +18,7 @@ def placed(cluster, leaders, coordinators):
 
 @pytest.mark.parametrize("coordinators", [[3, 2, 1], [1, 3, 2]], ids=["alone", "with the coordinator"])
 def test_the_leader_is_killed(make_cluster, coordinators):
-    group = placed(make_cluster(3), [1, 2, 3], coordinators)
+    group = placed(make_cluster(3, **REPLICATED), [1, 2, 3], coordinators)
     group.produce(*[b"a"] * 6)
     member = group.member()
     member.take(5)
@@ -31,7 +31,7 @@ def test_the_leader_is_killed(make_cluster, coordinators):
 
 
 def test_members_keep_their_records_and_epochs_when_the_coordinator_is_killed(make_cluster):
-    group = placed(make_cluster(3), [2, 3], [1, 3, 2])
+    group = placed(make_cluster(3, **REPLICATED), [2, 3], [1, 3, 2])
     group.produce(b"a", b"b", b"c")
     epoch, member = group.heartbeat()["MemberEpoch"], group.member().process(ACCEPT)
     member.take()
@@ -42,7 +42,8 @@ def test_members_keep_their_records_and_epochs_when_the_coordinator_is_killed(ma
 
 
 def test_an_acknowledgement_is_not_confirmed_before_it_is_replicated(make_cluster):
-    group = placed(make_cluster(2, min_insync_replicas="2", broker_session_timeout_ms="30000"), [1], [1, 2])
+    group = placed(make_cluster(2, min_insync_replicas="2", broker_session_timeout_ms="30000",
+                                default_replication_factor="2"), [1], [1, 2])
     group.produce(b"a")
     member, follower = group.member(), group.cluster.broker(2)
     member.take()
@@ -56,7 +57,7 @@ def test_an_acknowledgement_is_not_confirmed_before_it_is_replicated(make_cluste
 
 
 def test_records_that_reuse_offsets_after_an_unclean_election_are_delivered(make_cluster):
-    group = placed(make_cluster(3, min_insync_replicas="1"), [1, 2], [3])
+    group = placed(make_cluster(3, min_insync_replicas="1", default_replication_factor="3"), [1, 2], [3])
     first, second, _ = group.cluster.brokers
     configure(group.cluster, TOPIC, group.name, {"unclean.leader.election.enable": "true"})
     group.produce(b"kept")
@@ -70,7 +71,7 @@ def test_records_that_reuse_offsets_after_an_unclean_election_are_delivered(make
 
 
 def test_records_are_delivered_and_accepted_while_the_quorum_is_away(make_cluster):
-    group = placed(make_cluster(3), [1, 2, 3], [3, 2, 1])
+    group = placed(make_cluster(3, **REPLICATED), [1, 2, 3], [3, 2, 1])
     group.cluster.controllers[0].kill()
     for broker in group.cluster.brokers:
         wait_for("the loss to show", lambda broker=broker: "the metadata quorum is lost" in broker.get("/readyz")[1])

@@ -3,7 +3,7 @@
 import pytest
 
 from console.conftest import browser, page  # noqa: F401
-from harness.processes import Cluster
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster
 from schemas.rest import SETTINGS, Registry
 
 
@@ -16,7 +16,7 @@ def long(request):
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     """One broker that the tests share. Each uses topics and subjects of its own, and no global config or mode."""
-    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SETTINGS)
+    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start()
     finally:
@@ -34,14 +34,6 @@ def registry(broker):
 
 
 @pytest.fixture
-def make_cluster(tmp_path):
-    """Makes a cluster for one test, and does not start it."""
-    clusters = []
-
-    def make(brokers=1, kind=Cluster, **settings):
-        clusters.append(kind(tmp_path / f"cluster-{len(clusters)}", brokers, **SETTINGS | settings))
-        return clusters[-1]
-
-    yield make
-    for cluster in clusters:
-        cluster.destroy()
+def new_cluster(new_cluster):
+    """One broker by default, with a registry."""
+    return lambda brokers=1, **settings: new_cluster(brokers, **SETTINGS | settings)

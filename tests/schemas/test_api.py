@@ -72,8 +72,8 @@ def test_soft_deletion_keeps_the_id_and_permanent_deletion_retires_it(registry):
     assert registry.register("gone", record("Other")) == second + 1
 
 
-def test_an_import_keeps_ids_and_skips_compatibility(make_cluster):
-    registry = Registry(make_cluster().start().brokers[0])
+def test_an_import_keeps_ids_and_skips_compatibility(new_cluster):
+    registry = Registry(new_cluster().start().brokers[0])
     old, new = record("R", a="int") | {"id": 500, "version": 7}, record("R", b="int") | {"id": 20, "version": 9}
     assert registry.refusal("POST", "/subjects/s/versions", old).code == 42205
     registry.call("PUT", "/mode", {"mode": "IMPORT"})

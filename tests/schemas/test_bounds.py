@@ -15,8 +15,8 @@ def test_json_within_a_string_does_not_escape_the_limit_on_depth(registry):
     assert "reserved" in registry.refusal("PUT", "/config/nested", contract).message
 
 
-def test_metadata_counts_with_its_size_in_memory(make_cluster):
-    registry = Registry(make_cluster().start().brokers[0])
+def test_metadata_counts_with_its_size_in_memory(new_cluster):
+    registry = Registry(new_cluster().start().brokers[0])
     small, large = (record("R") | {"metadata": {"a": [{"": 0}] * count}} for count in (1000, 5000))
     assert "10000 JSON values" in registry.refusal("POST", "/subjects/s/versions", large).message
     registry.register("s", small)
@@ -25,8 +25,8 @@ def test_metadata_counts_with_its_size_in_memory(make_cluster):
     assert int(re.search(r"\nvltava_schema_registry_schema_bytes (\d+)", metrics)[1]) > 500_000
 
 
-def test_only_eight_large_lists_wait_for_their_readers(make_cluster):
-    registry = Registry(make_cluster().start().brokers[0])
+def test_only_eight_large_lists_wait_for_their_readers(new_cluster):
+    registry = Registry(new_cluster().start().brokers[0])
     # Together they exceed the buffers of a socket.
     for subject in "abcdefghijkl":
         registry.register(subject, {"schemaType": "JSON", "schema": json.dumps({"title": "x" * 10**6})})

@@ -98,8 +98,8 @@ def test_a_bad_record_is_shown_as_bytes_or_stops_a_group_before_it(cluster, regi
     assert consumed(cluster, topic, "--group", topic, "-n", 1)[0]["offset"] == 1
 
 
-def test_a_cluster_without_a_registry_shows_bytes(make_cluster, broker, registry):
-    bare = make_cluster(vltava_schema_registry_listener="").start()
+def test_a_cluster_without_a_registry_shows_bytes(new_cluster, broker, registry):
+    bare = new_cluster(vltava_schema_registry_listener="").start()
     registry.register("elsewhere-value", {"schema": '"long"'})
     assert "--schema-registry URL" in failure(bare, "schemas", "list")
     vltava(bare, "produce", "elsewhere", "1000", "--schema", "--schema-registry", broker.registry_url)
@@ -107,8 +107,8 @@ def test_a_cluster_without_a_registry_shows_bytes(make_cluster, broker, registry
     assert consumed(bare, "elsewhere", "--set", f"schema.registry.url={broker.registry_url}")[0]["value"] == 1000
 
 
-def test_the_kafka_login_also_serves_the_registry(make_cluster, tmp_path):
-    secured = make_cluster(kind=SecureCluster).start()
+def test_the_kafka_login_also_serves_the_registry(new_cluster, tmp_path):
+    secured = new_cluster(kind=SecureCluster).start()
     login = ["--command-config", secured.access("admin").write(tmp_path / "client.properties")]
     vltava(secured, "schemas", "register", "secret-value", "-", *login, lines='"long"')
     vltava(secured, "produce", "secret", "7", "--schema", *login)
@@ -135,8 +135,8 @@ def test_a_direct_reference_wins_over_an_indirect_one_with_its_name(cluster, reg
         assert [each["value"] for each in consumed(cluster, topic)] == [{"new": {"n": 5}}]
 
 
-def test_only_global_changes_the_level_of_all_subjects(make_cluster):
-    cluster = make_cluster().start()
+def test_only_global_changes_the_level_of_all_subjects(new_cluster):
+    cluster = new_cluster().start()
     assert "the subject is empty" in failure(cluster, "schemas", "compatibility", "", "NONE")
     assert "use --global" in attempt(cluster, "schemas", "compatibility", "FULL").stderr
     assert rows(cluster, "compatibility", "--global") == [{"compatibility": "BACKWARD"}]
@@ -161,8 +161,8 @@ def test_usual_mistakes_get_advice(cluster, registry):
         assert ("has the field" in attempt(cluster, "consume", "advised", "--where", f"{path}=x").stderr) == is_unknown
 
 
-def test_binary_keys_cause_few_lookups_and_no_failure(make_cluster):
-    cluster = make_cluster().start()
+def test_binary_keys_cause_few_lookups_and_no_failure(new_cluster):
+    cluster = new_cluster().start()
     vltava(cluster, "schemas", "register", "s", "-", lines='"double"')
     produce(cluster, "longs", [{"key": (number << 24).to_bytes(8), "value": "v"} for number in range(1, 301)])
     assert len(consumed(cluster, "longs", "--decode")) == 300

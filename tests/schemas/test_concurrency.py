@@ -7,7 +7,7 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from harness.processes import free_ports, kill_together, wait_for
+from harness.processes import REPLICATED, free_ports, kill_together, wait_for
 from schemas.rest import Refused, Registry, record
 from schemas.tools import vltava
 from schemas.topics import configure, read
@@ -16,9 +16,9 @@ PATIENCE = 120
 EAGER_COMPACTION = {"segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
 
 
-def start(make_cluster):
+def start(new_cluster):
     """With fixed ports: another process could be given an ephemeral port while its broker is down."""
-    cluster = make_cluster(3, log_cleaner_backoff_ms="100")
+    cluster = new_cluster(3, log_cleaner_backoff_ms="100", **REPLICATED)
     for broker in cluster.brokers:
         broker.settings["vltava.schema.registry.listener"] = f"127.0.0.1:{free_ports(1)[0]}"
     return cluster.start(), [Registry(broker) for broker in cluster.brokers]
@@ -43,8 +43,8 @@ def only_field(schema):
     return json.loads(schema["schema"])["fields"][0]["name"]
 
 
-def test_racing_writers_agree_and_every_broker_reads_their_writes_at_once(make_cluster):
-    _, registries = start(make_cluster)
+def test_racing_writers_agree_and_every_broker_reads_their_writes_at_once(new_cluster):
+    _, registries = start(new_cluster)
 
     def write(subject, writer, body):
         try:
@@ -62,8 +62,8 @@ def test_racing_writers_agree_and_every_broker_reads_their_writes_at_once(make_c
             assert sorted(pool.map(write, [f"race-{number}"] * 3, registries, rivals)) == [number, 40901, 40901]
 
 
-def test_no_id_is_lost_or_reused_through_kills_and_compaction(make_cluster, long):
-    cluster, registries = start(make_cluster)
+def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long):
+    cluster, registries = start(new_cluster)
     given = {"first": persist(lambda: registries[0].register("shared", record("R", "first")))}
     cluster.wait_in_sync("_schemas")
     configure(cluster, "_schemas", EAGER_COMPACTION)
@@ -139,8 +139,8 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(make_cluster, long
     assert Registry(survivor).register("shared", record("R", "first")) == 1
 
 
-def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(make_cluster):
-    cluster, registries = start(make_cluster)
+def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(new_cluster):
+    cluster, registries = start(new_cluster)
     persist(lambda: registries[0].register("s", record("R")))
     cluster.wait_in_sync("_schemas")
     leader, controller = cluster.leader("_schemas"), cluster.controller()
@@ -161,8 +161,8 @@ def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(make_clu
     assert kinds == ["NOOP", "SCHEMA", "DELETE_SUBJECT"]
 
 
-def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(make_cluster):
-    cluster, registries = start(make_cluster)
+def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cluster):
+    cluster, registries = start(new_cluster)
     persist(lambda: registries[0].register("s", record("R", "first")))
     cluster.wait_in_sync("_schemas")
     leader, controller = cluster.leader("_schemas"), cluster.controller()
@@ -180,8 +180,8 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(make_c
                                             impatient.refusal("DELETE", "/subjects/s").message), PATIENCE)
 
 
-def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(make_cluster):
-    cluster = make_cluster(3, broker_session_timeout_ms="6000").start()
+def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(new_cluster):
+    cluster = new_cluster(3, broker_session_timeout_ms="6000", **REPLICATED).start()
     vltava(cluster, "topics", "create", "t", "--partitions=1", "--replication-factor=3")
     vltava(cluster, "produce", "t", "v")
     cluster.wait_in_sync("t")

@@ -79,8 +79,8 @@ def test_only_the_previewed_versions_are_deleted(page, broker, registry):
     assert "removed" not in registry.get("/subjects?deleted=true")
 
 
-def test_a_read_only_registry_and_its_topic_offer_no_changes(page, make_cluster):
-    [broker], form = make_cluster().start().brokers, page.get_by_role("dialog")
+def test_a_read_only_registry_and_its_topic_offer_no_changes(page, new_cluster):
+    [broker], form = new_cluster().start().brokers, page.get_by_role("dialog")
     registry = Registry(broker)
     schema_id = registry.register("frozen", record("Frozen"))
     visit(page, broker, "schemas")

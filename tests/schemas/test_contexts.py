@@ -53,8 +53,8 @@ def test_confluents_serializers_use_a_context_by_its_url(broker):
             assert AvroDeserializer(client)(data, where) == value
 
 
-def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
-    cluster = make_cluster().start()
+def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
     versions = [("t-value", 1, record("Default")), (":.a:part", 1, record("Part")), (":.b:u-value", 1, record("B")),
@@ -88,8 +88,8 @@ def test_a_copied_id_means_another_schema_in_each_context(make_cluster):
     assert registry.register("s", record("C")) == 4
 
 
-def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(make_cluster):
-    cluster = make_cluster().start()
+def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
     subjects = {"plain": "plain-value", "named": ":.a:named-value", "aliased": ":.b:target"}
@@ -126,8 +126,8 @@ def test_tools_write_no_id_that_the_topics_readers_would_misread(cluster, broker
     assert vltava(cluster, "consume", "clashing", "agreeing", "--values", "--decode").split() == ['{"order":9}']
 
 
-def test_binary_keys_leave_the_other_keys_of_many_topics_decoded(make_cluster):
-    cluster = make_cluster().start()
+def test_binary_keys_leave_the_other_keys_of_many_topics_decoded(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     keys = [framed(registry.register(name, record(name, decoded="long")), b"\2") for name in "AB"]
     names, admin = [f"t{number}" for number in range(105)], AdminClient({"bootstrap.servers": cluster.bootstrap})

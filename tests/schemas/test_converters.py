@@ -156,8 +156,8 @@ def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broke
     wait_for("the valid records", lambda: file.exists() and file.read_text() == "first\nlast\n", TIMEOUT)
 
 
-def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_record(make_cluster, tmp_path):
-    cluster = make_cluster().start()
+def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_record(new_cluster, tmp_path):
+    cluster = new_cluster().start()
     registry, file = Registry(cluster.brokers[0]), tmp_path / "out"
     registry.import_id("us-value", 1, record("R", dollars="int"))
     registry.import_id(":.eu:eu-value", 1, record("R", euros="int"))

@@ -59,10 +59,10 @@ def test_validation_equals_pythons(registry, long):
     """A schema reads the records of a constant exactly if that value is valid."""
     counts, rng = Counter(), random.Random(1)
     for index in range(80 if long else 30):
-        register(registry, f"constant-{index}", {"const": (constant := value(rng))})
+        register(registry, subject := f"constant-{long}-{index}", {"const": (constant := value(rng))})
         for made in (schema(Choices(rng.getrandbits(32), 0, 0)) for _ in range(100 if long else 25)):
             counts[expected := Draft202012Validator(made).is_valid(constant)] += 1
-            assert is_compatible(registry, f"constant-{index}", made) == expected, json.dumps([made, constant])
+            assert is_compatible(registry, subject, made) == expected, json.dumps([made, constant])
     print(counts)
     assert min(counts[True], counts[False]) > counts.total() / 5
 
@@ -75,11 +75,11 @@ def test_the_built_in_meta_schemas_judge_as_the_published_ones(registry, long):
               {}, {"a": {}}, {"a": ["b"]}, {"type": 1}]
     cases = [{keyword: each} for keyword in keywords for each in values]
     for index, constant in enumerate(cases if long else rng.sample(cases, 40)):
-        register(registry, f"meta-{index}", {"const": constant})
+        register(registry, subject := f"meta-{long}-{index}", {"const": constant})
         for draft in drafts:
             counts[expected := draft(draft.META_SCHEMA).is_valid(constant)] += 1
             uri = draft.META_SCHEMA["$schema"]
-            assert is_compatible(registry, f"meta-{index}", {"$ref": uri}) == expected, (uri, constant)
+            assert is_compatible(registry, subject, {"$ref": uri}) == expected, (uri, constant)
     assert min(counts[True], counts[False]) > counts.total() / 5
     holder = {"properties": {"rule": {"$ref": "https://json-schema.org/draft-07/schema"},
                              "size": {"$ref": "http://json-schema.org/draft-07/schema#/definitions/nonNegativeInteger"}}}

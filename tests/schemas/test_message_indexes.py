@@ -208,8 +208,8 @@ def test_a_reset_of_the_config_keeps_the_setting_and_an_empty_string_removes_it(
     assert text() == plain and registry.refusal("DELETE", path).code == 40401
 
 
-def test_a_guid_has_one_numbering_in_all_contexts(make_cluster):
-    registry = Registry(make_cluster().start().brokers[0])
+def test_a_guid_has_one_numbering_in_all_contexts(new_cluster):
+    registry = Registry(new_cluster().start().brokers[0])
     body, compiled_indexes = {"schemaType": "PROTOBUF", "schema": EVENT}, {"messageIndexes": "COMPILED"}
     first, second = (registry.call("POST", f"/subjects/:.{context}:s/versions", body) for context in "ab")
     (guid,) = {first["guid"], second["guid"]}

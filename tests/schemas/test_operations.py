@@ -21,8 +21,8 @@ from schemas.topics import configure, read
 from upgrade import archives, fixture
 
 
-def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
-    cluster = make_cluster().start()
+def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     assert (registry.get("/subjects"), registry.get("/mode")) == ([], {"mode": "READWRITE"})
     assert registry.refusal("POST", "/subjects/s/versions", {"schema": "{"}).code == 42201
@@ -63,8 +63,8 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(make_cluster):
     assert registry.get("/subjects") == []
 
 
-def test_no_change_of_the_topic_may_lose_schemas(make_cluster):
-    cluster = make_cluster(num_partitions="3").start()
+def test_no_change_of_the_topic_may_lose_schemas(new_cluster):
+    cluster = new_cluster(num_partitions="3").start()
     refusal = "one partition and cleanup.policy=compact"
     for option in ("--partitions=2", "--config=cleanup.policy=delete"):
         assert refusal in failure(cluster, "topics", "create", "_schemas", option)
@@ -87,8 +87,8 @@ def with_registry(cluster):
     return Registry(broker)
 
 
-def test_an_older_topic_with_several_partitions_is_reported(make_cluster):
-    cluster = make_cluster(vltava_schema_registry_listener="").start()
+def test_an_older_topic_with_several_partitions_is_reported(new_cluster):
+    cluster = new_cluster(vltava_schema_registry_listener="").start()
     create_topic(cluster, "_schemas", 2)
     registry = with_registry(cluster)
     assert "several partitions" in failure(cluster, "schemas", "list")
@@ -96,8 +96,8 @@ def test_an_older_topic_with_several_partitions_is_reported(make_cluster):
     wait_for("the warning", lambda: "cannot read _schemas: _schemas has several" in registry.broker.log_text(), 60)
 
 
-def test_an_older_topic_that_lost_records_is_reported_and_their_ids_stay_taken(make_cluster):
-    cluster = make_cluster(vltava_schema_registry_listener="").start()
+def test_an_older_topic_that_lost_records_is_reported_and_their_ids_stay_taken(new_cluster):
+    cluster = new_cluster(vltava_schema_registry_listener="").start()
     create_topic(cluster, "_schemas")
     produce(cluster, "_schemas", [{"key": "lost"}] * 3)
     admin, start = AdminClient({"bootstrap.servers": cluster.bootstrap}), TopicPartition("_schemas", 0, 3)
@@ -131,10 +131,10 @@ def test_an_upgraded_cluster_writes_nothing_new_until_it_is_finalized(tmp_path):
         cluster.destroy()
 
 
-def test_a_taken_port_is_a_warning_and_is_not_reported_to_tools(make_cluster):
+def test_a_taken_port_is_a_warning_and_is_not_reported_to_tools(new_cluster):
     with socket.create_server(("127.0.0.1", 0)) as other:
         address = f"127.0.0.1:{other.getsockname()[1]}"
-        broker = make_cluster(vltava_schema_registry_listener=address).start().brokers[0]
+        broker = new_cluster(vltava_schema_registry_listener=address).start().brokers[0]
     wait_for("the warning", lambda: f"the schema registry is not served at {address}" in broker.log_text())
     admin, resource = AdminClient({"bootstrap.servers": broker.address}), ConfigResource("broker", "1")
     assert not admin.describe_configs([resource])[resource].result(60)["vltava.schema.registry.listener"].value
@@ -163,8 +163,8 @@ def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
         process.wait(60)
 
 
-def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(make_cluster):
-    cluster = make_cluster().start()
+def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
     copied = {"own": record("Own") | {"id": 1}, "clash": {"id": 1},
@@ -182,8 +182,8 @@ def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(ma
     assert registry.get("/schemas/ids/1/schema")["name"] == "Own"
 
 
-def test_a_copy_is_refused_once_a_schema_is_registered_here(make_cluster):
-    source, target = make_cluster().start(), make_cluster().start()
+def test_a_copy_is_refused_once_a_schema_is_registered_here(new_cluster):
+    source, target = new_cluster().start(), new_cluster().start()
     registry = Registry(target.brokers[0])
     Registry(source.brokers[0]).register("copied", record("Copied"))
     registry.call("PUT", "/config", {"compatibility": "FULL"})

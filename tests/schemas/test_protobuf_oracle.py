@@ -112,7 +112,7 @@ def test_what_is_called_compatible_decodes(registry, tmp_path, long):
 
 
 def test_each_side_reads_the_others_json(cluster, registry, tmp_path, long):
-    topic, messages, records = "protobuf-json", [], []
+    topic, messages, records = f"protobuf-json-{long}", [], []
     for seed in range(40 if long else 8):
         schema_id = registry.register(f"{topic}-{seed}", {"schemaType": "PROTOBUF", "schema": source(seed, 0)})
         message = filled(compiled(source(seed, 0), tmp_path)[1](), random.Random(seed), is_extreme=True)

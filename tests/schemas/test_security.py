@@ -12,7 +12,7 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 
 from console.pages import request
 from harness import certificates, sasl, wire
-from harness.every_login import EveryLogin
+from harness.every_login import SMALL_WITH_LONG_SESSION, EveryLogin
 from harness.processes import wait_for
 from harness.secure import SecureCluster, listener_port, password
 from schemas.nesting import nested_in_strings
@@ -50,7 +50,8 @@ def secured(tmp_path_factory):
     """The nodes are not super users, and know each other by certificate only."""
     cluster = SecureCluster(tmp_path_factory.mktemp("secured"), 2, "SASL_SSL", "SSL", authorizer=True, **SETTINGS,
                             super_users="User:admin",
-                            vltava_scram_initial_users=f"SCRAM-SHA-512=[name=carol,password={password('carol')}]")
+                            vltava_scram_initial_users=f"SCRAM-SHA-512=[name=carol,password={password('carol')}]",
+                            default_replication_factor="2")
     try:
         yield cluster.start()
     finally:
@@ -198,7 +199,7 @@ def test_the_console_decodes_with_its_users_rights(secured):
 
 
 def test_a_token_or_a_certificate_identifies_the_user(tmp_path):
-    cluster = EveryLogin(tmp_path)
+    cluster = EveryLogin(tmp_path, **SMALL_WITH_LONG_SESSION)
     (broker,) = cluster.brokers
     broker.settings["vltava.schema.registry.listener"] = "127.0.0.1:0"
     try:
@@ -218,7 +219,7 @@ def test_a_token_or_a_certificate_identifies_the_user(tmp_path):
 
 def test_json_within_a_tokens_strings_does_not_overflow_the_stack(tmp_path):
     header = json.dumps({"alg": "RS256", "a": nested_in_strings()})
-    cluster = EveryLogin(tmp_path)
+    cluster = EveryLogin(tmp_path, **SMALL_WITH_LONG_SESSION)
     try:
         broker = cluster.start().brokers[0]
         for text in [header, header.replace("$", "\\u0024")]:

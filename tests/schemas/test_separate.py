@@ -9,7 +9,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 from harness import certificates
-from harness.processes import binary, free_ports, wait_for
+from harness.processes import REPLICATED, binary, free_ports, wait_for
 from harness.secure import SecureCluster
 from schemas.rest import Registry, record
 from schemas.test_concurrency import only_field, persist
@@ -58,8 +58,8 @@ def separate(tmp_path):
         print(one.log.read_text())
 
 
-def test_all_registries_share_one_order_through_a_failover(make_cluster, separate):
-    cluster = make_cluster(3)
+def test_all_registries_share_one_order_through_a_failover(new_cluster, separate):
+    cluster = new_cluster(3, **REPLICATED)
     early = [separate(cluster), separate(cluster)]
     cluster.start()
     registries = [one.ready() for one in early] + [Registry(cluster.brokers[0])]
@@ -85,8 +85,8 @@ def test_all_registries_share_one_order_through_a_failover(make_cluster, separat
         assert all(only_field(registry.get(f"/schemas/ids/{number}")) == name for name, number in ids.items())
 
 
-def test_brokers_without_a_registry_create_and_protect_the_topic(make_cluster, separate):
-    cluster = make_cluster(auto_create_topics_enable="false", num_partitions="4", **NO_LISTENER).start()
+def test_brokers_without_a_registry_create_and_protect_the_topic(new_cluster, separate):
+    cluster = new_cluster(auto_create_topics_enable="false", num_partitions="4", **NO_LISTENER).start()
     registry = separate(cluster, {"kafkastore.topic.replication.factor": "3"}).ready()
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     assert registry.get("/subjects") == [] and "_schemas" not in admin.list_topics(timeout=60).topics
@@ -105,8 +105,8 @@ def test_brokers_without_a_registry_create_and_protect_the_topic(make_cluster, s
     assert "other writers could replace its schemas" in refusal
 
 
-def test_a_topic_that_would_lose_schemas_takes_none(make_cluster, separate):
-    cluster = make_cluster(**NO_LISTENER).start()
+def test_a_topic_that_would_lose_schemas_takes_none(new_cluster, separate):
+    cluster = new_cluster(**NO_LISTENER).start()
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic("_schemas", 1)])["_schemas"].result(60)
     registry = separate(cluster).ready()
@@ -115,8 +115,8 @@ def test_a_topic_that_would_lose_schemas_takes_none(make_cluster, separate):
     assert registry.register("a", record("A")) == 1
 
 
-def test_the_configured_compatibility_applies_to_all_until_it_is_changed(make_cluster, separate):
-    cluster = make_cluster().start()
+def test_the_configured_compatibility_applies_to_all_until_it_is_changed(new_cluster, separate):
+    cluster = new_cluster().start()
     registry = separate(cluster, {"schema.compatibility.level": "full"}).ready()
     assert Registry(cluster.brokers[0]).get("/config")["compatibilityLevel"] == "FULL"
     registry.call("PUT", "/config", {"compatibility": "NONE"})
@@ -125,8 +125,8 @@ def test_the_configured_compatibility_applies_to_all_until_it_is_changed(make_cl
     assert "the compatibility level is NONE, not FULL" in later.log.read_text()
 
 
-def test_the_acls_of_its_user_and_client_certificates_apply(make_cluster, separate):
-    cluster = make_cluster(kind=SecureCluster, authorizer=True, **NO_LISTENER).start()
+def test_the_acls_of_its_user_and_client_certificates_apply(new_cluster, separate):
+    cluster = new_cluster(kind=SecureCluster, authorizer=True, **NO_LISTENER).start()
 
     def as_user(user):
         return {f"kafkastore.{name}": value for name, value in cluster.access(user).java().items()}

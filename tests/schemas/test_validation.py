@@ -84,8 +84,8 @@ def test_keys_and_values_each_have_their_strategy(cluster, registry):
     assert not accepts(cluster, "mixed", {"key": key, "value": key})
 
 
-def test_a_broker_without_a_listener_accepts_a_new_schema_at_once(make_cluster):
-    cluster = make_cluster(2, separate_controller=True)
+def test_a_broker_without_a_listener_accepts_a_new_schema_at_once(new_cluster):
+    cluster = new_cluster(2, separate_controller=True, default_replication_factor="2")
     del cluster.brokers[1].settings["vltava.schema.registry.listener"]
     create_topic(cluster.start(), "spread", 2, VALUES)
     for field in "abc":
@@ -95,8 +95,8 @@ def test_a_broker_without_a_listener_accepts_a_new_schema_at_once(make_cluster):
             assert not accepts(cluster, "spread", {"value": framed(schema_id + 1), "partition": partition})
 
 
-def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(make_cluster):
-    cluster = make_cluster().start()
+def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(new_cluster):
+    cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
     registry.call("PUT", "/mode", {"mode": "IMPORT"})
     for schema_id, topic in enumerate(["first", "second"], 1):

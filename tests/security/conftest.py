@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from harness import certificates
-from harness.every_login import EveryLogin
-from harness.processes import Broker
+from harness.every_login import SMALL_WITH_LONG_SESSION, EveryLogin
+from harness.processes import SHORT_REBALANCE_DELAY, Broker
 
 
 @pytest.fixture(scope="session")
@@ -16,7 +16,7 @@ def authority() -> certificates.Authority:
 
 @pytest.fixture(scope="session")
 def every_login(tmp_path_factory) -> Iterator[EveryLogin]:
-    cluster = EveryLogin(tmp_path_factory.mktemp("every-login"))
+    cluster = EveryLogin(tmp_path_factory.mktemp("every-login"), **SMALL_WITH_LONG_SESSION, **SHORT_REBALANCE_DELAY)
     try:
         yield cluster.start()
     finally:

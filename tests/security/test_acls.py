@@ -23,7 +23,7 @@ from confluent_kafka.admin import (
 )
 
 from harness import wire
-from harness.processes import Cluster, free_ports, wait_for
+from harness.processes import REPLICATED, Cluster, free_ports, wait_for
 
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -58,7 +58,7 @@ def events(file):
 
 
 def test_a_restarted_broker_knows_the_acls_that_it_missed_before_it_serves(tmp_path, nodes):
-    cluster = Cluster(tmp_path, 3, **AUTHORIZER)
+    cluster = Cluster(tmp_path, 3, **AUTHORIZER, **REPLICATED)
     nodes += cluster.nodes
     late = cluster.start().others(cluster.broker(cluster.controller()))[0]
     admin = AdminClient({"bootstrap.servers": cluster.others(late)[0].address})

@@ -20,7 +20,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
-from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.processes import REPLICATED, Cluster, binary, free_ports, wait_for
 
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -79,7 +79,7 @@ def state(broker):
 
 
 def test_state_survives_restarts_snapshots_and_a_lost_disk(tmp_path, nodes):
-    cluster = Cluster(tmp_path, 3, **AUTHORIZER, **{"vltava.metadata.snapshot.interval.entries": "10"})
+    cluster = Cluster(tmp_path, 3, **AUTHORIZER, **{"vltava.metadata.snapshot.interval.entries": "10"}, **REPLICATED)
     nodes += cluster.nodes
     first, second, third = cluster.start().brokers
     for name in ("kept", "gone"):

@@ -55,8 +55,8 @@ def issued_by(issuer, name):
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
     authority = certificates.Authority(tmp_path_factory.mktemp("authority"))
-    if "Version: 1" not in openssl("x509", "-in", authority.issue("old", version=1).certificate, "-text"):
-        pytest.skip("`openssl x509 -req` writes only version 3 since OpenSSL 3.2")
+    issued = openssl("x509", "-in", authority.issue("old", version=1).certificate, "-text")
+    assert "Version: 1" in issued, "needs an OpenSSL before 3.2, which writes version 1, or TEST_WITHOUT=x509_v1"
     return authority
 
 
@@ -109,6 +109,7 @@ def is_admitted(port, identity):
         return False
 
 
+@pytest.mark.x509_v1
 def test_servers_and_their_host_names(tmp_path, nodes, authority, java):
     cases = {name: (authority.issue(name, subject, version=1), authority, host, matches)
              for name, (subject, host, matches) in COMMON_NAMES.items()}
@@ -125,6 +126,7 @@ def test_servers_and_their_host_names(tmp_path, nodes, authority, java):
         assert error is None or "certificate" in error, error
 
 
+@pytest.mark.x509_v1
 def test_clients(tmp_path, nodes, authority, java):
     other = certificates.Authority(tmp_path, "other")
     listed, listed_old, own = other.issue("listed"), other.issue("listed-old", version=1), self_signed(tmp_path, "own")
@@ -150,6 +152,7 @@ def test_clients(tmp_path, nodes, authority, java):
             assert decisions == expected, identity.name
 
 
+@pytest.mark.x509_v1
 def test_nodes_replicate_with_version_1_certificates(tmp_path, nodes, authority):
     cluster = SecureCluster(tmp_path, 2, "SSL")
     for node in cluster.nodes:
@@ -182,6 +185,7 @@ def as_ber(der, depth):
     return ber
 
 
+@pytest.mark.x509_v1
 def test_stores_that_java_reads(tmp_path, nodes, authority, java):
     source, stores = authority.issue("server").key_store("PKCS12"), {}
     for kind in ("JCEKS", "PKCS12"):

@@ -155,12 +155,13 @@ SMALL = {"num_partitions": "3", "transaction_state_log_num_partitions": "1", "mi
     {"protocol": "SASL_PLAINTEXT", "node_protocol": "SSL", "separate_controller": True},
 ], ids=["certificates", "scram-on-a-shared-port", "separate-controller"])
 def test_secured_nodes_form_a_cluster_and_replicate(tmp_path, nodes, options):
-    replicate(start(nodes, SecureCluster(tmp_path, 2, **options, **SMALL)))
+    replicate(start(nodes, SecureCluster(tmp_path, 2, **options, **SMALL, default_replication_factor="2")))
 
 
 def test_nodes_with_their_own_scram_users_form_a_new_cluster(tmp_path, nodes):
     users = ",".join(f"SCRAM-SHA-256=[name=node-{n},password={secure.password(f'node-{n}')}]" for n in (1, 2))
-    cluster = SecureCluster(tmp_path, 2, node_mechanism="SCRAM-SHA-256", vltava_scram_initial_users=users, **SMALL)
+    cluster = SecureCluster(tmp_path, 2, node_mechanism="SCRAM-SHA-256", vltava_scram_initial_users=users, **SMALL,
+                            default_replication_factor="2")
     for node in cluster.nodes:
         login = secure.jaas("SCRAM-SHA-256", f"node-{node.node_id}")
         node.settings["listener.name.controller.scram-sha-256.sasl.jaas.config"] = login
@@ -173,7 +174,8 @@ def test_nodes_log_in_with_bearer_tokens(tmp_path, nodes):
     token.write_text(sasl.unsigned_token(secure.NODE_USER))
     cluster = SecureCluster(tmp_path, 2, node_mechanism="OAUTHBEARER", sasl_enabled_mechanisms="PLAIN,OAUTHBEARER",
                             sasl_oauthbearer_token_endpoint_url=token.as_uri(),
-                            vltava_sasl_oauthbearer_allow_unsigned_tokens="true", **SMALL)
+                            vltava_sasl_oauthbearer_allow_unsigned_tokens="true", **SMALL,
+                            default_replication_factor="2")
     module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"
     for node in cluster.nodes:
         for listener in ("client", "controller"):
@@ -183,7 +185,8 @@ def test_nodes_log_in_with_bearer_tokens(tmp_path, nodes):
 
 def test_a_controller_without_credentials_leads_secured_brokers(tmp_path, nodes):
     """As with Kafka, whose controllers never connect to brokers."""
-    cluster = SecureCluster(tmp_path, 2, "SSL", "PLAINTEXT", separate_controller=True, **SMALL)
+    cluster = SecureCluster(tmp_path, 2, "SSL", "PLAINTEXT", separate_controller=True, **SMALL,
+                            default_replication_factor="2")
     controller = cluster.controllers[0]
     controller.settings = {name: value for name, value in controller.settings.items() if "ssl." not in name}
     start(nodes, cluster)
@@ -193,7 +196,8 @@ def test_a_controller_without_credentials_leads_secured_brokers(tmp_path, nodes)
 
 
 def test_both_sides_say_why_a_node_is_refused(tmp_path, nodes):
-    cluster = SecureCluster(tmp_path, 2, "SSL", vltava_node_principals="", super_users="")
+    cluster = SecureCluster(tmp_path, 2, "SSL", vltava_node_principals="", super_users="",
+                            default_replication_factor="2")
     nodes += cluster.nodes
     for node in cluster.nodes:
         node.start()

@@ -11,7 +11,7 @@ from confluent_kafka.admin import ResourcePatternType as Pattern
 from confluent_kafka.admin import ResourceType as Resource
 
 from harness import certificates, history, secure, wire
-from harness.processes import Cluster, free_ports, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, free_ports, wait_for
 from harness.secure import Access, SecureBroker, SecureCluster
 
 TOPIC, PARTITIONS = "orders", 3
@@ -43,7 +43,7 @@ def roll(cluster: Cluster, producer: history.RunningProducer, settings_of) -> No
 
 @pytest.mark.parametrize("old", ["CONTROLLER", "PLAINTEXT"], ids=["controller-listener", "shared-port"])
 def test_a_plaintext_cluster_is_secured_by_rolling_restarts(tmp_path, nodes, authority, old):
-    cluster = Cluster(tmp_path, 3)
+    cluster = Cluster(tmp_path, 3, **REPLICATED)
     nodes += cluster.nodes
     if old == "PLAINTEXT":
         for broker in cluster.brokers:
@@ -127,7 +127,7 @@ def served_certificate(port: int) -> str:
 def test_a_secured_cluster_survives_killed_leaders_and_new_certificates(tmp_path, nodes):
     # Everybody is allowed where no ACL matches, so a broker that served without its ACLs would let bob in.
     cluster = SecureCluster(tmp_path, 3, "SASL_SSL", "SSL", authorizer=True, allow_everyone_if_no_acl_found="true",
-                            offsets_topic_num_partitions="1")
+                            offsets_topic_num_partitions="1", **REPLICATED, **SHORT_REBALANCE_DELAY)
     nodes += cluster.nodes
     cluster.start()
     admin = create_topic(cluster, cluster.access("admin").librdkafka())

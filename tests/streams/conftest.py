@@ -7,10 +7,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness.examples import Program, example_command
 from harness.history import EAGER
 from harness.kafka import KafkaCluster
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 
 SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1",
          "group.min.session.timeout.ms": "1000"}
+
+#: The tests wait for results and offsets, which a program publishes when it commits.
+SHORT_COMMIT_INTERVAL = {"commit.interval.ms": 100}
 
 
 def pytest_addoption(parser):
@@ -73,7 +76,7 @@ class Topics:
 @pytest.fixture(scope="session")
 def topics(tmp_path_factory, request):
     kind = KafkaCluster if request.config.getoption("kafka") else Cluster
-    cluster = kind(tmp_path_factory.mktemp("cluster"), 1, **SMALL)
+    cluster = kind(tmp_path_factory.mktemp("cluster"), 1, **SMALL, **SHORT_REBALANCE_DELAY)
     try:
         yield Topics(cluster.start())
     finally:
@@ -82,11 +85,11 @@ def topics(tmp_path_factory, request):
 
 @pytest.fixture
 def start(tmp_path, topics):
-    """Starts a command, or an example with settings in which `_` stands for `.`."""
+    """Starts a command, or an example with a short commit interval and with settings in which `_` stands for `.`."""
     programs = []
 
     def start_program(program, **overrides):
-        settings = {"bootstrap.servers": topics.cluster.bootstrap, "state.dir": tmp_path, "commit.interval.ms": 100,
+        settings = {"bootstrap.servers": topics.cluster.bootstrap, "state.dir": tmp_path, **SHORT_COMMIT_INTERVAL,
                     **{name.replace("_", "."): value for name, value in overrides.items()}}
         command = example_command(program, settings) if isinstance(program, str) else program
         programs.append(Program(command, tmp_path / f"program-{len(programs)}.log"))

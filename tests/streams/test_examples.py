@@ -28,6 +28,10 @@ def test_example_prints_its_documented_output(name, topics):
     assert run_example(name, {"bootstrap.servers": topics.cluster.bootstrap}) == DOCUMENTED[name]
 
 
+def test_an_example_runs_on_a_broker_with_default_settings(make_cluster):
+    assert run_example("metrics", {"bootstrap.servers": make_cluster(1).bootstrap}) == DOCUMENTED["metrics"]
+
+
 def test_an_exactly_once_example_runs_with_tls_and_sasl(tmp_path):
     with secure_cluster(tmp_path):
         lines = (tmp_path / "vltava-cluster/client.properties").read_text().splitlines()
@@ -37,6 +41,7 @@ def test_an_exactly_once_example_runs_with_tls_and_sasl(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(2400)
 def test_a_project_outside_the_checkout_builds_by_git_url(tmp_path_factory):
     project = tmp_path_factory.mktemp("outside")
     [manifest] = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/develop/streams.md").read_text(), re.DOTALL)

@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from conftest import SMALL, Topics
 
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, wait_for
 
 ACCOUNTS = 4000
 PARTITIONS = 4
@@ -16,7 +16,7 @@ PARTITIONS = 4
 
 @pytest.fixture
 def topics(tmp_path):
-    cluster = Cluster(tmp_path / "cluster", 3, **SMALL)
+    cluster = Cluster(tmp_path / "cluster", 3, **SMALL, **REPLICATED, **SHORT_REBALANCE_DELAY)
     try:
         yield Topics(cluster.start())
     finally:

@@ -3,12 +3,12 @@
 import pytest
 from conftest import SMALL, Topics
 
-from harness.processes import Cluster
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster
 
 
 @pytest.fixture
 def topics(tmp_path):
-    cluster = Cluster(tmp_path / "cluster", 1, **SMALL)
+    cluster = Cluster(tmp_path / "cluster", 1, **SMALL, **SHORT_REBALANCE_DELAY)
     try:
         yield Topics(cluster.start())
     finally:

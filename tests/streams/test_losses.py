@@ -11,7 +11,7 @@ from conftest import SMALL, Topics
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewTopic
 
-from harness.processes import Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
 
 MINUTE = 60_000
 
@@ -126,7 +126,7 @@ def test_a_dropped_producer_reports_its_unsent_records(topics, start):
 
 def test_a_consumer_returns_to_where_a_truncated_log_diverges(start, tmp_path):
     """The broker returns to a copy of its directory, and writes other records beyond the consumer's position."""
-    cluster = Cluster(tmp_path / "cluster", 1, **SMALL)
+    cluster = Cluster(tmp_path / "cluster", 1, **SMALL, **SHORT_REBALANCE_DELAY)
     try:
         topics, [broker] = Topics(cluster.start()), cluster.brokers
         topics.create("tail", partitions=1)

@@ -17,7 +17,7 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from harness.examples import example_command
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, wait_for
 
 IDS = 24
 INTERVAL_MS = 100
@@ -204,7 +204,7 @@ def check(topics, start, tmp_path, plan, rng, records, is_live, is_exactly_once,
 
 @pytest.fixture(scope="module")
 def three_brokers(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("three"), 3, **SMALL)
+    cluster = Cluster(tmp_path_factory.mktemp("three"), 3, **SMALL, **REPLICATED, **SHORT_REBALANCE_DELAY)
     try:
         yield Topics(cluster.start())
     finally:

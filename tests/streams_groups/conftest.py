@@ -1,30 +1,29 @@
-"""Clusters with short sessions."""
+"""Clusters whose streams groups assign tasks promptly."""
 
 import pytest
 
-from harness.processes import Cluster
+SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 
-SETTINGS = {
-    "offsets.topic.num.partitions": "1",
-    "transaction.state.log.num.partitions": "1",
+#: The tests wait for assignments, each of which takes several heartbeats.
+SHORT_ASSIGNMENT_TIMERS = {
     "group.streams.heartbeat.interval.ms": "500",
     "group.streams.min.heartbeat.interval.ms": "500",
-    "group.streams.min.session.timeout.ms": "1000",
-    "group.streams.session.timeout.ms": "600000",
     "group.streams.initial.rebalance.delay.ms": "0",
     "group.streams.assignment.interval.ms": "0",
 }
+#: A session expires only in a group that asks for it.
+LONG_SESSIONS = {"group.streams.session.timeout.ms": "600000", "group.streams.min.session.timeout.ms": "1000"}
 
 
 @pytest.fixture
-def make_cluster(tmp_path_factory):
+def make_cluster(make_cluster):
+    """One broker by default, with short assignment timers and long sessions."""
     started = []
 
     def start(brokers=1, **settings):
-        started.append(Cluster(tmp_path_factory.mktemp("cluster"), brokers, **SETTINGS | settings))
-        return started[-1].start()
+        started.append(make_cluster(brokers, **SMALL | SHORT_ASSIGNMENT_TIMERS | LONG_SESSIONS | settings))
+        return started[-1]
 
     yield start
     for cluster in started:
-        cluster.destroy()
-    assert not [node.log_file for cluster in started for node in cluster.nodes if "panicked" in node.log_text()]
+        cluster.assert_no_panic()

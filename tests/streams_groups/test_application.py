@@ -8,7 +8,7 @@ from confluent_kafka import Producer
 
 from commands import create_topics, vltava
 from harness.kafka import class_path, java_command
-from harness.processes import wait_for
+from harness.processes import replicated_on, wait_for
 from harness.running_totals import ACCOUNTS, PARTITIONS, Ledger
 
 JVM = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
@@ -85,7 +85,7 @@ def make_application(make_cluster, tmp_path):
     made = []
 
     def make(brokers):
-        made.append(Application(make_cluster(brokers), tmp_path))
+        made.append(Application(make_cluster(brokers, **replicated_on(brokers)), tmp_path))
         return made[-1]
 
     yield make

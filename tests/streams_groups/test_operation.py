@@ -138,8 +138,16 @@ def test_a_group_comes_back_with_a_restore(make_cluster, tmp_path):
     assert offsets(target)["input-0"] == (3, 7, "thread")
 
 
-def test_the_protocol_can_be_disabled(make_cluster):
-    cluster = make_cluster(**{"group.coordinator.rebalance.protocols": "classic,consumer"})
+def test_a_member_gets_tasks_with_default_settings(new_cluster):
+    cluster = new_cluster(1).start()
+    create_topics(cluster, 2, "input")
+    create_topics(cluster, 1, "narrow")
+    thread = member_of(cluster, "shop")
+    wait_for("the tasks", lambda: thread.beat()["ActiveTasks"], 60, interval=0.5)
+
+
+def test_the_protocol_can_be_disabled(new_cluster):
+    cluster = new_cluster(1, group_coordinator_rebalance_protocols="classic,consumer").start()
     assert errors(member_of(cluster, "shop").beat()) == {"UNSUPPORTED_VERSION"}
 
 

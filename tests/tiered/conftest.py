@@ -9,7 +9,8 @@ import pytest
 from harness.object_store import FileStore, S3Server, S3Store
 from harness.processes import Cluster
 
-QUICK = {
+#: The tests wait for uploads, local retention and deletions, which by default take from minutes to days.
+SHORT_TIERING_TIMERS = {
     "remote.log.manager.task.interval.ms": "200",
     "vltava.remote.storage.upload.interval.ms": "500",
     "vltava.remote.storage.sweep.interval.ms": "500",
@@ -17,9 +18,8 @@ QUICK = {
     "vltava.remote.storage.merge.interval.ms": "0",
     "log.retention.check.interval.ms": "200",
     "log.segment.delete.delay.ms": "0",
-    "offsets.topic.num.partitions": "2",
-    "transaction.state.log.num.partitions": "1",
 }
+SMALL = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "1"}
 
 
 def pytest_collection_modifyitems(items):
@@ -52,23 +52,27 @@ def store(request):
 
 
 @contextmanager
-def running(cluster):
+def running_checked(cluster):
+    """Afterwards, removes the brokers' data and checks that none has panicked."""
     try:
         yield cluster.start(120)
     finally:
         cluster.destroy()
         for node in cluster.nodes:
             shutil.rmtree(node.data, ignore_errors=True)
-    assert not [node.log_file for node in cluster.nodes if "panicked" in node.log_text()]
+    cluster.assert_no_panic()
 
 
 @pytest.fixture
 def start(tmp_path):
-    """`start(store, brokers, **settings)` returns a running cluster. Without a store, tiered storage is off."""
+    """`start(store, brokers, **settings)` returns a running cluster. Without a store, tiered storage is off.
+
+    It has short tiering timers, unless `timers` replaces them. `timers={}` leaves the defaults.
+    """
     with ExitStack() as clusters:
-        def start_cluster(store, brokers=1, kind=Cluster, **settings):
+        def start_cluster(store, brokers=1, kind=Cluster, timers=SHORT_TIERING_TIMERS, **settings):
             directory = tmp_path / f"cluster-{len(list(tmp_path.glob('cluster-*')))}"
-            settings = QUICK | (store.settings if store else {}) | settings
-            return clusters.enter_context(running(kind(directory, brokers, **settings)))
+            settings = SMALL | timers | (store.settings if store else {}) | settings
+            return clusters.enter_context(running_checked(kind(directory, brokers, **settings)))
 
         yield start_cluster

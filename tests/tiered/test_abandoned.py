@@ -3,14 +3,14 @@
 import time
 
 import pytest
-from conftest import QUICK
+from conftest import SHORT_TIERING_TIMERS, SMALL
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 from tiering import Topic, set_aside
 
 from harness import wire
 from harness.links import linked_cluster
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 
 def wait_elected(cluster, broker, topic):
@@ -94,7 +94,8 @@ def test_the_loser_of_an_unclean_election_still_leads_when_it_learns_of_a_deleti
 @pytest.mark.long
 @pytest.mark.parametrize("below", [2, 5])
 def test_a_leader_that_has_handed_over_is_elected_again(tmp_path, files, below):
-    with linked_cluster(tmp_path, controllers=1, **(QUICK | files.settings)) as (cluster, links):
+    settings = SMALL | SHORT_TIERING_TIMERS | files.settings
+    with linked_cluster(tmp_path, controllers=1, **settings, **REPLICATED) as (cluster, links):
         topic = Topic(cluster.start(), unclean_leader_election_enable="true")
         former = cluster.leader(topic.name)
         others = cluster.others(former)

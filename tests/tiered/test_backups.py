@@ -11,7 +11,7 @@ from tiering import Topic, alter, metric, offloaded, set_grace, spawn, vltava, w
 
 from harness import log_files
 from harness.object_store import FileStore
-from harness.processes import Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, replicated_on, wait_for
 from harness.recovery import offline
 
 MOVED = "no longer needs its former directories"
@@ -236,7 +236,7 @@ def test_a_copy_of_a_stopped_cluster_deletes_nothing_until_it_adopts(start, file
 
 @pytest.mark.long
 def test_a_rolling_change_of_addresses_does_not_suspend_deletions(start, files):
-    topic = offloaded(start(files, 3, remote_log_manager_task_interval_ms=3000))
+    topic = offloaded(start(files, 3, remote_log_manager_task_interval_ms=3000, **REPLICATED))
     for broker in topic.cluster.brokers:
         broker.stop()
         broker.settings["advertised.listeners"] = f"PLAINTEXT://localhost:{broker.port}"
@@ -249,7 +249,7 @@ def test_a_rolling_change_of_addresses_does_not_suspend_deletions(start, files):
 
 @pytest.mark.parametrize("brokers", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_a_restarted_broker_does_not_wait_for_the_next_renewal(start, files, brokers):
-    cluster = start(files, brokers, remote_log_manager_task_interval_ms=30_000)
+    cluster = start(files, brokers, remote_log_manager_task_interval_ms=30_000, **replicated_on(brokers))
 
     def wait_writing(broker, count):
         wait_for("the claim", lambda: broker.log_text().count("using the object store") == count, 20)
@@ -264,7 +264,7 @@ def test_a_restarted_broker_does_not_wait_for_the_next_renewal(start, files, bro
 @pytest.mark.long
 def test_a_broker_that_keeps_restarting_leaves_the_sweeps_to_a_peer(start, files):
     """Each broker takes its turn, so that one of them is the holder."""
-    cluster = start(files, 3, remote_log_manager_task_interval_ms=3000)
+    cluster = start(files, 3, remote_log_manager_task_interval_ms=3000, **REPLICATED)
     for broker in cluster.brokers:
         topic = offloaded(cluster)
         cluster.wait_in_sync(topic.name)
@@ -336,7 +336,7 @@ def test_the_gap_in_a_backup_with_older_metadata_is_named(start, files):
 
 @pytest.mark.long
 def test_a_new_replica_does_not_skip_unmoved_records(start, files):
-    cluster = start(files, 3, separate_controller=True, follower_fetch_last_tiered_offset_enable="true")
+    cluster = start(files, 3, separate_controller=True, follower_fetch_last_tiered_offset_enable="true", **REPLICATED)
     topic = Topic(cluster, local_retention_bytes=-2)
     topic.write(500)
     topic.wait_uploaded()

@@ -8,7 +8,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from tiering import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, MIB, Topic
 
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 OFFSET_OUT_OF_RANGE = 1
 
@@ -107,7 +107,7 @@ def test_only_the_leftovers_of_failed_uploads_are_swept(start, files):
 
 @pytest.mark.long
 def test_deletions_during_an_outage_are_completed_after_a_restart(start, s3):
-    cluster = start(s3, 3)
+    cluster = start(s3, 3, **REPLICATED)
     trimmed, deleted = Topic(cluster, "trimmed"), Topic(cluster, "deleted")
     for topic in (trimmed, deleted):
         topic.write(500)

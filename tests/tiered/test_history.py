@@ -6,7 +6,7 @@ import pytest
 from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, MIB, Topic, assert_same, metric, vltava
 
 from harness.object_store import S3Server
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 
 def kill_leader(topic):
@@ -52,7 +52,7 @@ def killed(server):
 
 @pytest.mark.parametrize(("kills", "outage"), [(2, S3Server.hung), pytest.param(12, killed, marks=pytest.mark.long)])
 def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills, outage):
-    cluster = start(s3, 3, separate_controller=True)
+    cluster = start(s3, 3, separate_controller=True, **REPLICATED)
     topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1)
     topic.written = topic.java("1100")
     assert len(topic.written) == 1100

@@ -22,7 +22,7 @@ from tiering import (
 )
 
 from harness.object_store import FileStore
-from harness.processes import wait_for
+from harness.processes import REPLICATED, wait_for
 
 
 @pytest.mark.long
@@ -60,7 +60,7 @@ def test_an_unused_store_can_be_exchanged(start, files, tmp_path):
 
 @pytest.mark.parametrize("message", [pytest.param("does not hold", marks=pytest.mark.long), "is an outdated copy"])
 def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(start, files, tmp_path, message):
-    cluster, other = start(files, 3), FileStore(tmp_path / "other")
+    cluster, other = start(files, 3, **REPLICATED), FileStore(tmp_path / "other")
     topic, first = offloaded(cluster), cluster.broker(1)
     if "copy" in message:
         marker = f"{topic.directory(files)}/cluster.json"
@@ -76,7 +76,7 @@ def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(star
 @pytest.mark.long
 def test_a_starting_broker_with_a_recent_copy_does_not_replace_a_failed_holder(start, files, tmp_path):
     """The copy has the newest claim, so only a later claim by the healthy broker shows that it is a copy."""
-    cluster = start(files, 3, separate_controller=True, remote_log_manager_task_interval_ms=2000)
+    cluster = start(files, 3, separate_controller=True, remote_log_manager_task_interval_ms=2000, **REPLICATED)
     (first, holder, healthy), mount, other = cluster.brokers, tmp_path / "mount", FileStore(tmp_path / "other")
     offloaded(cluster)
     for broker in cluster.brokers:
@@ -110,7 +110,8 @@ def move_to_a_copy_without(keys, cluster, files, other):
 
 @pytest.mark.parametrize("remedy", ["copy", pytest.param("fork", marks=pytest.mark.long)])
 def test_uploads_that_a_copy_of_the_store_lacks_stay_on_every_disk(start, files, tmp_path, remedy):
-    cluster, other = start(files, 2, separate_controller=True), FileStore(tmp_path / "other")
+    cluster, other = start(files, 2, separate_controller=True,
+                           default_replication_factor="2"), FileStore(tmp_path / "other")
     topic = Topic(cluster, local_retention_bytes=-2)
     for _ in range(2):
         topic.write(300)
@@ -207,7 +208,7 @@ def test_a_formerly_compacted_topic_returns_no_lone_empty_batch(start, files):
 
 @pytest.mark.long
 def test_a_marker_lost_in_an_unclean_election_leaves_no_open_transaction(start, files):
-    cluster = start(files, 3, **{"min.insync.replicas": "1"})
+    cluster = start(files, 3, **{"min.insync.replicas": "1"}, default_replication_factor="3")
     topic = Topic(cluster, unclean_leader_election_enable="true")
     leader = cluster.leader(topic.name)
     stale = cluster.others(leader)[0]

@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from tiering import EARLIEST, LATEST, Topic, alter, assert_same, offsets_of, vltava
 
-from harness.processes import binary, wait_for
+from harness.processes import REPLICATED, binary, wait_for
 from harness.secure import SecureCluster
 
 NOT_LEADER_OR_FOLLOWER = 6
@@ -78,7 +78,7 @@ def own_configs(topic):
 @pytest.mark.long
 def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
     s3.put("unrelated", b"x")  # A new server can delay a write by seconds, and then apply it after its retry.
-    old = start(s3, 3, log_retention_ms="-1")
+    old = start(s3, 3, log_retention_ms="-1", **REPLICATED)
     topic = Topic(old, partitions=2, max_message_bytes=500_000)
     topic.write(150, timestamp=lambda index: 1000 + index)
     old.leader(topic.name).stop()
@@ -90,7 +90,7 @@ def test_every_uploaded_record_returns_after_all_disks_are_lost(start, s3):
     lose(old)
     before = {key: s3.get(key) for key in s3.objects()}
 
-    new = start(s3, 3)
+    new = start(s3, 3, **REPLICATED)
     assert ranges(restore(new, "--dry-run")[0]) == [(0, 300, "planned")] * 2
     assert topic.name not in vltava(new, "topics", "list")
     alter(new, "broker", "1", remote_log_manager_copy_max_bytes_per_second=1)
@@ -248,7 +248,7 @@ def test_a_restore_needs_alter_on_the_cluster(start, files, tmp_path):
 
 @pytest.mark.long
 def test_many_partitions_return_through_an_outage_and_a_second_loss(start, s3):
-    old = start(s3, 3)
+    old = start(s3, 3, **REPLICATED)
     topic = Topic(old, partitions=100)
     topic.write(5, 1000)
     commit(topic, "billing", *[2] * 100)

@@ -5,7 +5,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 from confluent_kafka import KafkaException
-from conftest import QUICK, running
+from conftest import SHORT_TIERING_TIMERS, SMALL, running_checked
 from tiering import Topic, alter, vltava
 
 from harness.object_store import KEY_ID, SECRET, FileStore
@@ -100,16 +100,23 @@ def test_another_clusters_prefix_is_named_and_left_alone(start, files, tmp_path)
 
 def test_a_tiered_topic_needs_the_broker_setting_and_no_compaction(start, files):
     with pytest.raises(KafkaException, match="Tiered Storage functionality is disabled"):
-        Topic(start(None))
+        Topic(start(None, timers={}))
     with pytest.raises(KafkaException, match="only supports topics with cleanup"):
-        Topic(start(files), cleanup_policy="compact")
+        Topic(start(files, timers={}), cleanup_policy="compact")
+
+
+def test_full_segments_are_uploaded_with_default_timers(start, files):
+    topic = Topic(start(files, timers={}))
+    topic.write(300)
+    wait_for("an upload", lambda: any(key.endswith(".log") for key in files.objects()), 120)
+    topic.assert_readable()
 
 
 def test_an_upgraded_cluster_uses_the_store_once_it_is_finalized(tmp_path, files):
     archives.unpack("865f5ab", tmp_path)
     cluster = fixture.single_broker(tmp_path / "stopped")
-    cluster.broker(1).settings = QUICK | files.settings | cluster.broker(1).settings
-    with running(cluster):
+    cluster.broker(1).settings = SMALL | SHORT_TIERING_TIMERS | files.settings | cluster.broker(1).settings
+    with running_checked(cluster):
         with pytest.raises(KafkaException, match="vltava features upgrade"):
             alter(cluster, "topic", "events", remote_storage_enable="true")
         assert not files.objects()

@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from test_restore import commit, committed, lose, moved, own_configs, restore
 from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, spawn, vltava, wait_finding
 
-from harness.processes import binary, free_ports, wait_for
+from harness.processes import REPLICATED, binary, free_ports, replicated_on, wait_for
 from harness.secure import SecureCluster, password
 
 BACKUP = {
@@ -172,7 +172,7 @@ def pipeline(cluster, name):
 
 @pytest.mark.parametrize("brokers, checked", [(1, 1), pytest.param(3, 6, marks=pytest.mark.long)])
 def test_each_point_has_whole_transactions_and_their_offsets(start, files, brokers, checked):
-    old, names = start(files, brokers, **BACKUP), ["a", "b", "c"]
+    old, names = start(files, brokers, **BACKUP, **replicated_on(brokers)), ["a", "b", "c"]
     source, topics = Topic(old, "input", **UNTIERED), [Topic(old, "plain", 3, **UNTIERED), Topic(old, "tiered", 3)]
     source.write(20_000, 1)
     with pipeline(old, "a") as a, pipeline(old, "b") as b, pipeline(old, "c") as c:
@@ -432,7 +432,7 @@ def test_old_points_expire_and_lost_objects_are_uploaded_again(start, files):
 
 @pytest.mark.long
 def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, files):
-    old = start(files, 3, **BACKUP)
+    old = start(files, 3, **BACKUP, **REPLICATED)
     topic = Topic(old, **UNTIERED)
     for _ in range(3):
         topic.write(300)
@@ -448,7 +448,7 @@ def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, file
     content = files.get(key)
     files.put(key, content[:-1] + bytes([content[-1] ^ 1]))
 
-    new = start(files, 3)
+    new = start(files, 3, **REPLICATED)
     assert "corrupt" in restore(new, code=1)[0][0]["result"]
     wait_finding(new, r"(?s).*the restore of events-0 has stopped: .*")
     with closing(Consumer(moved(topic, new).client_settings(group_id="early"))) as consumer:
@@ -468,7 +468,7 @@ def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, file
 @pytest.mark.long
 def test_paused_broker_holds_no_commit_for_long_and_an_overdue_backup_is_reported(start, files):
     assert "no backup point yet: remote.log.storage.system.enable" in "".join(findings(start(None, **BACKUP)))
-    cluster = start(files, 3, **BACKUP | {"vltava_backup_max_pause_ms": "1000"})
+    cluster = start(files, 3, **BACKUP | {"vltava_backup_max_pause_ms": "1000"}, **REPLICATED)
     topics = [Topic(cluster, "input", **UNTIERED), Topic(cluster, "plain", 3, **UNTIERED), Topic(cluster, "tiered", 3)]
     with pipeline(cluster, "a") as done:
         for broker in cluster.brokers:
@@ -496,7 +496,7 @@ def test_last_point_of_a_disabled_backup_is_named(start, files):
 
 @pytest.mark.long
 def test_records_that_cannot_be_committed_stop_no_point(start, files):
-    old = start(files, 3, **BACKUP)
+    old = start(files, 3, **BACKUP, **REPLICATED)
     vltava(old, "topics", "create", "strict", "--partitions=1", "--replication-factor=3", "-c", "min.insync.replicas=3")
     vltava(old, "produce", "strict", "committed")
     old.brokers[2].stop()

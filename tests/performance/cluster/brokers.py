@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness import wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, benchmark_settings, wait_for
 
 from .loads import KAFKA, Load
 
@@ -44,9 +44,10 @@ class Brokers:
         self.cluster: Cluster
         if system == KAFKA:
             self.cluster = KafkaCluster(directory, size, JVM_OPTIONS, log_initial_task_delay_ms="200",
-                                        **AUTOTUNED_SOCKETS, **settings)
+                                        **AUTOTUNED_SOCKETS, **settings, **benchmark_settings(size))
         else:
-            self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings)
+            self.cluster = Cluster(directory, size, False, None, None, "human", vltava_durability=system, **settings,
+                                   **benchmark_settings(size))
             for broker in self.cluster.brokers:
                 for key, value in (overrides or {}).items():
                     if value:

@@ -15,7 +15,7 @@ from harness.history import RunningProducer
 from harness.kafka import KafkaNode
 from harness.links import Links, linked_cluster
 from harness.loop_disk import file_system
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import Broker, Cluster, benchmark_settings, wait_for
 
 from ..cluster.brokers import AUTOTUNED_SOCKETS, JVM_OPTIONS
 
@@ -70,6 +70,7 @@ def started(system: str, is_combined: bool, overrides: dict[str, str]) -> Iterat
     with ExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory(prefix="vltava-faults-")))
         settings = AUTOTUNED_SOCKETS if system == KAFKA else overrides
+        settings = benchmark_settings(3) | settings
         cluster, links = stack.enter_context(linked_cluster(directory, 3, 0 if is_combined else 3, **settings))
         disks = {}
         for node in cluster.nodes:
