@@ -10,6 +10,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from harness.history import EAGER
+from harness.kafka import QUICK_START_JVM
 
 from .events import Ack, Assigned, Commit, Committed, Failure, History, Read, Reset, padded, unpadded, value_of
 
@@ -242,7 +243,7 @@ class JavaClient(Worker):
         class_path = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
         self.log = log_file.open("ab")
         self.process = subprocess.Popen(
-            ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path,
+            ["java", *QUICK_START_JVM, "-Xms64m", "-Xmx256m", "-cp", class_path,
              Path(__file__).parent / "ChaosClient.java", name, group, bootstrap, topic, str(partitions),
              str(per_second), str(PATIENCE_MS)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True,

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from harness.processes import Cluster, binary
+from harness.commands import run_vltava
+from harness.processes import binary
 
 #: Shorter than the producer's and the consumer's own timeouts, and long enough for a busy machine.
 DEADLINE = 55
@@ -22,9 +23,7 @@ class Shell:
         return [str(binary()), *line.split(), *self.options]
 
     def run(self, line: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(self.command(line), capture_output=True, text=True, timeout=DEADLINE, input="secret\n")
-        assert code in (None, done.returncode), done
-        return done
+        return run_vltava(*line.split(), *self.options, code=code, timeout=DEADLINE, input="secret\n")
 
     def rows(self, line: str, code: int | None = 0) -> list[dict[str, Any]]:
         rows: list[dict[str, Any]] = json.loads(self.run(f"{line} --output json", code).stdout)
@@ -41,11 +40,3 @@ class Shell:
                 yield process
             finally:
                 process.kill()
-
-
-@contextmanager
-def running(cluster: Cluster) -> Iterator[Cluster]:
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()

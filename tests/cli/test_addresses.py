@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 from harness.connect import Worker
-from harness.processes import Cluster, binary
+from harness.processes import Cluster, binary, running
 
-from shell import Shell, running
+from shell import Shell
 
 CLIENTS = ["topics list", "kafka-topics --list", "kafka-console-producer --topic t",
            "kafka-console-consumer --topic t --from-beginning --max-messages 1"]

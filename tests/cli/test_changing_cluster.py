@@ -7,9 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 from harness import wire
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, running, wait_for
 
-from shell import DEADLINE, Shell, running
+from shell import DEADLINE, Shell
 
 RATE = "leader.replication.throttled.rate"
 THROTTLE = "vltava.balancer.throttle.bytes.per.second"

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 from confluent_kafka import Producer
-from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, running, wait_for
 
-from shell import DEADLINE, Shell, running
+from shell import DEADLINE, Shell
 
 #: 2100-01-01T00:00:00Z. Transaction markers carry the present time, so no search by time finds one.
 START = 4_102_444_800_000

@@ -8,11 +8,11 @@ import time
 
 from confluent_kafka import Producer
 from harness import certificates
-from harness.processes import REPLICATED, Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, running, wait_for
 from harness.secure import SecureCluster, key_store
 from upgrade import archives, fixture
 
-from shell import DEADLINE, Shell, running
+from shell import DEADLINE, Shell
 
 
 def findings(shell, options=""):

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 from conftest import KafkaTools
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness.processes import Cluster, wait_for
+from harness.topics import produce
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 RECORDS = 3000
@@ -34,9 +35,9 @@ def log_dir(tmp_path_factory) -> Path:
         for created in admin.create_topics(topics, operation_timeout=20).values():
             created.result(30)
         for codec in CODECS:
-            produce(cluster, codec, codec, lambda number: str(number))
+            fill(cluster, codec, codec, lambda number: str(number))
         data = cluster.brokers[0].data
-        produce(cluster, "compacted", "none", lambda number: str(number % KEYS))
+        fill(cluster, "compacted", "none", lambda number: str(number % KEYS))
         wait_for("the log to be compacted", lambda: sum(map(size, logs(data / "compacted-0"))) < RECORDS * 500, 60)
         consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": GROUP})
         consumer.commit(offsets=[TopicPartition("none", 0, 1234)], asynchronous=False)
@@ -47,14 +48,10 @@ def log_dir(tmp_path_factory) -> Path:
         cluster.destroy()
 
 
-def produce(cluster: Cluster, topic: str, codec: str, key) -> None:
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "compression.type": codec,
-                         "batch.size": 20_000, "linger.ms": 5})
-    for number in range(RECORDS):
-        # Of which half can be compressed away: clients leave alone what cannot be.
-        producer.produce(topic, key=key(number), value=os.urandom(500).hex())
-        producer.poll(0)
-    assert producer.flush(60) == 0
+def fill(cluster: Cluster, topic: str, codec: str, key) -> None:
+    # Of which half can be compressed away: clients leave alone what cannot be.
+    records = ({"key": key(number), "value": os.urandom(500).hex()} for number in range(RECORDS))
+    produce(cluster, topic, records, compression_type=codec, batch_size=20_000, linger_ms=5)
 
 
 def size(path: Path) -> int:

@@ -1,8 +1,8 @@
 """A command that needs every broker names the one that hangs."""
 
-from harness.processes import Cluster
+from harness.processes import Cluster, running
 
-from shell import Shell, running
+from shell import Shell
 
 
 def test_lists_name_the_broker_that_does_not_answer(tmp_path):

@@ -2,9 +2,9 @@
 
 import re
 
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, running, wait_for
 
-from shell import Shell, running
+from shell import Shell
 
 
 def test_a_config_without_effect_gets_a_warning(tmp_path):

@@ -1,8 +1,8 @@
 """Log levels change while a broker runs."""
 
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, running, wait_for
 
-from shell import Shell, running
+from shell import Shell
 
 AUTHORIZER = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS",

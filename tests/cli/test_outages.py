@@ -10,10 +10,19 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import wire
-from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, binary, free_ports, kill_together, wait_for
+from harness.processes import (
+    REPLICATED,
+    SHORT_REBALANCE_DELAY,
+    Cluster,
+    binary,
+    free_ports,
+    kill_together,
+    running,
+    wait_for,
+)
 from harness.secure import SecureCluster
 
-from shell import DEADLINE, Shell, running
+from shell import DEADLINE, Shell
 
 LOST = "the metadata quorum is lost"
 DESCRIBE_QUORUM = 55

@@ -4,10 +4,10 @@ import subprocess
 
 import pytest
 from harness.kafka import KafkaCluster
-from harness.processes import REPLICATED, Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, running, wait_for
 
 from queueing import SMALL, Queue
-from shell import DEADLINE, running
+from shell import DEADLINE
 
 
 @pytest.fixture(scope="module")

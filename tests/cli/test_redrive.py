@@ -4,11 +4,11 @@ import signal
 import time
 
 import pytest
-from harness.processes import REPLICATED, Cluster, wait_for
+from harness.processes import REPLICATED, Cluster, running, wait_for
 from harness.secure import AUTHORIZER
 
 from queueing import SMALL, Queue
-from shell import DEADLINE, Shell, running
+from shell import DEADLINE, Shell
 
 HEADERS_ONLY = "--config errors.deadletterqueue.copy.record.enable=false"
 

@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from harness.processes import Cluster, binary
+from harness.processes import Cluster, binary, running
 
 from conftest import Comparison
 
@@ -15,11 +15,8 @@ AUTHORIZER = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("authorizer"), 1, **AUTHORIZER)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("authorizer"), 1, **AUTHORIZER)) as cluster:
+        yield cluster
 
 
 @pytest.fixture

@@ -3,9 +3,9 @@
 import json
 
 import pytest
-from harness.processes import Cluster
+from harness.processes import Cluster, running
 
-from shell import Shell, running
+from shell import Shell
 
 
 @pytest.fixture(scope="module")

@@ -8,10 +8,10 @@ import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 #: What the broker may hold beyond what it held before.
 MEMORY_LIMIT = 192 * 1024 * 1024

@@ -7,7 +7,6 @@ from collections import Counter
 
 import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
-from conftest import create_topic
 
 from harness import wire
 from harness.balancing import (
@@ -24,6 +23,7 @@ from harness.balancing import (
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.processes import LOOPBACK, REPLICATED, Broker, Cluster, binary, free_ports, kill_together, wait_for
+from harness.topics import create_topic
 
 TOPIC = "balanced"
 INTERVAL_MS = 500

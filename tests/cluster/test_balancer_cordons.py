@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import NewPartitions, NewTopic
-from conftest import create_topic
 from test_balancer import PROMPT, TOPIC, add_node, admin_of, let_it_plan, replica_counts, wait_for_replicas
 from test_balancer_disks import hosted
 from test_log_dirs import DESCRIBE_LOG_DIRS, alter_replica_log_dir
@@ -14,6 +13,7 @@ from test_log_dirs import DESCRIBE_LOG_DIRS, alter_replica_log_dir
 from harness import wire
 from harness.balancing import alter_broker_config, by_broker
 from harness.processes import Broker, Cluster, wait_for
+from harness.topics import create_topic
 
 CORDONED = "cordoned.log.dirs"
 

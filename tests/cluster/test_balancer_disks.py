@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import create_topic
 from test_balancer import PROMPT, TOPIC, let_it_plan, replica_counts, wait_for_obstacle, wait_for_replicas
 
 from harness.balancing import alter_broker_config, assignment, by_broker, configure, fill, status, wait_settled
 from harness.history import read_all
 from harness.processes import Cluster, wait_for
 from harness.small_disk import SmallDisk
+from harness.topics import create_topic
 
 MIB = 1 << 20
 DISK_MIB = 64

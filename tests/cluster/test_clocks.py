@@ -5,35 +5,32 @@ import time
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from conftest import create_topic
 from harness import doctor, wire
 from harness.clocks import FAKE_CLOCK
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import REPLICATED, Broker, Cluster, Home, wait_for
+from harness.topics import create_topic, produce
 
 DAY = 86_400
 PARTITIONS = range(3)
 
 
-def produce(cluster: Cluster, topic: str, age: int = 0) -> list[float]:
+def stamp(cluster: Cluster, topic: str, age: int = 0) -> list[float]:
     """Writes a record to each partition, and returns their timestamps in seconds."""
-    producer, results = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER}), []
-    for partition in PARTITIONS:
-        producer.produce(topic, b"value", partition=partition, timestamp=int(time.time() - age) * 1000,
-                         on_delivery=lambda error, message: results.append((error, message.timestamp()[1] / 1000)))
-    assert producer.flush(30) == 0 and not any(error for error, _ in results), results
-    return [timestamp for _, timestamp in results]
+    timestamp = int(time.time() - age) * 1000
+    records = [{"value": b"value", "partition": partition, "timestamp": timestamp} for partition in PARTITIONS]
+    return [message.timestamp()[1] / 1000 for message in produce(cluster, topic, records)]
 
 
 def await_retention(cluster: Cluster) -> None:
     """Until every running broker has deleted a record that has expired by any of the clocks."""
     directories = [partition_directory(broker, "expired", it) for broker in cluster.running() for it in PARTITIONS]
     segments = [segment for directory in directories for segment in directory.glob("*.log")]
-    produce(cluster, "expired", age=30 * DAY)
+    stamp(cluster, "expired", age=30 * DAY)
     wait_for("retention", lambda: not any(segment.exists() for segment in segments))
 
 
@@ -69,7 +66,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     wrong = cluster.broker(1)
     create_topic(cluster, "live", 3, message_timestamp_type="LogAppendTime")
     create_topic(cluster, "expired", 3)
-    produce(cluster, "live")
+    stamp(cluster, "live")
     # These ids hash to the three partitions of the offsets topic.
     groups = [Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group, **EAGER}) for group in "abc"]
     for group in groups:
@@ -80,13 +77,13 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset.with_suffix(".new").replace(offset)
     wait_for("the metric", lambda: [skew_days(broker) for broker in cluster.brokers] == [[days], [0], [0]])
     doctor.wait_named(cluster, f"the clock of node 1 is 8 days {'ahead' if days > 0 else 'behind'}")
-    assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "live"))
+    assert all(abs(timestamp - time.time()) < DAY for timestamp in stamp(cluster, "live"))
     await_retention(cluster)
 
     create_topic(cluster, "single", 3, replicas=1, message_timestamp_type="LogAppendTime")
     wrong.stop()
     wrong.start()
-    assert all(abs(timestamp - time.time()) < DAY for timestamp in produce(cluster, "single"))
+    assert all(abs(timestamp - time.time()) < DAY for timestamp in stamp(cluster, "single"))
     cluster.wait_in_sync("live", "expired", "__consumer_offsets")
     wait_for("the warning", lambda: "clock differs from the other nodes'" in wrong.log_text())
     cluster.broker(2).stop()
@@ -103,7 +100,7 @@ def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     wrong.start()
     wait_for("the broker", lambda: wrong.node_id in cluster.topic("live").get(0, {}).get("isr", []))
     create_topic(cluster, "disputed", 3, replicas=1, message_timestamp_type="LogAppendTime")
-    assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "disputed"))
+    assert all(time.time() - DAY < timestamp for timestamp in stamp(cluster, "disputed"))
 
 
 @pytest.fixture
@@ -123,7 +120,7 @@ def sole_voter(tmp_path, request):
     for kind in ("CreateTime", "LogAppendTime"):
         topic = NewTopic(kind, 3, replica_assignment=[[1]] * 3, config={"message.timestamp.type": kind})
         admin.create_topics([topic])[kind].result(30)
-        produce(cluster, kind)
+        stamp(cluster, kind)
     return cluster, offset
 
 
@@ -151,11 +148,11 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_
 
     offset.write_text("-8d")
     voter.start()
-    produce(cluster, "CreateTime", age=8 * DAY)
+    stamp(cluster, "CreateTime", age=8 * DAY)
     with voter.connect(30) as connection:
         error, _ = wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))
     assert error == "NOT_LEADER_OR_FOLLOWER"
     doctor.wait_named(cluster, "node 1 cannot read another node's clock", "8 days behind this machine's")
     other.start()
-    assert all(time.time() - DAY < timestamp for timestamp in produce(cluster, "LogAppendTime"))
+    assert all(time.time() - DAY < timestamp for timestamp in stamp(cluster, "LogAppendTime"))
     doctor.wait_cleared(cluster, "cannot read another")

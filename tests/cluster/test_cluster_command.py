@@ -7,10 +7,11 @@ import socket
 import subprocess
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer
 
 from harness.history import EAGER
 from harness.processes import binary, free_ports, wait_for
+from harness.topics import produce
 
 
 def environment() -> dict[str, str]:
@@ -62,14 +63,11 @@ def gone(pid: int) -> bool:
         return True
 
 
-def produce(bootstrap: str, topic: str, value: bytes) -> None:
-    errors = []
-    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "message.timeout.ms": 20_000, **EAGER})
-    producer.produce(topic, value, on_delivery=lambda error, _: error and errors.append(error))
-    assert producer.flush(30) == 0 and not errors, errors
+def produce_one(bootstrap: str, topic: str, value: bytes) -> None:
+    produce(bootstrap, topic, [{"value": value}], enable_idempotence=False, message_timeout_ms=20_000)
 
 
-def consume(bootstrap: str, topic: str, count: int) -> list[bytes]:
+def consume_in_group(bootstrap: str, topic: str, count: int) -> list[bytes]:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": f"reads-{topic}-{count}",
                          "auto.offset.reset": "earliest", **EAGER})
     consumer.subscribe([topic])
@@ -110,7 +108,7 @@ def test_three_brokers_start_stop_on_ctrl_c_and_have_the_same_data_next_time(com
     assert line == "bootstrap.servers=" + ",".join(f"127.0.0.1:{port + step}" for step in range(3))
     assert len(first.children()) == 3
     bootstrap = line.partition("=")[2]
-    produce(bootstrap, "kept", b"one")
+    produce_one(bootstrap, "kept", b"one")
     brokers = first.children()
     assert first.end(signal.SIGINT) == 0
     assert all(gone(pid) for pid in brokers)
@@ -118,8 +116,8 @@ def test_three_brokers_start_stop_on_ctrl_c_and_have_the_same_data_next_time(com
 
     second = command(*arguments)
     second.first_line()
-    produce(bootstrap, "kept", b"two")
-    assert consume(bootstrap, "kept", 2) == [b"one", b"two"]
+    produce_one(bootstrap, "kept", b"two")
+    assert consume_in_group(bootstrap, "kept", 2) == [b"one", b"two"]
     assert second.end(signal.SIGTERM) == 0
 
 
@@ -136,7 +134,7 @@ def test_a_broker_that_dies_is_reported_and_the_others_go_on(command):
     bootstrap = parent.first_line().partition("=")[2]
     os.kill(parent.children()[0], signal.SIGKILL)
     wait_for("a report", lambda: "exited unexpectedly" in parent.errors.read_text())
-    produce(bootstrap, "still", b"here")
+    produce_one(bootstrap, "still", b"here")
     assert parent.process.poll() is None
 
 
@@ -153,8 +151,8 @@ def test_serve_without_arguments_is_a_broker_on_localhost_9092(command, tmp_path
     wait_for("port 9092 to be free, which this test needs", lambda: not listens(9092), 120)
     broker = command("serve")
     wait_for("the broker", lambda: listens(9092))
-    produce("localhost:9092", "first", b"light")
-    assert consume("localhost:9092", "first", 1) == [b"light"]
+    produce_one("localhost:9092", "first", b"light")
+    assert consume_in_group("localhost:9092", "first", 1) == [b"light"]
     assert (tmp_path / "vltava-data").is_dir()
     assert "clients of listener PLAINTEXT will be told localhost:9092" in broker.errors.read_text()
     assert broker.end(signal.SIGTERM) == 0
@@ -171,7 +169,7 @@ def test_the_environment_of_the_official_image_is_understood(command, tmp_path):
         KAFKA_CONTROLLER_QUORUM_VOTERS=f"7@127.0.0.1:{peer_port}", KAFKA_LOG_DIRS=str(tmp_path / "logs"),
         KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR="1",
     )
-    produce(f"127.0.0.1:{port}", "image", b"x")
+    produce_one(f"127.0.0.1:{port}", "image", b"x")
     assert (tmp_path / "logs" / "image-0").is_dir()
     assert f"clients of listener PLAINTEXT will be told localhost:{port}" in broker.errors.read_text()
 

@@ -4,11 +4,11 @@ import time
 
 import pytest
 
-from conftest import create_topic
 from harness import doctor
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Broker, wait_for
+from harness.topics import create_topic
 
 TOPIC = "watched"
 

@@ -9,13 +9,13 @@ import time
 from contextlib import suppress
 
 import pytest
-from conftest import create_topic
 
 from harness import damage, wire
 from harness.history import read_all
 from harness.log_files import batches, partition_directory
 from harness.processes import REPLICATED, wait_for
 from harness.recovery import offline
+from harness.topics import create_topic
 
 #: Each broker is the preferred leader of one partition.
 TOPIC, PARTITIONS = "kept", 3

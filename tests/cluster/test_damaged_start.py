@@ -7,20 +7,19 @@ import subprocess
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from conftest import create_topic
 from harness import doctor, wire
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import Cluster, wait_for
 from harness.small_disk import SmallDisk
+from harness.topics import create_topic, deliver
 
 
-def produce(cluster: Cluster, keys: range) -> None:
+def write_batches(cluster: Cluster, keys: range) -> None:
     """Writes a batch for each key. Their timestamps are a second apart."""
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0, **EAGER})
     for key in keys:
-        producer.produce("t", b"value", str(key), timestamp=1000 * (key + 1))
-        assert producer.flush(30) == 0
+        deliver(producer, "t", [{"value": b"value", "key": str(key), "timestamp": 1000 * (key + 1)}])
 
 
 def test_a_log_that_lacked_inodes_at_start_up_serves_when_they_return(make_cluster, tmp_path, request):
@@ -29,7 +28,7 @@ def test_a_log_that_lacked_inodes_at_start_up_serves_when_they_return(make_clust
     cluster = make_cluster(1, log_dirs=str(disk.path), metadata_log_dir=str(tmp_path / "metadata"))
     broker = cluster.broker(1)
     create_topic(cluster, "t", replicas=1, retention_ms="-1", segment_ms="1")
-    produce(cluster, range(20))
+    write_batches(cluster, range(20))
     broker.kill()
     for index in disk.path.glob("t-0/*index"):
         index.unlink()
@@ -48,11 +47,11 @@ def test_a_copy_in_two_passes_serves_every_record(make_cluster, tmp_path):
     cluster = make_cluster(1, log_cleaner_enable="false", log_cleaner_backoff_ms="100")
     broker, copy = cluster.broker(1), tmp_path / "copy"
     create_topic(cluster, "t", replicas=1, cleanup_policy="compact", segment_ms="10000")
-    produce(cluster, range(30))
+    write_batches(cluster, range(30))
     broker.pause()
     shutil.copytree(broker.data, copy)
     broker.resume()
-    produce(cluster, range(30, 100))
+    write_batches(cluster, range(30, 100))
     broker.stop()
     broker.settings["log.cleaner.enable"] = "true"
     cluster.start()
@@ -66,7 +65,7 @@ def test_a_copy_in_two_passes_serves_every_record(make_cluster, tmp_path):
 
 def test_a_changed_digit_in_a_log_start_offset_does_not_spread(cluster):
     create_topic(cluster, "t", retention_ms="-1")
-    produce(cluster, range(10))
+    write_batches(cluster, range(10))
     leader = cluster.leader("t")
     leader.stop()
     checkpoint = leader.data / "log-start-offset-checkpoint"

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from conftest import create_topic
 from harness import wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.loop_disk import file_system, frozen
 from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
+from harness.topics import create_topic
 
 TOPIC = "orders"
 #: Enough for their logs to be created with one sync.

@@ -4,12 +4,12 @@ import json
 import subprocess
 import time
 
-from conftest import create_topic
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command, rows
+from harness.topics import create_topic
 
 TOPIC = "drained"
 PARTITIONS = 12

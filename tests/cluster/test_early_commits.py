@@ -1,10 +1,10 @@
 """On a slow disk, a second journal commit runs beside the first, in the journal's other file."""
 
-from conftest import create_topic
 
 from harness.history import RunningProducer, check, read_all
 from harness.processes import Cluster, wait_for
 from harness.slow_disk import SlowDisks, has_commits_in_both_journal_files
+from harness.topics import create_topic
 
 PARTITIONS = 2
 

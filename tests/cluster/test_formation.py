@@ -5,11 +5,11 @@ import shutil
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import create_topic
 from harness import wire
 from harness.history import read_all
 from harness.processes import REPLICATED, Cluster, free_ports, wait_for
 from harness.startup import command, formation_id, refusal
+from harness.topics import create_topic
 from test_voters import add, ours, quorum, remove, voters
 
 VOTERS, SERVERS = "controller.quorum.voters", "controller.quorum.bootstrap.servers"

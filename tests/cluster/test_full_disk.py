@@ -9,12 +9,12 @@ from confluent_kafka.admin import (
     AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType,
 )
 
-from conftest import create_topic
 from harness import doctor
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.small_disk import SmallDisk
+from harness.topics import create_topic
 
 TOPIC = "stored"
 FULL = "the log directory is full"

@@ -7,8 +7,8 @@ import pytest
 from confluent_kafka import Consumer, ConsumerGroupType, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 
-from conftest import create_topic
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 PARTITIONS = 6
 SETTINGS = {

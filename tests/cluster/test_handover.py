@@ -11,13 +11,13 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from conftest import create_topic
 from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.links import Links, linked_cluster
 from harness.processes import REPLICATED, Cluster, binary, wait_for
 from harness.slow_disk import SlowDisks
 from harness.small_disk import SmallDisk
+from harness.topics import create_topic
 
 TOPIC = "orders"
 #: Longer than any detection takes.

@@ -1,25 +1,21 @@
 """What probes, metrics and DescribeQuorum say when the cluster is not well, and whether their advice works."""
 
 import re
-import subprocess
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from test_log_output import write_to_new_topic
 
 from harness import doctor, wire
-from harness.processes import Cluster, binary, kill_together, replicated_on, wait_for
+from harness.commands import run_vltava
+from harness.processes import Cluster, kill_together, replicated_on, wait_for
 from harness.small_disk import SmallDisk
 
 LOST = "the metadata quorum is lost"
 
 
-def vltava(*arguments):
-    return subprocess.run([binary(), *arguments], capture_output=True, text=True, timeout=120)
-
-
 def health(broker, *options):
-    return vltava("health", "--address", f"127.0.0.1:{broker.http_port}", *options)
+    return run_vltava("health", "--address", f"127.0.0.1:{broker.http_port}", *options, code=None)
 
 
 def gauges(broker):
@@ -101,7 +97,7 @@ def create(cluster, name, replicas):
 
 
 def succeed(cluster, *arguments):
-    outcome = vltava(*arguments, "-b", cluster.bootstrap)
+    outcome = run_vltava(*arguments, "-b", cluster.bootstrap, code=None)
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
 
 

@@ -5,12 +5,12 @@ import shutil
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
-from conftest import create_topic
 from test_set_aside import FREQUENT_SWEEPS, append, export, items, last_copies
 
 from harness import damage, wire
 from harness.history import EAGER, read_all
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 FIRST_SEGMENT = f"t-0/{0:020}.log"
 

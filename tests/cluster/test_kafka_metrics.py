@@ -6,10 +6,10 @@ import subprocess
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
-from harness.processes import Cluster, binary, wait_for
+from harness.processes import Cluster, binary, running, wait_for
+from harness.topics import create_topic
 
 REPLICAS = "kafka_server_replicamanager_"
 CONTROLLER = "kafka_controller_kafkacontroller_"
@@ -45,11 +45,8 @@ def tool(name, broker, *arguments):
 @pytest.fixture
 def cluster(tmp_path):
     """Two brokers, and a controller that serves metrics too."""
-    cluster = Cluster(tmp_path, 2, separate_controller=True, default_replication_factor="2")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path, 2, separate_controller=True, default_replication_factor="2")) as cluster:
+        yield cluster
 
 
 def test_alerts_see_lost_replicas_and_an_unclean_election(cluster):

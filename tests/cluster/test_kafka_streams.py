@@ -2,10 +2,10 @@
 
 from contextlib import ExitStack, closing
 
-from conftest import create_topic
 
 from harness.processes import REPLICATED, wait_for
 from harness.running_totals import PARTITIONS, Instance, Ledger
+from harness.topics import create_topic
 
 
 def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(make_cluster, tmp_path, report):

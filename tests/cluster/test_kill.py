@@ -5,12 +5,12 @@ import time
 
 import pytest
 
-from conftest import create_topic
 from harness import wire
 from harness.history import RunningConsumer, RunningProducer, check, read_all, summary
 from harness.log_files import assert_replicas_identical
 from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, wait_for
 from harness.pulse import Pulse
+from harness.topics import create_topic
 
 TOPIC = "kills"
 PARTITIONS = 2

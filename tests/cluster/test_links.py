@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from conftest import create_topic
 from harness import wire
 from harness.links import CLIENTS, linked_cluster
+from harness.topics import create_topic
 
 
 def test_links_delay_limit_and_cut(tmp_path):

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from conftest import create_topic
 from harness import doctor, wire
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import batches
 from harness.processes import REPLICATED, Cluster, wait_for
+from harness.topics import create_topic
 
 TOPIC = "moved"
 ALTER_REPLICA_LOG_DIRS, DESCRIBE_LOG_DIRS = 34, 35

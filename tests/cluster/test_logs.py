@@ -7,8 +7,8 @@ import subprocess
 import time
 
 import pytest
-from conftest import create_topic
 from harness.processes import REPLICATED, binary, wait_for
+from harness.topics import create_topic
 
 
 def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cluster):

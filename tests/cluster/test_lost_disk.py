@@ -2,11 +2,11 @@
 
 import time
 
-from conftest import create_topic
 from harness import doctor
 from harness.history import RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 TOPIC = "refilled"
 

@@ -2,10 +2,10 @@
 
 import shutil
 
-from conftest import create_topic
 from harness import doctor
 from harness.processes import REPLICATED, wait_for
 from harness.startup import command, fingerprint, refusal
+from harness.topics import create_topic
 
 METADATA = "__cluster_metadata-0"
 

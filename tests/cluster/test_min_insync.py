@@ -4,11 +4,11 @@ import time
 
 from confluent_kafka import Producer
 
-from conftest import create_topic
 from harness import wire
 from harness.history import EAGER, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import REPLICATED, kill_together, wait_for
+from harness.topics import create_topic
 
 TOPIC = "scarce"
 

@@ -5,10 +5,10 @@ import subprocess
 import pytest
 from test_clocks import with_clock_offset
 
-from conftest import create_topic
 from harness import doctor, wire
 from harness.log_files import partition_directory
 from harness.processes import LOOPBACK, binary, wait_for
+from harness.topics import create_topic
 
 
 @pytest.mark.parametrize("settings", [{}, {"cluster_id": "MkU3OEVBNTcwNTJENDM2Qg"}], ids=["own ids", "equal ids"])

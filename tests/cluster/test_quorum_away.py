@@ -5,11 +5,11 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from test_health import LOST, readiness
 
-from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
 from harness.links import linked_cluster
 from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, kill_together, wait_for
+from harness.topics import create_topic
 
 
 def write(broker, value):

@@ -11,12 +11,12 @@ import pytest
 from confluent_kafka import Producer
 from test_voters import add, ours, quorum, remove, start_learner, voters
 
-from conftest import create_topic
 from harness import log_files
 from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, Cluster, wait_for
 from harness.recovery import log_end, offline
 from harness.startup import command, fingerprint, formation_id, refusal
+from harness.topics import create_topic
 from upgrade import fixture
 
 TOPIC, METADATA, STAGING = "orders", "__cluster_metadata-0", "vltava-recovered-metadata"

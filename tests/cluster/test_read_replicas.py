@@ -4,8 +4,8 @@ import json
 import time
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from conftest import create_topic
 from harness.processes import REPLICATED
+from harness.topics import create_topic, deliver
 
 SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 RACKS = ["a", "b", "c"]
@@ -40,19 +40,16 @@ class Reader:
             self.consumer.poll(0.1)
 
 
-def produce(bootstrap: str, values: list[bytes]) -> None:
+def write_values(bootstrap: str, values: list[bytes]) -> None:
     producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 5})
-    for value in values:
-        producer.produce("near", value, partition=0)
-        producer.poll(0)
-    assert producer.flush(60) == 0
+    deliver(producer, "near", ({"value": value, "partition": 0} for value in values))
 
 
 def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make_cluster):
     cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR, **REPLICATED)
     create_topic(cluster, "near")
     values = [b"%06d" % index + bytes(2000) for index in range(3000)]
-    produce(cluster.bootstrap, values[:1500])
+    write_values(cluster.bootstrap, values[:1500])
     leader = cluster.leader("near")
     [near, other] = cluster.others(leader)
     reader = Reader(cluster.bootstrap, RACKS[near.node_id - 1])
@@ -62,13 +59,13 @@ def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make
     assert reader.received.get(leader.node_id, 0) < 100 * 2000, f"{reader.received}, and {leader.node_id} leads"
 
     # What is written while it waits at the end comes from there too, as soon as the follower knows that it is committed.
-    produce(cluster.bootstrap, values[1500:2000])
+    write_values(cluster.bootstrap, values[1500:2000])
     reader.read(2000)
     assert reader.values == values[:2000]
     assert reader.received[near.node_id] > 1900 * 2000
 
     near.kill()
-    produce(",".join(f"127.0.0.1:{broker.port}" for broker in (leader, other)), values[2000:])
+    write_values(",".join(f"127.0.0.1:{broker.port}" for broker in (leader, other)), values[2000:])
     reader.read(3000)
     assert reader.values == values
     reader.consumer.close()
@@ -78,7 +75,7 @@ def test_without_a_selector_everybody_reads_from_the_leader(make_cluster):
     cluster = make_cluster(racks=RACKS, **REPLICATED)
     create_topic(cluster, "near")
     values = [b"%06d" % index + bytes(2000) for index in range(500)]
-    produce(cluster.bootstrap, values)
+    write_values(cluster.bootstrap, values)
     leader = cluster.leader("near")
     near = cluster.others(leader)[0]
     reader = Reader(cluster.bootstrap, RACKS[near.node_id - 1])

@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, Resourc
 from harness.history import EAGER
 from harness.kafka import KafkaCluster
 from harness.log_files import assert_replicas_identical
-from harness.processes import REPLICATED, Cluster, binary, wait_for
+from harness.processes import REPLICATED, Cluster, binary, running, wait_for
 
 TOPIC = "spread"
 PARTITIONS = 6
@@ -50,11 +50,8 @@ def throttles(admin: AdminClient) -> dict[str, str]:
 
 @pytest.fixture
 def kafka(tmp_path):
-    cluster = KafkaCluster(tmp_path, 3, min_insync_replicas="1", default_replication_factor="3")
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(KafkaCluster(tmp_path, 3, min_insync_replicas="1", default_replication_factor="3")) as cluster:
+        yield cluster
 
 
 def kill_a_slow_rebalance(cluster: Cluster, admin: AdminClient) -> None:

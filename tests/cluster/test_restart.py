@@ -4,10 +4,10 @@ import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from conftest import create_topic
 from harness.history import EAGER, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 
 def described_configs(admin: AdminClient, topic: str) -> dict[str, str]:

@@ -2,9 +2,9 @@
 
 import time
 
-from conftest import create_topic
 from harness.history import RunningProducer, read_all
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 #: It is a race within the client, so that several take part, each with a topic of its own.
 TOPICS = [f"retried-{index}" for index in range(8)]

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
-from conftest import create_topic
 from harness import doctor
 from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
+from harness.topics import create_topic
 
 FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
 DAMAGE = {

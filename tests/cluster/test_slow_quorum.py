@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from conftest import create_topic
 from harness import certificates, secure, wire
 from harness.links import linked_cluster
 from harness.processes import REPLICATED, Broker, Cluster, wait_for
+from harness.topics import create_topic
 
 #: Long enough that a busy machine expires no session.
 SESSION_SECONDS = 5

@@ -4,11 +4,11 @@ import re
 import shutil
 
 import pytest
-from conftest import create_topic
 from harness import wire
 from harness.history import read_all
 from harness.processes import Cluster, free_ports, replicated_on, wait_for
 from harness.startup import command, fingerprint, refusal
+from harness.topics import create_topic
 
 METADATA = "__cluster_metadata-0"
 VOTERS = "controller.quorum.voters"

@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from conftest import create_topic
 from harness.kafka import java_command
 from harness.processes import REPLICATED, Broker, Cluster, binary, free_ports, kill_together, wait_for
+from harness.topics import create_topic
 
 
 def ours(*arguments: str) -> subprocess.CompletedProcess:

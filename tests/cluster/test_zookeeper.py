@@ -5,12 +5,12 @@ import re
 import shutil
 
 import pytest
-from conftest import create_topic
 from harness import certificates
 from harness.history import read_all
 from harness.processes import Cluster, free_ports, wait_for
 from harness.recovery import offline
 from harness.startup import command, formation_id, refusal
+from harness.topics import create_topic
 from harness.zookeeper import ZooKeeper
 from test_startup import METADATA, write_record
 

@@ -4,10 +4,10 @@ import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from records import consume
 
 from harness.connect import TIMEOUT, DistributedWorker, Settings, Worker, group_settings
 from harness.processes import Cluster, wait_for
+from harness.topics import consume
 
 #: A lost worker's tasks move within seconds.
 SHORT_SESSIONS: Settings = {
@@ -59,6 +59,6 @@ def wait_for_state(worker: Worker, connector: str, state: str) -> None:
 
 def stored(cluster: Cluster, topic: str) -> dict[str, Any]:
     """What compaction would leave of a storage topic."""
-    records = [record for partition in cluster.topic(topic) for record in consume(cluster, topic, partition=partition)]
+    records = [record for index in cluster.topic(topic) for record in consume(cluster, topic, partitions=[index])]
     values = {(record.key() or b"").decode(): record.value() for record in records}
     return {key: json.loads(value) for key, value in values.items() if value is not None}

@@ -3,53 +3,17 @@
 from collections.abc import Iterable
 from pathlib import Path
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 
 from harness.connect import TIMEOUT, Worker
-from harness.history import EAGER
 from harness.processes import Cluster, wait_for
+from harness.topics import produce
 
 
-def produce(
+def write_pairs(
     cluster: Cluster, topic: str, records: Iterable[tuple[bytes | None, bytes | None]], partition: int = 0
 ) -> None:
-    """Writes pairs of key and value."""
-    errors = []
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, **EAGER})
-    for key, value in records:
-        producer.produce(topic, value, key, partition, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(TIMEOUT) == 0 and not any(errors), errors
-
-
-def consume(cluster: Cluster, topic: str, at_least: int = 0, partition: int = 0) -> list[Message]:
-    """All committed records of a partition, once there are enough."""
-    wait_for(f"topic {topic}", lambda: cluster.topic(topic), TIMEOUT)
-    consumer = Consumer(
-        {
-            "bootstrap.servers": cluster.bootstrap,
-            "group.id": "reader",
-            "enable.auto.commit": False,
-            "enable.partition.eof": True,
-            "fetch.wait.max.ms": 50,
-            **EAGER,
-        }
-    )
-    consumer.assign([TopicPartition(topic, partition, 0)])
-    records: list[Message] = []
-
-    def is_complete() -> bool:
-        for message in consumer.consume(1000, 0.1):
-            if (error := message.error()) is None:
-                records.append(message)
-            elif error.code() == KafkaError._PARTITION_EOF and len(records) >= at_least:
-                return True
-        return False
-
-    try:
-        wait_for(f"{at_least} records in {topic}", is_complete, TIMEOUT, interval=0)
-    finally:
-        consumer.close()
-    return records
+    """Writes pairs of key and value to one partition."""
+    produce(cluster, topic, ({"key": key, "value": value, "partition": partition} for key, value in records))
 
 
 def file_source(topic: str, file: Path) -> dict[str, object]:

@@ -15,7 +15,7 @@ import pytest
 from test_postgres import sink, source
 
 from harness.connect import TIMEOUT
-from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, running, wait_for
 from schemas.rest import SETTINGS, Registry
 
 SEED = int(os.environ.get("SEED", "1"))
@@ -199,11 +199,8 @@ def stages(chain, registry_url, zone, transform):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("chains"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("chains"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)) as cluster:
+        yield cluster
 
 
 def run(worker, connectors, counts):

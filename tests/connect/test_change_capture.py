@@ -7,10 +7,10 @@ import change_cases
 import pytest
 from changes import PLAIN_JSON, capture, catch_up, offset, read, set_offset, switch, wait_for_offset, wal_end
 from database import Database
-from records import consume
 
 from harness.connect import TIMEOUT
 from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
+from harness.topics import consume
 from schemas.rest import SETTINGS as REGISTRY_SETTINGS
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);"

@@ -1,44 +1,36 @@
 """The sink applies the records of the real Debezium and of our source, and our transforms give Debezium's results."""
 
 import json
-import os
 import random
-from pathlib import Path
 
 import pytest
 from change_transforms import CASES, case_changes, case_settings, case_table
 from change_tables import KEEP_NULLS, LARGE, VALUES, Table, capture, confluent_sink, debezium_sink, unwrap
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from records import consume, produce, wait_for_commit
+from records import wait_for_commit, write_pairs
 from test_postgres import PLAIN_JSON, encoded, expect_rows
 
-from harness.connect import TIMEOUT, JavaWorker, Worker
-from harness.kafka import QUICK_START_JVM, class_path, java_command
-from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
+from harness.connect import TIMEOUT, Worker
+from harness.debezium import DebeziumWorker, debezium_jars
+from harness.kafka import class_path
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, running, wait_for
+from harness.topics import consume
 from schemas.rest import SETTINGS
 
 SIDES = ["java", "ours"]
 
 
-class DebeziumWorker(JavaWorker):
-    """Debezium in the worker that has Kafka's file connectors."""
-
-    def command(self, files):
-        listed = Path(os.environ["CONNECT_CLASS_PATH"]).read_text().strip().split(":")
-        jars = ":".join([class_path(), *(jar for jar in listed if "/org/apache/kafka/" not in jar)])
-        options = [*QUICK_START_JVM, "-Dfile.encoding=UTF-8", "-Duser.timezone=UTC"]
-        return java_command("org.apache.kafka.connect.cli.ConnectStandalone", *files, jvm_options=options, jars=jars)
+def jars_with_file_connectors():
+    """Debezium on the release of Kafka that has the file connectors."""
+    return ":".join([class_path(), *(jar for jar in debezium_jars().split(":") if "/org/apache/kafka/" not in jar)])
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """One broker, with a schema registry."""
-    cluster = Cluster(tmp_path_factory.mktemp("broker"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("broker"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +41,7 @@ def started(cluster, tmp_path_factory):
     def get(side):
         if side not in workers:
             workers[side] = (
-                DebeziumWorker(root / side, cluster.bootstrap, "Standalone")
+                DebeziumWorker(root / side, cluster.bootstrap, jars=jars_with_file_connectors())
                 if side == "java"
                 else Worker(root / side, cluster.bootstrap, {"vltava.rest.file.directory": root})
             )
@@ -244,7 +236,7 @@ def envelope(operation, after):
 def test_what_cannot_be_restored_is_a_gap(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, n integer, body text)")
     update = envelope("u", {"id": 1, "n": 2, "body": "__debezium_unavailable_value"})
-    produce(cluster, name, encoded([({"id": 1}, update)]))
+    write_pairs(cluster, name, encoded([({"id": 1}, update)]))
     worker = make_worker(PLAIN_JSON).start(confluent_sink(database, name, name))
     assert "REPLICA IDENTITY FULL" in last_gap(worker, name)
     assert database.sql(f"SELECT id, n, body IS NULL FROM {name}") == "1|2|t"
@@ -282,7 +274,7 @@ def test_a_key_that_moves_to_another_partition(make_worker, cluster, database, n
 
 def test_a_table_for_envelopes_still_stores_them(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, before jsonb, after jsonb, source jsonb, op text)")
-    produce(cluster, name, encoded([({"id": 1}, envelope("c", {"id": 1})), ({"id": 2}, envelope("d", None))]))
+    write_pairs(cluster, name, encoded([({"id": 1}, envelope("c", {"id": 1})), ({"id": 2}, envelope("d", None))]))
     log = {"name": f"{name}_log", "table.name.format": f"{name}_log", "insert.mode": "insert", "auto.create": "true"}
     make_worker(PLAIN_JSON).start(confluent_sink(database, name, name), confluent_sink(database, name, name) | log)
     for table in (name, f"{name}_log"):

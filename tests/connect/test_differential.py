@@ -5,11 +5,12 @@ import re
 import pytest
 from confluent_kafka import Producer
 from differential_cases import INVALID, PACKAGE, SINK_CHAINS, SINK_CONVERTERS, SOURCES, VALUES, chain, converter
-from records import consume, file_sink, file_source
+from records import file_sink, file_source
 
 from harness.connect import TIMEOUT, JavaWorker, Worker
 from harness.kafka import QUICK_START_JVM
 from harness.processes import wait_for
+from harness.topics import consume
 
 TOLERANT = {"errors.tolerance": "all"}
 

@@ -10,10 +10,11 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from groups import SHORT_SESSIONS, owner, start_group, stored, wait_for_state
-from records import append, consume, expect_text, file_sink, file_source, produce
+from records import append, expect_text, file_sink, file_source, write_pairs
 
 from harness.connect import TIMEOUT, DistributedWorker, group_settings, write_properties
 from harness.processes import Cluster, binary, wait_for
+from harness.topics import consume
 
 STRINGS = {"value.converter": "org.apache.kafka.connect.storage.StringConverter"}
 
@@ -191,7 +192,7 @@ def test_a_task_fences_every_offset_partition_before_it_reads_its_offsets(make_w
 
     # A former owner's late claim would let the next task fence the wrong producer id.
     late = {"task-count": 1, "vltava": {"ids": dict.fromkeys(claim["ids"], 10**9), "epoch": 0}}
-    produce(cluster, f"{name}-config", [(f"tasks-fencing-{source}".encode(), json.dumps(late).encode())])
+    write_pairs(cluster, f"{name}-config", [(f"tasks-fencing-{source}".encode(), json.dumps(late).encode())])
     wait_for("a new claim", lambda: stored(cluster, f"{name}-config")[f"tasks-fencing-{source}"] != late, TIMEOUT)
 
 
@@ -204,7 +205,7 @@ def test_a_source_takes_its_producer_id_from_the_cluster_that_it_writes_to(make_
         source = worker.create(file_source(name, tmp_path / "in"))["name"]
         consume(other, name, 1)
         for number in "123":
-            produce(other, name, [(None, number.encode())])
+            write_pairs(other, name, [(None, number.encode())])
         assert lines(other, name) == list("0123")
         assert len(stored(cluster, f"{name}-config")[f"tasks-fencing-{source}"]["vltava"]["ids"]) == 2
     finally:
@@ -216,7 +217,7 @@ def test_a_long_error_reaches_other_workers_and_a_deleted_topic_ends_them(make_w
     database.sql(f"CREATE TABLE {name} (id int)")
     workers = start_group(make_worker, name, 2)
     schema = {"type": "struct", "fields": [{"field": "id", "type": "string"}]}
-    produce(cluster, name, [(None, json.dumps({"schema": schema, "payload": {"id": "é" * 100_000}}).encode())])
+    write_pairs(cluster, name, [(None, json.dumps({"schema": schema, "payload": {"id": "é" * 100_000}}).encode())])
     workers[0].create({"name": name, "connector.class": "JdbcSink", "topics": name, **database.login})
     assert min(len(worker.wait_for_failure(name)["trace"]) for worker in workers) < 5000
 
@@ -234,7 +235,7 @@ def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worke
 
     def write(version):
         value = {"schema": {"type": "struct", "fields": fields}, "payload": {"id": 1, "version": version}}
-        produce(cluster, name, [(None, json.dumps(value).encode())])
+        write_pairs(cluster, name, [(None, json.dumps(value).encode())])
 
     workers = start_group(make_worker, name, 2)
     sink = {"name": name, "connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector", "topics": name}
@@ -271,7 +272,7 @@ def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, 
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     restored = NewTopic(f"{name}-restored", 1, config={"cleanup.policy": "compact"})
     admin.create_topics([restored])[restored.topic].result(TIMEOUT)
-    produce(cluster, restored.topic, [(record.key(), record.value()) for record in history])
+    write_pairs(cluster, restored.topic, [(record.key(), record.value()) for record in history])
     worker.settings["config.storage.topic"] = restored.topic
     append(tmp_path / "in", "3\n")
     worker.start()

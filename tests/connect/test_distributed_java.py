@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 from changes import PLAIN_JSON, capture, read
 from groups import SHORT_SESSIONS, wait_for_state
-from records import append, consume, expect_text, file_sink, file_source
+from records import append, expect_text, file_sink, file_source
 
 from harness.connect import TIMEOUT, DistributedWorker, JavaWorker, group_settings
+from harness.kafka import QUICK_START_JDK_TOOL
 from harness.processes import wait_for
+from harness.topics import consume
 
 
 @pytest.fixture
@@ -19,7 +21,7 @@ def jars(tmp_path):
     moved = tmp_path / "AppInfoParser.java"
     moved.write_text("""package org.apache.kafka.common.utils;
         public class AppInfoParser { public static String getVersion() { return "4.3.1"; } }""")
-    subprocess.run(["javac", "-d", tmp_path / "classes", moved], check=True)
+    subprocess.run(["javac", *QUICK_START_JDK_TOOL, "-d", tmp_path / "classes", moved], check=True)
     return f"{Path(os.environ['CONNECT_CLASS_PATH']).read_text().strip()}:{tmp_path / 'classes'}"
 
 

@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from records import append, consume, expect_text, file_sink, file_source, produce
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+from records import append, expect_text, file_sink, file_source, write_pairs
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume, create_topic
 
 TEXT = {"key.converter": "StringConverter", "value.converter": "StringConverter"}
 ALL = {"errors.tolerance": "all"}
@@ -20,10 +21,6 @@ MODES = pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
 @pytest.fixture(scope="module")
 def admin(cluster):
     return AdminClient({"bootstrap.servers": cluster.bootstrap})
-
-
-def create_topic(admin, name, config):
-    admin.create_topics([NewTopic(name, 1, 1, config=config)])[name].result(TIMEOUT)
 
 
 def values(cluster, topic, at_least):
@@ -39,7 +36,7 @@ def wait_for_task(worker, connector, **fields):
 
 
 @MODES
-def test_source_accounts_for_each_line(make_worker, cluster, admin, tmp_path, name, exactly_once):
+def test_source_accounts_for_each_line(make_worker, cluster, tmp_path, name, exactly_once):
     """Seeded lines fail in a transform, the producer and the broker. Leading zeros make a valid number long."""
     name, draw = f"{name[:20]}-{exactly_once}", random.Random(1)
     faults = {"transforms.parse": "word", "max.request.size": "0" * 30_000, "refused": "0" * 5000}
@@ -64,7 +61,7 @@ def test_source_accounts_for_each_line(make_worker, cluster, admin, tmp_path, na
         "transforms.extract.field": "line",
     }
     for topic in (name, f"{name}-strict"):
-        create_topic(admin, topic, {"max.message.bytes": "4000"})
+        create_topic(cluster, topic, replicas=1, max_message_bytes="4000")
     worker = make_worker({"exactly.once.source.support": exactly_once})
     tolerant = file_source(name, tmp_path / "in") | settings | ALL
     worker.start(tolerant)
@@ -98,7 +95,7 @@ def test_source_accounts_for_each_line(make_worker, cluster, admin, tmp_path, na
 def test_limit_lowered_under_a_source(make_worker, cluster, admin, tmp_path, name, exactly_once):
     """The task trusts a size that was accepted before, so this refusal arrives among later records."""
     name, long = f"{name[:20]}-{exactly_once}", "x" * 5000
-    create_topic(admin, name, {})
+    create_topic(cluster, name, replicas=1)
     append(tmp_path / "in", f"{long}\n")
     worker = make_worker({"exactly.once.source.support": exactly_once})
     worker.start(file_source(name, tmp_path / "in") | TEXT | ALL)
@@ -127,8 +124,8 @@ def test_limit_lowered_under_a_source(make_worker, cluster, admin, tmp_path, nam
     assert (found if exactly_once == "enabled" else list(dict.fromkeys(found))) == [long, "a", "b", "end"]
 
 
-def test_a_compacted_topic_refuses_lines_without_keys(make_worker, admin, tmp_path, name):
-    create_topic(admin, name, {"cleanup.policy": "compact"})
+def test_a_compacted_topic_refuses_lines_without_keys(make_worker, cluster, tmp_path, name):
+    create_topic(cluster, name, replicas=1, cleanup_policy="compact")
     append(tmp_path / "in", "a\nb\n")
     worker = make_worker().start(file_source(name, tmp_path / "in") | TEXT)
     assert "INVALID_RECORD" in worker.wait_for_failure(f"{name}-source")["trace"]
@@ -138,11 +135,11 @@ def test_a_compacted_topic_refuses_lines_without_keys(make_worker, admin, tmp_pa
 
 def test_a_sink_reports_deleted_records(make_worker, cluster, admin, tmp_path, name):
     sink = file_sink(name, tmp_path / "out") | TEXT
-    produce(cluster, name, [(None, b"0")])
+    write_pairs(cluster, name, [(None, b"0")])
     worker = make_worker().start(sink)
     assert wait_for_task(worker, sink["name"], records=1)["gaps"] == 0
     worker.stop()
-    produce(cluster, name, [(None, b"%d" % number) for number in range(1, 10)])
+    write_pairs(cluster, name, [(None, b"%d" % number) for number in range(1, 10)])
     for done in admin.delete_records([TopicPartition(name, 0, 9)]).values():
         done.result(TIMEOUT)
     worker.start(sink)
@@ -153,10 +150,10 @@ def test_a_sink_reports_deleted_records(make_worker, cluster, admin, tmp_path, n
     wait_for("the warning", lambda: message in worker.log_text(), TIMEOUT)
 
 
-def test_a_refused_dead_letter_is_a_gap(make_worker, cluster, admin, tmp_path, name):
-    create_topic(admin, f"{name}-dead", {"max.message.bytes": "2000"})
+def test_a_refused_dead_letter_is_a_gap(make_worker, cluster, tmp_path, name):
+    create_topic(cluster, f"{name}-dead", replicas=1, max_message_bytes="2000")
     # A key that is not text is no error.
-    produce(cluster, name, [(None, b"\xff"), (None, b"\xff" * 5000), (None, b"\xfe"), (b"\xc8", b"a")])
+    write_pairs(cluster, name, [(None, b"\xff"), (None, b"\xff" * 5000), (None, b"\xfe"), (b"\xc8", b"a")])
     sink = file_sink(name, tmp_path / "out") | TEXT | ALL | {"errors.deadletterqueue.topic.name": f"{name}-dead"}
     worker = make_worker().start(sink)
     expect_text(tmp_path / "out", "a\n")
@@ -199,9 +196,9 @@ def test_settings_without_effect_are_warnings(make_worker, cluster, admin, tmp_p
     assert [setting for setting in ignored if f"{setting} has no effect" not in worker.log_text()] == []
 
 
-def test_refusal_in_a_transaction_that_cannot_be_split(make_worker, cluster, admin, database, name):
+def test_refusal_in_a_transaction_that_cannot_be_split(make_worker, cluster, database, name):
     """No offset points into a bulk read, so the task aborts it and reads it again without the row."""
-    create_topic(admin, name, {"max.message.bytes": "2000"})
+    create_topic(cluster, name, replicas=1, max_message_bytes="2000")
     source = {
         "name": name,
         "connector.class": "JdbcSource",

@@ -1,11 +1,12 @@
 """What a source writes for one value, where a stage could change its unit, zone or digits."""
 
 import pytest
-from records import consume, expect_text, file_sink, produce
+from records import expect_text, file_sink, write_pairs
 from test_chains import ISO, LOGICAL, LONG, Chain, avro, cluster, given_schema, run, stages
 from test_postgres import source
 
 from schemas.rest import Registry
+from harness.topics import consume
 
 __all__ = ["cluster"]
 
@@ -92,7 +93,7 @@ def test_a_source_writes_a_value_exactly_or_refuses_it(make_worker, cluster, dat
 def test_a_local_timestamp_gets_no_zone(make_worker, cluster, tmp_path):
     chain, registry = Chain("timestamp", "text", given=LOCAL), Registry(cluster.brokers[0])
     schema_id = registry.register("local-value", given_schema(chain))
-    produce(cluster, "local", [(None, b"\0" + schema_id.to_bytes(4) + avro_long(1) + avro_long(MICROS))])
+    write_pairs(cluster, "local", [(None, b"\0" + schema_id.to_bytes(4) + avro_long(1) + avro_long(MICROS))])
     connectors = [
         file_sink("local", tmp_path / name) | {"name": name}
         | transforms(convert("string", format=pattern, **FRACTIONS))

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer
-from records import append, consume, expect_text, file_sink, file_source, produce
+from records import append, expect_text, file_sink, file_source, write_pairs
 
 from harness.connect import TIMEOUT, Worker, write_properties
 from harness.processes import binary, free_ports, wait_for
+from harness.topics import consume
 
 SAMPLES = Path(__file__).parents[2] / "deploy/dist/config"
 TUTORIAL = [f"config/connect-{part}.properties" for part in ("standalone", "file-source", "file-sink")]
@@ -102,7 +103,7 @@ def test_exactly_once_through_kills_and_rotation(make_worker, cluster, tmp_path,
 
 
 def test_an_undecodable_record_stops_the_task_at_its_offset(make_worker, cluster, tmp_path, name):
-    produce(cluster, name, [(None, envelope("good")), (None, b'{"plain": 1}'), (None, envelope("after"))])
+    write_pairs(cluster, name, [(None, envelope("good")), (None, b'{"plain": 1}'), (None, envelope("after"))])
     sink = file_sink(name, tmp_path / "out")
     worker = make_worker().start(sink)
     path = f"/connectors/{sink['name']}"
@@ -123,7 +124,7 @@ def test_an_undecodable_record_stops_the_task_at_its_offset(make_worker, cluster
 
 
 def test_altering_offsets_waits_until_the_sinks_group_is_empty(make_worker, cluster, tmp_path, name):
-    produce(cluster, name, [(None, envelope("a")), (None, envelope("b"))])
+    write_pairs(cluster, name, [(None, envelope("a")), (None, envelope("b"))])
     sink = file_sink(name, tmp_path / "out")
     worker = make_worker().start(sink)
     expect_text(tmp_path / "out", "a\nb\n")
@@ -142,7 +143,7 @@ def test_altering_offsets_waits_until_the_sinks_group_is_empty(make_worker, clus
 
 
 def test_undecodable_records_go_to_the_dead_letter_topic(make_worker, cluster, tmp_path, name):
-    produce(
+    write_pairs(
         cluster, name, [(None, envelope("a")), (None, b"\xffbroken"), (b"key", envelope("b")), (None, envelope("c"))]
     )
     worker = make_worker().start(
@@ -175,7 +176,7 @@ def test_a_line_too_large_for_a_record_stops_the_source(make_worker, cluster, tm
 
 
 def test_a_failed_task_restarts_and_keeps_its_last_error(make_worker, cluster, tmp_path, name):
-    produce(cluster, name, [(None, envelope("a"))])
+    write_pairs(cluster, name, [(None, envelope("a"))])
     worker = make_worker().start(file_sink(name, tmp_path / "later/out"))
     failed = worker.wait_for_failure(f"{name}-sink")
     assert failed["restart_at_ms"] > failed["last_error"]["time_ms"]

@@ -7,10 +7,11 @@ import time
 
 import pytest
 from confluent_kafka import Producer
-from records import append, consume, file_sink, file_source, wait_for_commit
+from records import append, file_sink, file_source, wait_for_commit
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume
 
 STYLES = {
     "create": ["create"],

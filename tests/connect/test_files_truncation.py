@@ -9,7 +9,7 @@ import subprocess
 import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
-from records import append, expect_text, file_sink, produce, wait_for_commit
+from records import append, expect_text, file_sink, wait_for_commit, write_pairs
 from test_errors import TEXT
 
 from harness.connect import write_properties
@@ -32,7 +32,7 @@ class Sink:
 
     def write(self, line):
         """Returns when the record is committed."""
-        produce(self.cluster, self.topic, [(None, line.encode())])
+        write_pairs(self.cluster, self.topic, [(None, line.encode())])
         self.count += 1
         wait_for_commit(self.worker, f"{self.topic}-sink", self.count)
 
@@ -43,7 +43,7 @@ class Sink:
         """Leaves the connector stopped."""
         path, partition = f"/connectors/{self.topic}-sink", {"kafka_topic": self.topic, "kafka_partition": 0}
         self.worker.call("PUT", f"{path}/stop")
-        produce(self.cluster, self.topic, [(None, b"skipped")] * (offset - self.count))
+        write_pairs(self.cluster, self.topic, [(None, b"skipped")] * (offset - self.count))
         offsets = [{"partition": partition, "offset": {"kafka_offset": offset}}]
         assert self.worker.call("PATCH", f"{path}/offsets", {"offsets": offsets})[0] == 200
         self.count = offset
@@ -163,7 +163,7 @@ def test_a_line_of_a_deleted_topic_is_a_gap(make_worker, cluster, tmp_path, name
     deleted.result()
     (created,) = admin.create_topics([NewTopic(name, 1, 1)]).values()
     created.result()
-    produce(cluster, name, [(None, b"new")] * 2)
+    write_pairs(cluster, name, [(None, b"new")] * 2)
     os.truncate(sink.out, 0)
     sink.worker.start(sink.connector)
     sink.expect("new\nnew\n", gaps=1)
@@ -305,7 +305,7 @@ def test_a_restored_state_that_lacks_a_partition_is_a_gap(make_worker, cluster, 
     sink.write("saved")
     sink.worker.stop()
     backup = {path: path.read_bytes() for path in (sink.out, sink.worker.directory / "offsets")}
-    produce(cluster, other, [(None, b"other")])
+    write_pairs(cluster, other, [(None, b"other")])
     both = sink.connector | {"topics": f"{name},{other}"}
     sink.worker.start(both)
     expect_text(sink.out, "saved\nother\n")
@@ -323,7 +323,7 @@ def test_a_redirected_standard_output_gets_each_record_once(make_worker, cluster
     files = [str(write_properties(tmp_path / str(i), it)) for i, it in enumerate([worker.settings, connector])]
     (worker.directory / "worker.log").touch()
     for count in (1, 2):
-        produce(cluster, name, [(None, f"record {count}".encode())])
+        write_pairs(cluster, name, [(None, f"record {count}".encode())])
         with open(tmp_path / "out", "wb") as out:
             worker.process = subprocess.Popen(worker.command(files), env=worker.environment, stdout=out, stderr=out)
         wait_for("the worker", lambda: worker.call("GET", "/health")[0] == 200, 60)

@@ -7,11 +7,12 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
-from records import append, consume, expect_text, file_sink, file_source, produce
+from records import append, expect_text, file_sink, file_source, write_pairs
 
 from harness.connect import TIMEOUT, JavaWorker
 from harness.kafka import KafkaCluster, java_command
 from harness.processes import binary, wait_for
+from harness.topics import consume
 
 STRING_CONVERTER = "org.apache.kafka.connect.storage.StringConverter"
 TRANSFORMS = "org.apache.kafka.connect.transforms"
@@ -76,7 +77,7 @@ def test_a_distributed_worker_runs_and_writes_the_same_bytes(make_worker, cluste
     value = json.dumps(
         {"schema": schema, "payload": {"id": 7, "secret": "s", "tags": [0.5, 2], "price": "z8c="}}
     ).encode()
-    produce(cluster, "structs", [(None, value), (None, None), (None, value)])
+    write_pairs(cluster, "structs", [(None, value), (None, None), (None, value)])
     steps = {
         "transforms": "drop,route,replace,insert",
         "predicates": "tombstone",
@@ -137,7 +138,8 @@ def test_mirror_maker_migrates_records_settings_and_group_offsets(cluster, tmp_p
             TIMEOUT
         )
         for partition in range(2):
-            produce(kafka, "payments", [(b"%d" % number, b"x" * number or None) for number in range(200)], partition)
+            pairs = [(b"%d" % number, b"x" * number or None) for number in range(200)]
+            write_pairs(kafka, "payments", pairs, partition)
         old, new = group(kafka), group(cluster)
         old.commit(offsets=[TopicPartition("payments", 0, 200)], asynchronous=False)
         old.close()
@@ -145,10 +147,10 @@ def test_mirror_maker_migrates_records_settings_and_group_offsets(cluster, tmp_p
             "org.apache.kafka.connect.mirror.MirrorMaker", str(tmp_path / "mm2.properties"), "--clusters", "vltava"
         )
         mirror_maker = subprocess.Popen(command)
-        consume(cluster, "payments", 200, 1)
-        produce(kafka, "payments", [(b"late", b"record")], 1)
+        consume(cluster, "payments", 200, [1])
+        write_pairs(kafka, "payments", [(b"late", b"record")], 1)
         for partition, count in [(0, 200), (1, 201)]:
-            original, copy = (consume(each, "payments", count, partition) for each in (kafka, cluster))
+            original, copy = (consume(each, "payments", count, [partition]) for each in (kafka, cluster))
             assert contents(copy) == contents(original)
             assert [record.timestamp() for record in copy] == [record.timestamp() for record in original]
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 from database import PASSWORD
-from records import consume, produce
+from records import write_pairs
 
 from harness.connect import TIMEOUT, write_properties
 from harness.processes import wait_for
+from harness.topics import consume
 
 SAMPLES = Path(__file__).parents[2] / "deploy/dist/config"
 PLAIN_JSON = {"key.converter.schemas.enable": "false", "value.converter.schemas.enable": "false"}
@@ -159,7 +160,7 @@ def test_rows_with_one_timestamp_are_read_once(make_worker, cluster, database, n
 
 def test_upserts_deletes_and_rejections_keep_their_order(make_worker, cluster, database, name):
     odd = 'x"); DROP TABLE t; --'
-    produce(
+    write_pairs(
         cluster,
         name,
         encoded(
@@ -201,7 +202,8 @@ def test_upserts_deletes_and_rejections_keep_their_order(make_worker, cluster, d
 
 
 def test_a_rejected_row_stops_the_sink_after_the_rows_before_it(make_worker, cluster, database, name):
-    produce(cluster, name, encoded([(None, {"id": 1, "tags": ['"a"', None]}), (None, {"id": 1}), (None, {"id": 2})]))
+    rows = [{"id": 1, "tags": ['"a"', None]}, {"id": 1}, {"id": 2}]
+    write_pairs(cluster, name, encoded([(None, row) for row in rows]))
     worker = make_worker(PLAIN_JSON).start(sink(database, name))
     assert "auto.create" in worker.wait_for_failure(f"{name}-sink")["trace"]
     database.sql(f"CREATE TABLE {name}_copy (id int PRIMARY KEY, tags text[])")

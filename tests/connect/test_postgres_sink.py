@@ -2,15 +2,16 @@
 
 import json
 
-from records import consume, produce
+from records import write_pairs
 from test_postgres import PLAIN_JSON, encoded, expect_rows, sink
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume
 
 
 def send(cluster, topic, *values):
-    produce(cluster, topic, encoded((None, value) for value in values))
+    write_pairs(cluster, topic, encoded((None, value) for value in values))
 
 
 def with_dead_letters(database, name, **settings):
@@ -127,7 +128,7 @@ def test_instants_become_local_times(make_worker, cluster, database, name):
 
 def test_an_update_without_a_row_is_a_gap(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name}_copy AS SELECT 1 AS id, '' AS note")
-    produce(cluster, name, [(json.dumps({"id": key}).encode(), b'"new"') for key in (1, 2, 3)])
+    write_pairs(cluster, name, [(json.dumps({"id": key}).encode(), b'"new"') for key in (1, 2, 3)])
     settings = {"insert_mode": "update", "pk_mode": "record_key", "string_output_value_column_name": "note"}
     worker = make_worker(PLAIN_JSON).start(sink(database, name, **settings))
     gap = wait_for("the gap", lambda: worker.task(f"{name}-sink").get("last_gap"), TIMEOUT)

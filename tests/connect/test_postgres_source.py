@@ -6,11 +6,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from records import consume
 from test_postgres import PLAIN_JSON, source
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume
 
 BY_ID = {"mode": "incrementing", "incrementing_column_name": "id"}
 BY_TIME = {"mode": "timestamp", "timestamp_column_name": "at"}

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 
 import pytest
 from database import Database
-from records import consume
 from test_errors import wait_for_task
 from test_postgres import PLAIN_JSON, source
 from test_postgres_source import BY_ID, open_transaction, wait_for_polls
 
 from harness.connect import TIMEOUT
 from harness.processes import wait_for
+from harness.topics import consume
 
 # In SQL, `@` stands for the name of the case. The source reads `@`.
 TABLE = "CREATE TABLE @t (id int NOT NULL, note text);"

@@ -4,10 +4,11 @@ import base64
 import json
 import subprocess
 
-from records import append, consume, expect_text, file_sink, file_source
+from records import append, expect_text, file_sink, file_source
 
 from harness.connect import TIMEOUT, write_properties
 from harness.processes import binary, wait_for
+from harness.topics import consume
 
 
 def test_a_connectors_life(make_worker, cluster, tmp_path, name):

@@ -5,26 +5,27 @@ import subprocess
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from records import consume, expect_text, file_sink, file_source, produce
+from records import expect_text, file_sink, file_source, write_pairs
 from test_errors import TEXT, wait_for_task
 from test_postgres import PLAIN_JSON, encoded, expect_rows, sink, source
 
 from harness.connect import TIMEOUT, write_properties
 from harness.processes import wait_for
+from harness.topics import consume
 
 
 @pytest.mark.parametrize("old", [1, 3], ids=["longer", "shorter"])
 def test_a_sink_reads_a_recreated_topic_from_its_start(make_worker, cluster, tmp_path, name, old):
     name = f"{name[:30]}-{old}"
     out, admin = tmp_path / "out", AdminClient({"bootstrap.servers": cluster.bootstrap})
-    produce(cluster, name, [(None, b"old")] * old)
+    write_pairs(cluster, name, [(None, b"old")] * old)
     worker = make_worker({"consumer.session.timeout.ms": 300_000}).start(file_sink(name, out) | TEXT)
     expect_text(out, "old\n" * old)
     worker.process.send_signal(signal.SIGSTOP)
     admin.delete_topics([name])[name].result(TIMEOUT)
     wait_for("the deletion", lambda: not cluster.topic(name), TIMEOUT)
     admin.create_topics([NewTopic(name, 1, 1)])[name].result(TIMEOUT)
-    produce(cluster, name, [(None, b"first"), (None, b"second")])
+    write_pairs(cluster, name, [(None, b"first"), (None, b"second")])
     worker.process.send_signal(signal.SIGCONT)
     wait_for("all new records", lambda: out.read_text().endswith("first\nsecond\n"), TIMEOUT)
 
@@ -95,7 +96,7 @@ def test_any_error_code_of_a_value_is_tolerated(make_worker, cluster, database, 
         CREATE FUNCTION {name}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE SQLSTATE '45000'; END $$;
         CREATE TRIGGER t BEFORE INSERT ON {name}_copy FOR EACH ROW WHEN (new.id < 0) EXECUTE FUNCTION {name}()""")
     values = [{"id": 1}, {"id": 2, "relation": "absent"}, {"id": -3}, {"id": 4}]
-    produce(cluster, name, encoded((None, value) for value in values))
+    write_pairs(cluster, name, encoded((None, value) for value in values))
     worker = make_worker(PLAIN_JSON).start(sink(database, name, errors_tolerance="all"))
     expect_rows(database, f"SELECT id FROM {name}_copy ORDER BY id", "1\n4")
     wait_for_task(worker, f"{name}-sink", skipped_records=2)
@@ -111,7 +112,7 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
 
     for number, rotate in enumerate([lambda: None, rename_and_create, out.unlink, lambda: out.write_text("")]):
         rotate()
-        produce(cluster, name, [(None, b"%d" % number)])
+        write_pairs(cluster, name, [(None, b"%d" % number)])
         expect_text(out, f"{number}\n")
         # A rotation during the write would repeat the line.
         wait_for_task(worker, f"{name}-sink", records=number + 1)
@@ -121,7 +122,7 @@ def test_a_file_sink_follows_rotations(make_worker, cluster, tmp_path, name):
 
 def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name}_copy (id int, email text, note text)")
-    produce(cluster, name, encoded([(None, {"id": number, "email": "a", "card": "1"}) for number in (1, 2)]))
+    write_pairs(cluster, name, encoded([(None, {"id": number, "email": "a", "card": "1"}) for number in (1, 2)]))
     mask = {"transforms": "t", "transforms.t.type": "MaskField$Value", "transforms.t.fields": "crad"}
     worker = make_worker(PLAIN_JSON).start(sink(database, name, fields_whitelist="id,emial,note") | mask)
     gap = wait_for_task(worker, f"{name}-sink", records=2, gaps=1)["last_gap"]["message"]
@@ -132,7 +133,7 @@ def test_a_misspelt_field_is_reported(make_worker, cluster, database, name):
 @pytest.mark.long
 def test_a_field_that_its_envelope_does_not_declare_is_dropped_with_a_warning(make_worker, cluster, tmp_path, name):
     schema = {"type": "struct", "fields": [{"field": "a", "type": "int8"}]}
-    produce(cluster, name, encoded((None, {"schema": schema, "payload": {"a": a, "b": 2}}) for a in (1, 2)))
+    write_pairs(cluster, name, encoded((None, {"schema": schema, "payload": {"a": a, "b": 2}}) for a in (1, 2)))
     settings = {"errors.tolerance": "all", "value.converter.decimal.format": "NUMERIC"}
     worker = make_worker().start(file_sink(name, tmp_path / "out") | settings)
     expect_text(tmp_path / "out", "Struct{a=1}\nStruct{a=2}\n")

@@ -4,7 +4,7 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 from console.pages import PATIENCE_MS, launch
-from harness.processes import Cluster
+from harness.processes import Cluster, running
 
 SMALL = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}
 
@@ -35,11 +35,8 @@ def page(browser, tmp_path):
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     """One broker that the tests share. Each uses topics and groups of its own."""
-    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SMALL)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("shared"), 1, **SMALL)) as cluster:
+        yield cluster
 
 
 @pytest.fixture

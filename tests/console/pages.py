@@ -5,11 +5,10 @@ import os
 import shutil
 import urllib.error
 import urllib.request
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
-from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, TopicPartition
 from playwright.sync_api import Browser, Locator, Page, Playwright
 
 from harness.processes import Broker, Cluster, wait_for
@@ -87,22 +86,6 @@ def read_pages(broker: Broker, **query: object) -> Iterator[list[dict[str, Any]]
         yield [line["record"] for line in lines if "record" in line]
         if not (cursor := lines[-1]["progress"]["cursor"]):
             return
-
-
-def create_topic(cluster: Cluster, name: str, partitions: int = 1, configs: dict[str, str] | None = None) -> None:
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    admin.create_topics([NewTopic(name, partitions, config=configs or {})])[name].result(60)
-    cluster.wait_in_sync(name)
-
-
-def produce(cluster: Cluster, topic: str, records: Iterable[dict[str, Any]]) -> None:
-    """A record is the keyword arguments of `Producer.produce`."""
-    failures: list[object] = []
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True,
-                         "queue.buffering.max.messages": 0})
-    for record in records:
-        producer.produce(topic, on_delivery=lambda error, _: failures.append(error) if error else None, **record)
-    assert producer.flush(60) == 0 and not failures, failures
 
 
 def commit(cluster: Cluster, group: str, topic: str, offsets: list[int]) -> None:

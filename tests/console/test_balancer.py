@@ -2,10 +2,11 @@
 
 from playwright.sync_api import expect
 
-from console.pages import actions, click, create_topic, produce, row, visit
+from console.pages import actions, click, row, visit
 from console.test_findings import run, wait_agreed
 from console.test_narrow import OUTSIDE
 from harness.processes import REPLICATED
+from harness.topics import create_topic, produce
 
 RACK = "<img src=x onerror=alert(1)>"
 

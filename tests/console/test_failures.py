@@ -5,8 +5,9 @@ import subprocess
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, produce, visit, wait_healthy
+from console.pages import visit, wait_healthy
 from harness.processes import REPLICATED, binary, wait_for
+from harness.topics import create_topic, produce
 
 
 def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, new_cluster):

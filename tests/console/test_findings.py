@@ -7,9 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, produce, request, visit, wait_healthy
+from console.pages import click, request, visit, wait_healthy
 from console.test_narrow import OUTSIDE
 from harness.processes import REPLICATED, binary, wait_for
+from harness.topics import create_topic, produce
 
 SHOWN = """() => ({
   badge: document.querySelector("a.health")?.className,
@@ -79,7 +80,7 @@ def test_a_failing_mirror_and_blocked_dead_letters(page, new_cluster, tmp_path):
     page.screenshot(path=tmp_path / "findings.png")
 
     source.start()
-    create_topic(cluster, "dlq.jobs", configs={"errors.deadletterqueue.group.enable": "true"})
+    create_topic(cluster, "dlq.jobs", errors_deadletterqueue_group_enable="true")
     click(page, "Check again")
     wait_healthy(page, broker)
     wait_agreed(page, broker)

@@ -2,22 +2,23 @@
 
 import json
 import struct
-import subprocess
 
 import pytest
 from confluent_kafka import Producer
 from playwright.sync_api import expect
 
-from console.pages import actions, commit, create_topic, produce, request, visit, watermarks
+from console.pages import actions, commit, request, visit, watermarks
 from harness import wire
-from harness.processes import binary, wait_for
+from harness.commands import run_vltava
+from harness.processes import wait_for
+from harness.topics import create_topic, produce
 
 JOIN_GROUP, SYNC_GROUP = 11, 14
 
 
-def vltava(broker, line):
-    command = [binary(), *line.split(), "--bootstrap-server", broker.address, "--timeout", "60", "--output", "json"]
-    return json.loads(subprocess.run(command, check=True, timeout=120, stdout=subprocess.PIPE).stdout or "[]")
+def json_of(broker, line):
+    done = run_vltava(*line.split(), "--bootstrap-server", broker.address, "--timeout", "60", "--output", "json")
+    return json.loads(done.stdout or "[]")
 
 
 def api(broker, path, body=None):
@@ -31,7 +32,7 @@ def wait_for_lag(broker, name, lag, described=None):
     def lags():
         rows = [*api(broker, f"groups?q={name}&queues=true")["groups"],
                 *api(broker, f"topics/lag?names={name}&queues=true")["groups"],
-                api(broker, f"group?name={name}"), *vltava(broker, f"groups describe {name}")]
+                api(broker, f"group?name={name}"), *json_of(broker, f"groups describe {name}")]
         return [str(row["lag"]) for row in rows]
 
     wait_for(f"a lag of {lag} in every view", lambda: lags() == [*[str(lag)] * 3, str(described or lag)], 60)
@@ -43,7 +44,7 @@ def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, k
     create_topic(cluster, name)
     produce(cluster, name, ({"value": "x", "timestamp": 1_700_000_000_000 + index} for index in range(10)))
     if kind == "share":
-        vltava(broker, f"queues create {name} --topic {name} --from 4 --no-dead-letters")
+        json_of(broker, f"queues create {name} --topic {name} --from 4 --no-dead-letters")
     else:
         commit(cluster, name, name, [4])
     wait_for_lag(broker, name, 6)
@@ -57,12 +58,12 @@ def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, k
                                   ("time", "1700000000007", "@1700000000007", 7),
                                   ("time", "1700000000010", "@1700000000010", 10)]:
         [previewed] = api(broker, "group/preview", {"name": name, "to": to, "value": value})["partitions"]
-        [planned] = vltava(broker, f"groups reset {name} --to {place}")
+        [planned] = json_of(broker, f"groups reset {name} --to {place}")
         assert (previewed["old"], previewed["new"]) == ("4", str(new))
         assert (planned["old_offset"], planned["new_offset"]) == (4, new)
     api(broker, "group/reset", {"name": name, "offsets": [[name, 0, "7"]]})
     wait_for_lag(broker, name, 3)
-    vltava(broker, f"groups reset {name} --to 2 --execute")
+    json_of(broker, f"groups reset {name} --to 2 --execute")
     wait_for_lag(broker, name, 8)
     missing = request(broker, "/api/group/preview", {"name": name, "topic": "kind-absent", "to": "latest"})
     assert missing == (404, "no such topic or partition")
@@ -73,7 +74,7 @@ def test_a_reset_without_a_topic_leaves_partitions_without_an_offset_alone(clust
     create_topic(cluster, name, 3)
     commit(cluster, name, name, [0])
     previewed = api(broker, "group/preview", {"name": name, "to": "latest"})["partitions"]
-    planned = vltava(broker, f"groups reset {name} --to latest")
+    planned = json_of(broker, f"groups reset {name} --to latest")
     assert [row["partition"] for row in previewed] == [row["partition"] for row in planned] == [0]
 
 
@@ -81,11 +82,11 @@ def test_a_reset_without_a_topic_leaves_partitions_without_an_offset_alone(clust
 def test_a_preview_is_not_applied_to_something_else(cluster, broker, deleted):
     name = f"kind-replaced-{deleted}"
     create_topic(cluster, name)
-    vltava(broker, f"queues create {name} --topic {name} --no-dead-letters")
+    json_of(broker, f"queues create {name} --topic {name} --no-dead-letters")
     basis = api(broker, "group/preview", {"name": name, "to": "latest"})["basis"]
     confirmed = {"name": name, "basis": basis, "offsets": [[name, 0, "0"]]}
     api(broker, "group/reset", confirmed)
-    vltava(broker, f"{deleted} delete {name}")
+    json_of(broker, f"{deleted} delete {name}")
     if deleted == "topics":
         create_topic(cluster, name)
     assert request(broker, "/api/group/reset", confirmed) == (409, "the group or a topic was deleted after the preview")
@@ -109,7 +110,7 @@ def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, clus
     name, text, number = "kind-connect", wire.string, struct.Struct(">i").pack
     # Makes sure that the group's coordinator is loaded.
     create_topic(cluster, name)
-    vltava(broker, f"groups reset {name} --topic {name} --to earliest")
+    json_of(broker, f"groups reset {name} --topic {name} --to earliest")
     with wire.Connection(broker.port, timeout=60) as connection:
         protocols = text("connect") + number(1) + text("sessioned") + number(0)
         joined = connection.call(JOIN_GROUP, 0, text(name) + number(600_000) + text("") + protocols)
@@ -120,8 +121,8 @@ def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, clus
         assert connection.call(SYNC_GROUP, 0, text(name) + number(generation) + member + assignments).int16() == 0
     [listed] = api(broker, f"groups?q={name}")["groups"]
     assert (listed["kind"], listed["has_offsets"], listed["lag"]) == ("connect", False, None)
-    assert api(broker, f"group?name={name}")["partitions"] == vltava(broker, f"groups describe {name}") == []
-    assert [member["partitions"] for member in vltava(broker, f"groups members {name}")] == [[]]
+    assert api(broker, f"group?name={name}")["partitions"] == json_of(broker, f"groups describe {name}") == []
+    assert [member["partitions"] for member in json_of(broker, f"groups members {name}")] == [[]]
     visit(page, broker, f"group?name={name}")
     expect(actions(page)).to_have_text(["Delete group"])
     expect(page.locator(".tile .label")).to_have_text(["State", "Members"])

@@ -8,8 +8,9 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 from playwright.sync_api import expect
 
-from console.pages import click, commit, committed, create_topic, produce, request, row, visit
+from console.pages import click, commit, committed, request, row, visit
 from harness.processes import binary, wait_for
+from harness.topics import create_topic, produce
 
 NAME = '../<img src=x onerror=alert(1)>?a=b&c#d'
 

@@ -2,8 +2,9 @@
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, visit, wait_healthy
+from console.pages import visit, wait_healthy
 from harness.processes import REPLICATED, kill_together
+from harness.topics import create_topic
 
 ROUTES = ["findings", "topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 

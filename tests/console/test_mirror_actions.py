@@ -3,9 +3,10 @@
 import pytest
 from playwright.sync_api import expect
 
-from console.pages import actions, click, commit, committed, create_topic, produce, request, row, visit, watermarks
+from console.pages import actions, click, commit, committed, request, row, visit, watermarks
 from console.test_narrow import OUTSIDE
 from harness.processes import free_ports, wait_for
+from harness.topics import create_topic, produce
 
 
 def start_form(page, target, address, topics):

@@ -5,8 +5,9 @@ import subprocess
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, produce, row, visit
+from console.pages import row, visit
 from harness.processes import binary
+from harness.topics import create_topic, produce
 
 
 def test_state_lag_and_problems_are_shown(page, cluster, new_cluster, tmp_path):

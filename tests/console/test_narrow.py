@@ -4,9 +4,10 @@ import json
 
 from playwright.sync_api import expect
 
-from console.pages import click, commit, create_topic, produce, visit
+from console.pages import click, commit, visit
 from console.workers import running_worker
 from harness.processes import free_ports
+from harness.topics import create_topic, produce
 
 TOPIC = "com.example.warehouse.inventory.stock_level_changes.v2"
 

@@ -5,14 +5,15 @@ import subprocess
 
 from playwright.sync_api import expect
 
-from console.pages import actions, click, commit, create_topic, request, visit
+from console.pages import actions, click, commit, request, visit
 from harness.processes import binary
+from harness.topics import create_topic
 from upgrade import archives, fixture
 
 
 def test_the_buttons_depend_on_the_topic(page, cluster, broker):
     create_topic(cluster, "offered")
-    create_topic(cluster, "offered-compacted", configs={"cleanup.policy": "compact"})
+    create_topic(cluster, "offered-compacted", cleanup_policy="compact")
     commit(cluster, "offered", "offered", [0])
     visit(page, broker, "topic?name=offered")
     expect(actions(page)).to_have_text(["Delete topic", "Purge records", "Produce record"])

@@ -4,29 +4,19 @@ import random
 import time
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Producer
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, numbers, offsets, produce, read_pages, visit
+from console.pages import click, numbers, offsets, read_pages, visit
 from harness.processes import wait_for
+from harness.topics import consume, create_topic, produce
 
 
-def consume(cluster, topic, partitions, committed=False):
+def read_places(cluster, topic, partitions, committed=False):
     """(partition, offset, value) of all records, in ascending order."""
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "enable.partition.eof": True,
-                         "enable.auto.commit": False, "fetch.wait.max.ms": 10,
-                         "isolation.level": "read_committed" if committed else "read_uncommitted"})
-    consumer.assign([TopicPartition(topic, index, 0) for index in range(partitions)])
-    records, ended = [], set()
-    while len(ended) < partitions:
-        record = consumer.poll(60)
-        if record.error():
-            assert record.error().code() == KafkaError._PARTITION_EOF
-            ended.add(record.partition())
-        else:
-            records.append((record.partition(), record.offset(), record.value()))
-    consumer.close()
-    return sorted(records)
+    records = consume(cluster, topic, partitions=range(partitions), is_strict=True,
+                      isolation_level="read_committed" if committed else "read_uncommitted")
+    return [(record.partition(), record.offset(), record.value()) for record in records]
 
 
 def check_backwards(broker, expected, **query):
@@ -40,7 +30,7 @@ def check_backwards(broker, expected, **query):
 @pytest.mark.parametrize("committed", [False, True])
 def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broker, committed):
     topic, choices = f"transactional-{committed}", random.Random(1)
-    create_topic(cluster, topic, 3, {"retention.ms": "-1"})
+    create_topic(cluster, topic, 3, retention_ms="-1")
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": topic, "retry.backoff.ms": 5})
     producer.init_transactions(60)
     for size, end in [(200, "commit"), (3000, "abort"), (1, "commit"), (90, "commit"), (600, "abort"), (70, None)]:
@@ -52,7 +42,7 @@ def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broke
         if end:
             getattr(producer, f"{end}_transaction")(60)
     try:
-        expected = consume(cluster, topic, 3, committed)
+        expected = read_places(cluster, topic, 3, committed)
         assert len(expected) == (291 if committed else 3961)
         check_backwards(broker, expected, topic=topic, read_committed=committed)
         needles = [record for record in expected if record[2] == b"needle"]
@@ -63,18 +53,17 @@ def test_backwards_over_markers_and_aborted_and_open_transactions(cluster, broke
 
 def test_backwards_over_the_gaps_of_compaction(new_cluster):
     cluster = new_cluster(log_cleaner_backoff_ms="50").start()
-    create_topic(cluster, "compacted", 2, {"cleanup.policy": "compact", "segment.ms": "50",
-                                           "min.cleanable.dirty.ratio": "0"})
+    create_topic(cluster, "compacted", 2, cleanup_policy="compact", segment_ms="50", min_cleanable_dirty_ratio="0")
     keys = [*range(60), *["same"] * 5000, *range(60, 70), *["other"] * 5000]
     produce(cluster, "compacted", ({"key": str(key), "value": "x", "partition": partition}
                                    for key in keys for partition in (0, 1)))
 
     def is_compacted():
         produce(cluster, "compacted", [{"key": str(time.time()), "value": "x", "partition": index} for index in (0, 1)])
-        return sum(offset < len(keys) for _, offset, _ in consume(cluster, "compacted", 2)) == 2 * 72
+        return sum(offset < len(keys) for _, offset, _ in read_places(cluster, "compacted", 2)) == 2 * 72
 
     wait_for("compaction", is_compacted, 90, 0.2)
-    check_backwards(cluster.brokers[0], consume(cluster, "compacted", 2), topic="compacted")
+    check_backwards(cluster.brokers[0], read_places(cluster, "compacted", 2), topic="compacted")
 
 
 def test_the_page_steps_both_ways_from_the_newest_and_from_an_offset(page, cluster, broker):

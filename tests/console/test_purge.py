@@ -4,11 +4,12 @@ import json
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, numbers, offsets, produce, request, row, visit, watermarks
+from console.pages import click, numbers, offsets, request, row, visit, watermarks
+from harness.topics import create_topic, produce
 
 
 def test_only_what_the_confirmed_preview_showed_is_deleted(page, cluster, broker):
-    create_topic(cluster, "purged", 2, {"retention.ms": "-1"})
+    create_topic(cluster, "purged", 2, retention_ms="-1")
     produce(cluster, "purged", ({"value": "x", "partition": partition, "timestamp": 1_700_000_000_000 + index * 1000}
                                 for index in range(10) for partition in (0, 1)))
     visit(page, broker, "topic?name=purged&partition=1&from=oldest")
@@ -54,7 +55,7 @@ def test_only_what_the_confirmed_preview_showed_is_deleted(page, cluster, broker
 
 
 def test_refusals_name_their_cause(cluster, broker):
-    create_topic(cluster, "kept", configs={"cleanup.policy": "compact"})
+    create_topic(cluster, "kept", cleanup_policy="compact")
     produce(cluster, "kept", [{"key": "k", "value": "x"}])
     preview = json.loads(request(broker, "/api/topic/purge/preview", {"name": "kept", "before": "end"})[1])
     purge = {"name": "kept", "confirmation": "kept", "topic_id": preview["topic_id"], "offsets": [[0, "1"]]}

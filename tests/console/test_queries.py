@@ -7,7 +7,8 @@ from decimal import Decimal
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, offsets, produce, read_pages, request, visit
+from console.pages import click, offsets, read_pages, request, visit
+from harness.topics import create_topic, produce
 
 OPERATORS = {"=": operator.eq, "!=": operator.ne, "<": operator.lt, "<=": operator.le, ">": operator.gt,
              ">=": operator.ge}
@@ -61,7 +62,7 @@ def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
 
 def test_times_are_accepted_with_any_precision(browser, cluster, broker):
     noon = 1_769_860_800_000
-    create_topic(cluster, "times", configs={"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 - 1)})
+    create_topic(cluster, "times", retention_ms="-1", message_timestamp_after_max_ms=str(2**63 - 1))
     produce(cluster, "times", [{"value": "x", "timestamp": noon + 5500}])
     with browser.new_context(timezone_id="Europe/Prague") as context:
         page = context.new_page()
@@ -82,7 +83,7 @@ def test_times_are_accepted_with_any_precision(browser, cluster, broker):
 
 
 def test_a_refused_record_has_the_brokers_reason(page, cluster, broker):
-    create_topic(cluster, "keyed", configs={"cleanup.policy": "compact", "max.message.bytes": "200"})
+    create_topic(cluster, "keyed", cleanup_policy="compact", max_message_bytes="200")
     visit(page, broker, "topic?name=keyed")
     click(page, "Produce record")
     form = page.get_by_role("dialog")

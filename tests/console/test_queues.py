@@ -6,9 +6,10 @@ import time
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, produce, row, visit, watermarks
+from console.pages import click, row, visit, watermarks
 from console.test_narrow import OUTSIDE
 from harness.processes import REPLICATED, binary, wait_for
+from harness.topics import create_topic, produce
 
 NAME = "<img/src=x/onerror=alert(1)>?a=b&c#d"
 

@@ -6,15 +6,16 @@ import re
 
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, first_record, numbers, offsets, produce, request, visit
+from console.pages import click, first_record, numbers, offsets, request, visit
 from harness.processes import wait_for
+from harness.topics import create_topic, produce
 
 MARKUP = '<script>alert("script")</script><img src=x onerror=alert("image")>'
 NUMBERS = '{"id":9223372036854775807,"odd":9007199254740993,"price":0.10000000000000000001,"none":[]}'
 
 
 def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(page, cluster, broker):
-    create_topic(cluster, "exact", configs={"message.timestamp.after.max.ms": str(2**63 - 1), "retention.ms": "-1"})
+    create_topic(cluster, "exact", message_timestamp_after_max_ms=str(2**63 - 1), retention_ms="-1")
     large = "é" * 20_000 + "END"
     produce(cluster, "exact", [
         {"key": MARKUP, "value": MARKUP, "headers": [(MARKUP, MARKUP)], "timestamp": 1},
@@ -50,7 +51,7 @@ def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(pag
 
 
 def test_seeking_paging_searching_and_sharing(page, cluster, broker):
-    create_topic(cluster, "seek", configs={"retention.ms": "-1"})
+    create_topic(cluster, "seek", retention_ms="-1")
     produce(cluster, "seek", ({"value": f"{'Needle' if index % 100 == 0 else 'hay'} {index}",
                                "timestamp": 1_700_000_000_000 + index * 1000} for index in range(6000)))
     visit(page, broker, "topic?name=seek")

@@ -6,9 +6,10 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from console.pages import commit, create_topic, produce, request, visit
+from console.pages import commit, request, visit
 from console.workers import running_worker, worker_get
 from harness.processes import free_ports, wait_for
+from harness.topics import create_topic, produce
 
 ROUTER = Path(__file__).parents[2] / "crates/console/src/api/mod.rs"
 READS = {"login", "logout", "records", "connect", "connect/plugins", "connect/plugin", "connector/status",

@@ -6,15 +6,16 @@ import subprocess
 from confluent_kafka import Consumer
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, produce, read_pages, visit
+from console.pages import click, read_pages, visit
 from harness.processes import binary, wait_for
+from harness.topics import create_topic, produce
 
 
 def command(cluster, *words):
     return [binary(), *words, "-b", cluster.bootstrap, "--timeout", "60", "-o", "json"]
 
 
-def consume(cluster, *words):
+def run_consume(cluster, *words):
     done = subprocess.run(command(cluster, "consume", *words), capture_output=True, text=True, timeout=120, check=True)
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
 
@@ -31,11 +32,11 @@ def test_a_filter_selects_the_same_records_in_both(cluster, broker):
         '.~"a"': [0],
     }.items():
         [page] = read_pages(broker, **{"topic": "books", "from": "oldest", "filter": text})
-        records, warnings = consume(cluster, "books", "--where", text)
+        records, warnings = run_consume(cluster, "books", "--where", text)
         assert [int(each["offset"]) for each in page] == [each["offset"] for each in records] == expected, text
         assert not warnings
     for text, cause in {"status=lost": "(3 searched)", "status=failed total=40": 'needs "and" or "or"'}.items():
-        assert cause in consume(cluster, "books", "--where", text)[1]
+        assert cause in run_consume(cluster, "books", "--where", text)[1]
 
 
 def test_a_read_without_an_end_reports_a_misspelled_field(cluster, tmp_path):
@@ -53,22 +54,22 @@ def test_the_records_of_every_kind_of_group_are_decoded(page, new_cluster):
     cluster = new_cluster().start()
     create_topic(cluster, "t")
     produce(cluster, "t", [{"value": "x"}])
-    consume(cluster, "t", "--group", "old", "--max", "1")
+    run_consume(cluster, "t", "--group", "old", "--max", "1")
     subprocess.run(command(cluster, "queues", "create", "queue", "--topic", "t"), check=True, timeout=120)
-    consume(cluster, "t", "--queue", "queue", "--max", "1")
+    run_consume(cluster, "t", "--queue", "queue", "--max", "1")
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "new", "group.protocol": "consumer",
                          "auto.offset.reset": "earliest"})
     consumer.subscribe(["t"])
     assert consumer.poll(60).value() == b"x"
     consumer.close()
 
-    records, warnings = consume(cluster, "__consumer_offsets", "--decode")
+    records, warnings = run_consume(cluster, "__consumer_offsets", "--decode")
     assert not warnings and {record["key_encoding"] for record in records} == {"group"}
     last = {(record["key"]["group"], record["key"]["type"]): record["value"] for record in records if record["value"]}
     assert last["old", "OffsetCommit"]["offset"] == last["queue", "SharePartition"]["startOffset"] == 1
     assert last["old", "GroupMetadata"]["protocolType"] == "consumer"
     assert last["new", "ConsumerGroupMemberMetadata"]["subscribedTopicNames"] == ["t"]
-    assert "group" not in {record["key_encoding"] for record in consume(cluster, "__consumer_offsets")[0]}
+    assert "group" not in {record["key_encoding"] for record in run_consume(cluster, "__consumer_offsets")[0]}
 
     visit(page, cluster.brokers[0], "topic?name=__consumer_offsets")
     page.get_by_label("Filter").fill("key.group = old and offset = 1")

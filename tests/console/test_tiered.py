@@ -5,9 +5,10 @@ import re
 
 from playwright.sync_api import expect
 
-from console.pages import create_topic, numbers, offsets, produce, read_pages, request, visit
+from console.pages import numbers, offsets, read_pages, request, visit
 from harness.object_store import FileStore
 from harness.processes import wait_for
+from harness.topics import create_topic, produce
 
 SHORT_TIERING_TIMERS = {"remote.log.manager.task.interval.ms": "200", "log.retention.check.interval.ms": "200",
                         "log.initial.task.delay.ms": "0", "remote.fetch.max.wait.ms": "1"}
@@ -17,7 +18,7 @@ def test_both_tiers_are_shown_and_read(page, new_cluster, tmp_path):
     store = FileStore(tmp_path / "store")
     cluster = new_cluster(**store.settings, **SHORT_TIERING_TIMERS).start()
     (broker,) = cluster.brokers
-    create_topic(cluster, "history", configs={"remote.storage.enable": "true", "local.retention.ms": "1"})
+    create_topic(cluster, "history", remote_storage_enable="true", local_retention_ms="1")
     produce(cluster, "history", [{"value": "x" * 100}] * 120)
 
     def partition():

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
+from harness.kafka import QUICK_START_JVM
 
 SOURCES = Path(__file__).with_name("modules")
 INSTALLED = Path(os.environ.get("CLIENTS", Path(__file__).parents[2] / "target/clients")) / "testcontainers"
@@ -58,7 +59,7 @@ def install(language: str) -> tuple[Path, list[str]]:
         artifact, version = JAVA_MODULES[language]
         build = ["mvn", "--batch-mode", "--quiet", f"-Dmodule.artifact={artifact}", f"-Dmodule.version={version}",
                  "dependency:copy-dependencies", "-DoutputDirectory=lib"]
-        command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", "lib/*", "Driver.java"]
+        command = ["java", *QUICK_START_JVM, "-cp", "lib/*", "Driver.java"]
     elif language == "go":
         build, command = ["go", "build", "-o", "driver", "."], ["./driver"]
     else:

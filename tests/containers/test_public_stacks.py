@@ -70,14 +70,15 @@ def register(project, config):
     rest(project, "/connectors/", {"name": "inventory-connector", "config": config})
 
 
-def consume(project, topic, count, *options, service="kafka", tool="/kafka/bin/kafka-console-consumer.sh", broker=None):
+def consume_in(project, topic, count, *options, service="kafka", tool="/kafka/bin/kafka-console-consumer.sh",
+               broker=None):
     printed = project.exec(service, tool, "--bootstrap-server", broker or f"{service}:9092", "--topic", topic,
                            "--from-beginning", "--max-messages", str(count), "--timeout-ms", "90000", *options)
     return [line for line in printed.splitlines() if "deprecated" not in line]
 
 
 def changes(project, count, service):
-    payloads = [json.loads(line)["payload"] for line in consume(project, CUSTOMERS, count, service=service)]
+    payloads = [json.loads(line)["payload"] for line in consume_in(project, CUSTOMERS, count, service=service)]
     return [(payload["op"], (payload["after"] or payload["before"])["name"]) for payload in payloads]
 
 
@@ -130,9 +131,9 @@ def test_changes_in_avro_are_read_with_confluents_tool(stack):
     project = stack("tutorial-avro.yml", "vltava:shell")
     sql(project, "SELECT 1")
     register(project, SOURCE)
-    lines = consume(project, CUSTOMERS, 1, "--property", "print.key=true",
-                    "--property", "schema.registry.url=http://schema-registry:8081",
-                    service="schema-registry", tool="/usr/bin/kafka-avro-console-consumer", broker="kafka:9092")
+    lines = consume_in(project, CUSTOMERS, 1, "--property", "print.key=true",
+                       "--property", "schema.registry.url=http://schema-registry:8081",
+                       service="schema-registry", tool="/usr/bin/kafka-avro-console-consumer", broker="kafka:9092")
     key, value = map(json.loads, lines[0].split("\t"))
     assert key == {"id": 1}
     row = {"id": 1, "name": "Alena", "email": {"string": "alena@example.com"}}
@@ -153,7 +154,7 @@ def test_the_outbox_routes_events_by_their_aggregate(stack):
         "transforms.outbox.route.topic.replacement": "${routedByValue}.events",
         "transforms.outbox.table.fields.additional.placement": "type:header:eventType",
     })
-    (line,) = consume(project, "Order.events", 1, "--property", "print.key=true", "--property", "print.headers=true")
+    (line,) = consume_in(project, "Order.events", 1, "--property", "print.key=true", "--property", "print.headers=true")
     headers, key, value = line.split("\t")
     assert "eventType:OrderCreated" in headers.split(",") and (key, value) == ('"7"', '"canoe"'), line
 
@@ -165,8 +166,8 @@ def test_confluents_stack_has_a_registry_a_worker_and_their_tools(stack):
     schema = json.dumps({"type": "record", "name": "Visit", "fields": [{"name": "page", "type": "string"}]})
     project.exec("schema-registry", "kafka-avro-console-producer", "--broker-list", "broker:29092", "--topic", "visits",
                  "--property", f"value.schema={schema}", given='{"page": "/home"}\n')
-    assert consume(project, "visits", 1, service="schema-registry", tool="kafka-avro-console-consumer",
-                   broker="broker:29092") == ['{"page":"/home"}']
+    assert consume_in(project, "visits", 1, service="schema-registry", tool="kafka-avro-console-consumer",
+                      broker="broker:29092") == ['{"page":"/home"}']
     project.exec("broker", "cub", "connect-ready", "connect", "8083", "60")
     assert "PostgresConnector" in project.exec("broker", "curl", "--fail", "http://connect:8083/connector-plugins")
 

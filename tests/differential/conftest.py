@@ -6,7 +6,7 @@ import zlib
 import pytest
 
 from harness.kafka import KafkaCluster
-from harness.processes import Cluster
+from harness.processes import Cluster, running
 from pair import SETTINGS, Pair
 from scope import Scope
 
@@ -21,20 +21,14 @@ def pytest_addoption(parser):
 
 @pytest.fixture(scope="session")
 def kafka(tmp_path_factory):
-    cluster = KafkaCluster(tmp_path_factory.mktemp("kafka"), 1, **SETTINGS)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(KafkaCluster(tmp_path_factory.mktemp("kafka"), 1, **SETTINGS)) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")
 def vltava(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("vltava"), 1, **SETTINGS)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("vltava"), 1, **SETTINGS)) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")

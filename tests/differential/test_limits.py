@@ -20,7 +20,7 @@ from compare import errors
 from endpoint import BROKER, TOPIC, Endpoint
 from examples import EXAMPLES
 from harness import wire
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, cpu_seconds, wait_for
 from inflation import LONG_STRING, REPLICA_LISTS, Inflated, arrays
 from pair import SETTINGS
 from message_schemas import schema
@@ -82,18 +82,14 @@ class Broker(Endpoint):
         """The allocator may keep what earlier requests freed, so the peak is also compared with the start."""
         process = Path(f"/proc/{self.node.pid}")
         (process / "clear_refs").write_text("5")
-        before, cpu_before = self.node.resident_bytes(), self.cpu_seconds()
+        before, cpu_before = self.node.resident_bytes(), cpu_seconds(self.node.pid)
         yield
         assert self.node.runs(), f"{label} ended the broker:\n{self.node.log_text()[-2000:]}"
         peak = 1024 * int((process / "status").read_text().partition("VmHWM:")[2].split()[0])
         LOG.info("%s: %d MiB more, %d in all, %.2f s of CPU", label, (peak - before) // MIB, peak // MIB,
-                 self.cpu_seconds() - cpu_before)
+                 cpu_seconds(self.node.pid) - cpu_before)
         assert peak - before <= allowed, f"{label} took {(peak - before) // MIB} MiB"
         assert peak - self.initial_bytes <= 3 * self.limit + 128 * MIB, f"{label}: the broker has {peak // MIB} MiB"
-
-    def cpu_seconds(self):
-        fields = Path(f"/proc/{self.node.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def assert_serves(self):
         with self.node.connect(TIMEOUT_SECONDS) as connection:

@@ -16,6 +16,7 @@ import subprocess
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
+from .kafka import QUICK_START_JDK_TOOL
 
 PASSWORD = "store-secret"
 FORMATS = ("PEM", "PKCS12", "JKS")
@@ -114,7 +115,7 @@ def openssl(*arguments: str | Path) -> str:
 
 
 def keytool(*arguments: str | Path) -> str:
-    return run("keytool", "-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", *arguments, "-noprompt")
+    return run("keytool", *QUICK_START_JDK_TOOL, *arguments, "-noprompt")
 
 
 def run(*command: str | Path) -> str:

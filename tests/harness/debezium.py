@@ -4,14 +4,14 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from .connect import Settings, Worker
-from .kafka import QUICK_START_JVM, java_command
+from .connect import JavaWorker, Settings
+from .kafka import QUICK_START_JVM
 
 CONNECTOR = "io.debezium.connector.postgresql.PostgresConnector"
 
 
-class DebeziumWorker(Worker):
-    """Its jars are in the file that CONNECT_CLASS_PATH names, or else TOOLS_CLASS_PATH."""
+class DebeziumWorker(JavaWorker):
+    """By default its jars are in the file that CONNECT_CLASS_PATH names, or else TOOLS_CLASS_PATH."""
 
     def __init__(
         self,
@@ -19,14 +19,11 @@ class DebeziumWorker(Worker):
         bootstrap: str,
         settings: Settings | None = None,
         jvm_options: Sequence[str] = QUICK_START_JVM,
+        jars: str | None = None,
     ) -> None:
-        super().__init__(directory, bootstrap, {"plugin.discovery": "service_load", **(settings or {})})
-        self.jvm_options = jvm_options
+        options = [*jvm_options, "-Duser.timezone=UTC"]
+        super().__init__(directory, bootstrap, "Standalone", settings, options, jars or debezium_jars())
 
-    def command(self, files: list[str]) -> list[str]:
-        return java_command(
-            "org.apache.kafka.connect.cli.ConnectStandalone",
-            *files,
-            jvm_options=[*self.jvm_options, "-Dfile.encoding=UTF-8", "-Duser.timezone=UTC"],
-            jars=Path(os.environ.get("CONNECT_CLASS_PATH") or os.environ["TOOLS_CLASS_PATH"]).read_text().strip(),
-        )
+
+def debezium_jars() -> str:
+    return Path(os.environ.get("CONNECT_CLASS_PATH") or os.environ["TOOLS_CLASS_PATH"]).read_text().strip()

@@ -70,8 +70,3 @@ class EveryLogin(SecureCluster):
                 "sasl.oauthbearer.token.endpoint.url": self.token_file.as_uri(),
             }
         return settings
-
-
-def write_properties(file: Path, settings: dict[str, str]) -> Path:
-    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    return file

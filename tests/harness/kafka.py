@@ -16,11 +16,14 @@ PRODUCTION_JVM = (
     "-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15", "-Djava.awt.headless=true",
 )
 
-#: The least CPU time for a short-lived process. Functional tests use these.
+#: The least CPU time for a short-lived process. Functional tests use these. Later heap options replace these.
 QUICK_START_JVM = (
     "-Xmx1G", "-Xms512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
     "-Djava.awt.headless=true",
 )
+
+#: The same for `javac` and `keytool`.
+QUICK_START_JDK_TOOL = tuple(f"-J{option}" for option in QUICK_START_JVM)
 
 
 def class_path() -> str:

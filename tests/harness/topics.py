@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from .history import EAGER
@@ -46,14 +46,17 @@ def deliver(producer: Producer, topic: str, records: Iterable[Mapping[str, Any]]
     return [reports[index][1] for index in sorted(reports)]
 
 
-def consume(cluster: Cluster, topic: str, at_least: int = 0, partitions: Iterable[int] = (0,),
+def consume(cluster: Cluster, topic: str, at_least: int = 0, partitions: Iterable[int] = (0,), is_strict: bool = False,
             **settings: Any) -> list[Message]:
-    """All committed records of the partitions, by partition and offset, once there are enough. Joins no group."""
+    """All committed records of the partitions, by partition and offset, once there are enough. Joins no group.
+
+    If `is_strict`, any error fails the call, even one that the client recovers from.
+    """
     wait_for(f"topic {topic}", lambda: cluster.topic(topic), TIMEOUT)
     consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "reader", "enable.auto.commit": False,
                          "enable.partition.eof": True, "fetch.wait.max.ms": 50, **EAGER, **dotted(settings)})
     unfinished = set(partitions)
-    consumer.assign([TopicPartition(topic, index, 0) for index in unfinished])
+    consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
     records: list[Message] = []
     errors: list[KafkaError] = []
 
@@ -61,11 +64,14 @@ def consume(cluster: Cluster, topic: str, at_least: int = 0, partitions: Iterabl
         for message in consumer.consume(10_000, 0.02):
             if (error := message.error()) is None:
                 records.append(message)
-                unfinished.add(message.partition())
+                if len(records) <= at_least:
+                    unfinished.add(message.partition())
             elif error.code() == KafkaError._PARTITION_EOF:
                 unfinished.discard(message.partition())
             else:
                 errors.append(error)
+                if is_strict:
+                    raise KafkaException(error)
             if not unfinished and len(records) >= at_least:
                 return True
         return False

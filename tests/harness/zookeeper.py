@@ -6,10 +6,11 @@ import socket
 import subprocess
 from pathlib import Path
 
+from .kafka import QUICK_START_JVM
 from .processes import free_ports, wait_for
 
 CLASS_PATH = os.environ.get("ZOOKEEPER_CLASS_PATH", "/usr/share/java/zookeeper.jar")
-JAVA = ("java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", CLASS_PATH)
+JAVA = ("java", *QUICK_START_JVM, "-Xms64m", "-Xmx128m", "-cp", CLASS_PATH)
 
 
 class ZooKeeper:

@@ -24,7 +24,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import free_ports  # noqa: E402
+from harness.processes import cpu_seconds, free_ports  # noqa: E402
 
 #: What kafka-server-start.sh and kafka-run-class.sh give to the virtual machine.
 JAVA_OPTIONS = [
@@ -99,8 +99,7 @@ class Program:
         raise AssertionError(f"{self.name} is gone")
 
     def processor_seconds(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+        return cpu_seconds(self.process.pid)
 
     def stop(self) -> None:
         self.process.send_signal(signal.SIGTERM)

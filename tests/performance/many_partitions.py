@@ -18,7 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from harness import wire  # noqa: E402
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import Cluster, benchmark_settings, cpu_seconds, wait_for
 
 CREATE_TOPICS = 19
 PARTITIONS_PER_TOPIC = 1000
@@ -30,11 +30,6 @@ def create_topic(connection: wire.Connection, name: str, partitions: int) -> Non
     reader.int32()
     [(_, error, message)] = reader.array(lambda: (reader.string(), reader.int16(), reader.string()))
     assert error == 0, f"{name}: {wire.ERRORS.get(error, error)} {message}"
-
-
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def open_files(pid: int) -> int:

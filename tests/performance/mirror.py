@@ -14,21 +14,20 @@ import os
 import random
 import re
 import statistics
-import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
+from harness.commands import vltava
 from harness.connect import TIMEOUT, JavaWorker
 from harness.kafka import PRODUCTION_JVM, KafkaCluster
-from harness.processes import Cluster, benchmark_settings, binary, wait_for
-from performance.cluster.probes import compiler_cpu_seconds, cpu_seconds, prioritized_compilers
+from harness.processes import Cluster, benchmark_settings, cpu_seconds, running, wait_for
+from performance.cluster.probes import compiler_cpu_seconds, prioritized_compilers
 from performance.cluster.results import WARM_COMPILER_PERCENT
 from performance.connect import CONNECT_JVM
 
@@ -52,18 +51,8 @@ class Round(NamedTuple):
     compiler_percent: float
 
 
-def vltava(cluster: Cluster, *arguments: str) -> None:
-    command = [str(binary()), *arguments, "-b", cluster.bootstrap, "--timeout", "120"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-
-
-@contextmanager
-def running(cluster: Cluster) -> Iterator[Cluster]:
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+def run_command(cluster: Cluster, *arguments: str) -> None:
+    vltava(cluster, *arguments, "--timeout", "120", timeout=None)
 
 
 def create(cluster: Cluster, backlog: Backlog) -> None:
@@ -100,7 +89,7 @@ def watch(target: Cluster, backlog: Backlog, pids: list[int]) -> Round:
             return found if found >= records else 0
 
         found = wait_for(f"{records} copied records", copied, TIMEOUT, 0.02)
-        return found, time.monotonic(), cpu_seconds(pids), sum(compiler_cpu_seconds(pids).values())
+        return found, time.monotonic(), cpu_seconds(*pids), sum(compiler_cpu_seconds(pids).values())
 
     first, last = reach(backlog.records // 10), reach(backlog.records)
     records, seconds, cpu, compiler = (after - before for before, after in zip(first, last, strict=True))
@@ -112,12 +101,13 @@ def watch(target: Cluster, backlog: Backlog, pids: list[int]) -> Round:
 def mirror(source: Cluster, target: Cluster, backlog: Backlog) -> Round:
     os.sync()
     # The throttle holds the copy back until the command has returned.
-    vltava(target, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic, "--throttle", "1")
-    vltava(target, "mirror", "update", "m", "--throttle", "0")
+    run_command(target, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic,
+                "--throttle", "1")
+    run_command(target, "mirror", "update", "m", "--throttle", "0")
     measured = watch(target, backlog, [broker.pid for broker in target.brokers])
-    vltava(target, "mirror", "pause", "m")
-    vltava(target, "topics", "delete", backlog.topic)
-    vltava(target, "mirror", "delete", "m")
+    run_command(target, "mirror", "pause", "m")
+    run_command(target, "topics", "delete", backlog.topic)
+    run_command(target, "mirror", "delete", "m")
     return measured
 
 
@@ -140,7 +130,7 @@ def mirror_maker(worker: JavaWorker, source: Cluster, target: Cluster, backlog: 
     })
     measured = watch(target, copy, [worker.process.pid, *(broker.pid for broker in target.brokers)])
     assert worker.call("DELETE", f"/connectors/{name}")[0] == 204
-    vltava(target, "topics", "delete", copy.topic)
+    run_command(target, "topics", "delete", copy.topic)
     return measured
 
 
@@ -185,15 +175,15 @@ def compare_memory(source: Cluster, directory: Path, brokers: int, backlog: Back
 
     with running(Cluster(directory / f"ordinary-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
         create(cluster, backlog)
-        vltava(cluster, "offsets", backlog.topic)
+        run_command(cluster, "offsets", backlog.topic)
         idle = peak(cluster)
         fill(cluster, backlog)
         written = peak(cluster)
     with running(Cluster(directory / f"mirrored-{brokers}", brokers, **benchmark_settings(brokers))) as cluster:
-        vltava(cluster, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic)
-        vltava(cluster, "mirror", "status", "m", "--wait")
+        run_command(cluster, "mirror", "create", "m", "--source", source.bootstrap, "--topics", backlog.topic)
+        run_command(cluster, "mirror", "status", "m", "--wait")
         mirrored = peak(cluster)
-        vltava(cluster, "mirror", "verify", "m")
+        run_command(cluster, "mirror", "verify", "m")
         print(f"| {brokers} | {idle:.0f} | {written:.0f} | {mirrored:.0f} | {peak(cluster):.0f} |")
 
 

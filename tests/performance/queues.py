@@ -26,10 +26,9 @@ from typing import NamedTuple
 
 from harness import wire
 from harness.kafka import PRODUCTION_JVM, KafkaCluster, java_command
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import Cluster, benchmark_settings, cpu_seconds, wait_for
 
 from .growth import requests
-from .growth.__main__ import cpu_seconds
 from .growth.kinds import prepare_queue
 from .transactions import SYSTEMS, memory_bytes, positive
 
@@ -76,10 +75,6 @@ class Load:
         assert answer, "the Java clients have failed"
         return Status(*map(int, answer.split()))
 
-    def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -107,7 +102,8 @@ def throughput(cluster: Cluster, load: Load, seconds: float, backlog: int) -> Th
         status = load.ask()
         # Kafka fails some while a group forms. They do not count as accepted.
         assert not status.failed or isinstance(cluster, KafkaCluster), f"{status.failed} acknowledgements have failed"
-        return [time.monotonic(), status.accepted, sum(map(cpu_seconds, cluster.brokers)), load.cpu_seconds()]
+        brokers = cpu_seconds(*(broker.pid for broker in cluster.brokers))
+        return [time.monotonic(), status.accepted, brokers, cpu_seconds(load.process.pid)]
 
     totals = [0.0] * 4
     while (left := seconds - totals[0]) > 0:
@@ -156,9 +152,9 @@ def idle_cells(system: str, options: argparse.Namespace) -> list[str]:
             for _ in range(count):
                 requests.drain_share_partitions(connection, str(uuid.uuid4()), TOPIC, IDLE_PARTITIONS_PER_GROUP)
             time.sleep(2)
-            before = cpu_seconds(broker)
+            before = cpu_seconds(broker.pid)
             time.sleep(options.seconds)
-            return (cpu_seconds(broker) - before) / options.seconds, memory_bytes(broker)
+            return (cpu_seconds(broker.pid) - before) / options.seconds, memory_bytes(broker)
 
         prepare_queue(connection, TOPIC, IDLE_PARTITIONS_PER_GROUP)
         requests.retried(lambda: requests.find_coordinator(connection, "probe"))

@@ -26,7 +26,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness import wire
 from harness.log_files import batches, partition_directory
-from harness.processes import Broker, Cluster, Home, benchmark_settings, free_ports, wait_for
+from harness.processes import Broker, Cluster, Home, benchmark_settings, cpu_seconds, free_ports, wait_for
 from schemas.rest import Registry, framed, record
 
 CORES = sorted(os.sched_getaffinity(0))
@@ -61,11 +61,6 @@ def running(has_registry: bool, durability: str = "flush") -> Iterator[Cluster]:
             cluster.destroy()
 
 
-def cpu_seconds(broker: Broker) -> float:
-    """From Linux's CPU clock of another process, whose id clock_getcpuclockid(3) computes like this."""
-    return time.clock_gettime(~broker.pid << 3 | 2)
-
-
 def idle_bytes(has_registry: bool) -> int:
     with running(has_registry) as cluster:
         time.sleep(0.5)
@@ -92,7 +87,7 @@ def exchange(broker: Broker, requests: Iterator[bytes]) -> str:
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_connection(address)) for _ in range(CONNECTIONS)]
         streams = [stack.enter_context(each.makefile("rb")) for each in sockets]
-        count, cpu, started = 0, cpu_seconds(broker), time.monotonic()
+        count, cpu, started = 0, cpu_seconds(broker.pid), time.monotonic()
         for request in requests:
             if count >= CONNECTIONS:
                 read_response(streams[count % CONNECTIONS])
@@ -100,7 +95,7 @@ def exchange(broker: Broker, requests: Iterator[bytes]) -> str:
             count += 1
         for stream in streams[:count]:
             read_response(stream)
-    micros = (cpu_seconds(broker) - cpu) * 1e6 / count
+    micros = (cpu_seconds(broker.pid) - cpu) * 1e6 / count
     rate = count / (time.monotonic() - started)
     return f"{rate:,.0f}/s, {micros:,.0f} µs of CPU each, {rate * micros / 1e6:.0%} of the core"
 
@@ -165,14 +160,14 @@ def produce_micros(cluster: Cluster, batch: bytes, is_validated: bool, seconds: 
     with topic(cluster, "load", is_validated), broker.connect(60) as connection:
         assert (wire.produce(connection, "load", 0, wire.record_batch([b"plain"]))[0] != "NONE") == is_validated
         response_bytes = 4 + len(connection.call(wire.PRODUCE, 7, body).data)
-        cpu, count = cpu_seconds(broker), 0
+        cpu, count = cpu_seconds(broker.pid), 0
         connection.socket.sendall(window)
         for following in itertools.chain(itertools.islice(repeated([window], seconds), MAX_TURN_BYTES // len(window)),
                                          [b""]):
             connection.socket.sendall(following)
             assert connection.read_exactly(response_bytes * WINDOW).count(success) == WINDOW
             count += WINDOW
-        return (cpu_seconds(broker) - cpu) * 1e6 / count
+        return (cpu_seconds(broker.pid) - cpu) * 1e6 / count
 
 
 def measure_validation(cluster: Cluster, seconds: float, rounds: int) -> None:

@@ -15,11 +15,11 @@ from collections import Counter
 from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.examples import example_command
 from harness.kafka import class_path
 from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.topics import create_topic
 
 PARTITIONS = 4
 WINDOWS = 2
@@ -27,15 +27,9 @@ WINDOW_MS = 60_000
 MIB = 1 << 20
 
 
-def create_topic(cluster: Cluster, name: str) -> None:
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    admin.create_topics([NewTopic(name, PARTITIONS)])[name].result(60)
-    cluster.wait_in_sync(name)
-
-
 def load(cluster: Cluster, topic: str, records: int, keys: int) -> Counter[bytes]:
     """Writes the records, and one more to each partition that closes its windows. Returns the expected results."""
-    create_topic(cluster, topic)
+    create_topic(cluster, topic, PARTITIONS)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "partitioner": "murmur2_random", "batch.size": 65536,
                          "linger.ms": 50, "queue.buffering.max.messages": 1_000_000, "enable.idempotence": True})
     start_ms = (int(time.time()) // 60 - 10) * WINDOW_MS
@@ -95,7 +89,7 @@ def compare(cluster: Cluster, directory: Path, options: argparse.Namespace) -> N
 
     def run(system: str, keys: int, expected: Counter[bytes]) -> tuple[float, float]:
         name = f"{system}-{keys}"
-        create_topic(cluster, name)
+        create_topic(cluster, name, PARTITIONS)
         settings = {"application.id": name, "bootstrap.servers": cluster.bootstrap, "state.dir": directory / name,
                     "processing.guarantee": options.guarantee, "input": f"input-{keys}", "output": name,
                     "records": options.records + PARTITIONS}

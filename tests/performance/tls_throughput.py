@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
 
 from harness.kafka import PRODUCTION_JVM, KafkaNode
-from harness.processes import Broker, benchmark_settings, wait_for
+from harness.processes import Broker, benchmark_settings, cpu_seconds, wait_for
 from harness.secure import SecureCluster
 
 PARTITIONS = 4
@@ -35,7 +35,7 @@ class Result(NamedTuple):
     broker_seconds_per_gigabyte: float
 
 
-def produce(broker: Broker, settings: dict[str, str], topic: str, count: int) -> Result:
+def time_produce(broker: Broker, settings: dict[str, str], topic: str, count: int) -> Result:
     failures: list[object] = []
     producer = Producer({**settings, "acks": "all", "linger.ms": 5, "queue.buffering.max.kbytes": 32 * 1024,
                          "delivery.report.only.error": True, "on_delivery": lambda error, _: failures.append(error)})
@@ -52,7 +52,7 @@ def produce(broker: Broker, settings: dict[str, str], topic: str, count: int) ->
     return timed(broker, send, count)
 
 
-def consume(broker: Broker, settings: dict[str, str], topic: str, count: int) -> Result:
+def time_consume(broker: Broker, settings: dict[str, str], topic: str, count: int) -> Result:
     consumer = Consumer({**settings, "group.id": "unused", "enable.auto.commit": False, "fetch.queue.backoff.ms": 1,
                          "fetch.wait.max.ms": 10})
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
@@ -71,15 +71,10 @@ def consume(broker: Broker, settings: dict[str, str], topic: str, count: int) ->
 def timed(broker: Broker, transfer: Callable[[int], None], count: int) -> Result:
     """Measures `count` records. A few more go first, so that connecting is not measured."""
     transfer(PARTITIONS)
-    began, used = time.monotonic(), processor_seconds(broker)
+    began, used = time.monotonic(), cpu_seconds(broker.pid)
     transfer(count)
-    seconds, used = time.monotonic() - began, processor_seconds(broker) - used
+    seconds, used = time.monotonic() - began, cpu_seconds(broker.pid) - used
     return Result(count * len(VALUE) / 1e6 / seconds, used / (count * len(VALUE) / 1e9))
-
-
-def processor_seconds(broker: Broker) -> float:
-    fields = Path(f"/proc/{broker.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure(directory: Path, protocol: str, is_kafka: bool, options: argparse.Namespace) -> dict[str, Result]:
@@ -99,8 +94,8 @@ def measure(directory: Path, protocol: str, is_kafka: bool, options: argparse.Na
         for index in range(options.warm_up_rounds + options.rounds):
             topic = f"round-{index}"
             admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(60)
-            results["produce"].append(produce(broker, settings, topic, count))
-            results["consume"].append(consume(broker, settings, topic, count))
+            results["produce"].append(time_produce(broker, settings, topic, count))
+            results["consume"].append(time_consume(broker, settings, topic, count))
             admin.delete_topics([topic])[topic].result(60)
     finally:
         broker.kill()

@@ -57,8 +57,8 @@ def require(cluster: Cluster, api: str, version: int, **request: Any) -> Message
     return responses[-1]
 
 
-def create_topic(cluster: Cluster, name: str, replicas: Sequence[int] = (1,),
-                 configs: dict[str, str] | None = None) -> uuid.UUID:
+def place_topic(cluster: Cluster, name: str, replicas: Sequence[int] = (1,),
+                configs: dict[str, str] | None = None) -> uuid.UUID:
     """Creates one partition, which the first replica leads."""
     topic = {"Name": name, "NumPartitions": -1, "ReplicationFactor": -1, "Assignments": [{"BrokerIds": replicas}]}
     created = require(cluster, "CreateTopics", 7, Topics=[topic | {"Configs": _entries(configs or {})}])
@@ -82,7 +82,7 @@ class ShareGroup:
 
     def __init__(self, cluster: Cluster, name: str = "jobs", replicas: Sequence[int] = (1,)) -> None:
         self.cluster, self.name, self.target = cluster, name, f"dlq.{name}"
-        self.topic_id = create_topic(cluster, name, replicas)
+        self.topic_id = place_topic(cluster, name, replicas)
         #: Keeps the members' connections open.
         self.members: list[Member] = []
         require(cluster, "FindCoordinator", 1, Key=name)
@@ -96,7 +96,7 @@ class ShareGroup:
 
     def create_target(self, replicas: Sequence[int] = (1,), **configs: str) -> None:
         named = {name.replace("_", "."): value for name, value in configs.items()}
-        create_topic(self.cluster, self.target, replicas, ACCEPTS_DEAD_LETTERS | named)
+        place_topic(self.cluster, self.target, replicas, ACCEPTS_DEAD_LETTERS | named)
 
     def reset(self, offset: int) -> None:
         topics = [{"TopicName": self.name, "Partitions": [{"StartOffset": offset}]}]

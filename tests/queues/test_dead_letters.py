@@ -11,7 +11,7 @@ from endpoint import BROKER, TOPIC
 from harness import doctor
 from harness.processes import wait_for
 from harness.startup import command
-from share_group import ACCEPTS_DEAD_LETTERS, DEAD_LETTER_TOPIC, ShareGroup, configure, connect, create_topic, require
+from share_group import ACCEPTS_DEAD_LETTERS, DEAD_LETTER_TOPIC, ShareGroup, configure, connect, place_topic, require
 from shares import ACCEPT, REJECT, RELEASE
 
 
@@ -38,7 +38,7 @@ def test_a_topic_that_is_missing_and_then_not_enabled(group):
     group.copy_dead_letters()
     block(group, "does not exist")
     wait_for("the warning", lambda: f"{group.target} does not exist" in group.cluster.brokers[0].log_text())
-    create_topic(group.cluster, group.target)
+    place_topic(group.cluster, group.target)
     group.await_details("needs the config errors.deadletterqueue.group.enable", pending_dead_letters=1)
     configure(group.cluster, TOPIC, group.target, ACCEPTS_DEAD_LETTERS)
     assert_written(group)
@@ -57,7 +57,7 @@ def test_a_name_without_the_prefix_and_automatic_creation(make_cluster):
 
 def test_a_topic_that_cannot_be_created(make_cluster):
     group = ShareGroup(make_cluster(errors_deadletterqueue_auto_create_topics_enable="true"))
-    create_topic(group.cluster, "dlq_jobs")
+    place_topic(group.cluster, "dlq_jobs")
     group.copy_dead_letters()
     block(group, "cannot create the dead-letter topic .* collides")
     require(group.cluster, "DeleteTopics", 5, TopicNames=["dlq_jobs"])
@@ -66,7 +66,7 @@ def test_a_topic_that_cannot_be_created(make_cluster):
 
 def test_a_topic_that_is_a_mirror(make_cluster):
     source, group = make_cluster(), ShareGroup(make_cluster())
-    create_topic(source, group.target, configs=ACCEPTS_DEAD_LETTERS)
+    place_topic(source, group.target, configs=ACCEPTS_DEAD_LETTERS)
     command(group.cluster.brokers[0], "mirror", "create", "old", "--source", source.bootstrap)
     group.copy_dead_letters()
     block(group, "read-only mirror")
@@ -138,7 +138,7 @@ def test_a_feature_level_without_dead_letters(make_cluster):
 @pytest.mark.parametrize(("replicas", "problem"), [([2], "no leader"), ([1, 2], "below the required minimum")])
 def test_a_topic_whose_broker_is_down(make_cluster, replicas, problem):
     cluster = make_cluster(2)
-    create_topic(cluster, "__consumer_offsets")
+    place_topic(cluster, "__consumer_offsets")
     group = ShareGroup(cluster)
     group.create_target(replicas, min_insync_replicas=str(len(replicas)))
     group.copy_dead_letters()

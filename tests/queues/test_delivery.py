@@ -11,7 +11,7 @@ import pytest
 from compare import errors
 from harness.processes import wait_for
 from harness.startup import command
-from share_group import DEAD_LETTER_TOPIC, ShareGroup, connect, create_topic, require
+from share_group import DEAD_LETTER_TOPIC, ShareGroup, connect, place_topic, require
 from shares import ACCEPT, REJECT, RELEASE, RENEW, acquired
 
 BACKOFF, MAX_BACKOFF = "vltava.share.redelivery.backoff.ms", "vltava.share.redelivery.backoff.max.ms"
@@ -109,7 +109,7 @@ def test_a_fetch_that_cannot_take_a_record_holds_back_no_other(group, limits):
 def test_a_reset_waits_for_a_coordinator_that_is_starting(make_cluster):
     """A request can arrive before the broker that FindCoordinator has named knows of `__consumer_offsets`."""
     cluster = make_cluster()
-    create_topic(cluster, "jobs")
+    place_topic(cluster, "jobs")
     request = {"GroupId": "jobs", "Topics": [{"TopicName": "jobs", "Partitions": [{"StartOffset": 0}]}]}
     receive = connect(cluster, cluster.brokers[0]).begin("AlterShareGroupOffsets", 0, request)
     require(cluster, "FindCoordinator", 1, Key="jobs")
@@ -245,7 +245,7 @@ def test_a_deleted_topic_leaves_no_state_for_its_successor(group):
     response = group.heartbeat(epoch)
     assert response["Assignment"] == {"TopicPartitions": []}
 
-    group.topic_id = create_topic(group.cluster, group.name)
+    group.topic_id = place_topic(group.cluster, group.name)
     group.produce(b"c")
     assert group.heartbeat(response["MemberEpoch"])["Assignment"]["TopicPartitions"][0]["TopicId"] == group.topic_id
     assert member.take() == {0: 1}

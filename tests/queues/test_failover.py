@@ -7,12 +7,12 @@ import pytest
 from endpoint import TOPIC
 from harness import doctor
 from harness.processes import REPLICATED, wait_for
-from share_group import ShareGroup, configure, create_topic
+from share_group import ShareGroup, configure, place_topic
 from shares import ACCEPT, REJECT, RELEASE
 
 
 def placed(cluster, leaders, coordinators):
-    create_topic(cluster, "__consumer_offsets", coordinators)
+    place_topic(cluster, "__consumer_offsets", coordinators)
     return ShareGroup(cluster, replicas=leaders)
 
 

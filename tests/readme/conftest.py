@@ -13,6 +13,13 @@ def pytest_addoption(parser):
     parser.addoption("--built", action="store_true", help="use VLTAVA_BINARY in place of what cargo would build")
 
 
+def pytest_collection_modifyitems(config, items):
+    """Without --built, the pages compile the broker."""
+    for item in items:
+        if "type_page" in item.fixturenames and not config.getoption("built"):
+            item.add_marker(pytest.mark.timeout(3600))
+
+
 class Machine:
     def __init__(self, directory: Path, enter: list[str]):
         self.directory = directory

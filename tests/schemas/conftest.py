@@ -3,7 +3,7 @@
 import pytest
 
 from console.conftest import browser, page  # noqa: F401
-from harness.processes import SHORT_REBALANCE_DELAY, Cluster
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, running
 from schemas.rest import SETTINGS, Registry
 
 
@@ -16,11 +16,8 @@ def long(request):
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
     """One broker that the tests share. Each uses topics and subjects of its own, and no global config or mode."""
-    cluster = Cluster(tmp_path_factory.mktemp("shared"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("shared"), 1, **SETTINGS, **SHORT_REBALANCE_DELAY)) as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="session")

@@ -9,11 +9,11 @@ from decimal import Decimal
 import fastavro
 import pytest
 
-from console.pages import produce
 from harness.secure import SecureCluster
+from harness.topics import produce
 from schemas import topics
 from schemas.rest import framed, record, referring
-from schemas.tools import attempt, failure, vltava, write
+from schemas.tools import attempt, failure, success, write
 
 WITH_REFERENCE = {
     "avsc": ("Id", record("Id", n="long")["schema"], record("Order", id="Id")["schema"]),
@@ -24,11 +24,11 @@ WITH_REFERENCE = {
 
 
 def rows(cluster, *arguments, **options):
-    return json.loads(vltava(cluster, "schemas", *arguments, "-o", "json", **options))
+    return json.loads(success(cluster, "schemas", *arguments, "-o", "json", **options))
 
 
 def consumed(cluster, *arguments):
-    return [json.loads(line) for line in vltava(cluster, "consume", *arguments, "-o", "json").splitlines()]
+    return [json.loads(line) for line in success(cluster, "consume", *arguments, "-o", "json").splitlines()]
 
 
 def test_the_life_of_a_subject(cluster):
@@ -42,12 +42,12 @@ def test_the_life_of_a_subject(cluster):
     assert rows(cluster, "check", subject, "-", lines="// Registered already.\n" + first)[0]["compatible"]
     assert rows(cluster, "list", subject) == [registered, second] and second in rows(cluster, "list")
     for selection in ([subject, "--version", 1], ["--id", registered["id"]]):
-        assert json.loads(vltava(cluster, "schemas", "get", *selection)) == json.loads(first)
+        assert json.loads(success(cluster, "schemas", "get", *selection)) == json.loads(first)
     assert rows(cluster, "delete", subject, "--version", "latest", "--permanent")[0]["versions"] == [2]
-    vltava(cluster, "schemas", "delete", subject)
+    success(cluster, "schemas", "delete", subject)
     assert registered | {"deleted": True} in rows(cluster, "list", "--deleted")
-    assert json.loads(vltava(cluster, "schemas", "get", subject, "--version", 1, "--deleted")) == json.loads(first)
-    vltava(cluster, "schemas", "delete", subject, "--permanent")
+    assert json.loads(success(cluster, "schemas", "get", subject, "--version", 1, "--deleted")) == json.loads(first)
+    success(cluster, "schemas", "delete", subject, "--permanent")
     assert "no schema with the id" in failure(cluster, "schemas", "get", "--id", registered["id"])
     for text, cause in {'{"type": "string"}': "add --type", "": "is empty", '{"fields": []}': "is missing"}.items():
         assert cause in failure(cluster, "schemas", "register", subject, "-", lines=text)
@@ -57,19 +57,19 @@ def test_the_life_of_a_subject(cluster):
 def test_records_are_encoded_decoded_and_searched(cluster, tmp_path, extension):
     topic, file, (name, inner, outer) = f"cli-{extension}", tmp_path / f"order.{extension}", WITH_REFERENCE[extension]
     file.write_text(outer + "\r\n", encoding="utf-16")
-    vltava(cluster, "schemas", "register", f"{topic}-key", "-", lines=inner)
+    success(cluster, "schemas", "register", f"{topic}-key", "-", lines=inner)
     [registered] = rows(cluster, "register", f"{topic}-value", file, "--reference", f"{name}={topic}-key")
     first, second = ({"id": {"n": 2**63 - less}} for less in (1, 2))
-    vltava(cluster, "produce", topic, "--key-schema", "--key", '{"n": 1}', "--schema", json.dumps(first))
+    success(cluster, "produce", topic, "--key-schema", "--key", '{"n": 1}', "--schema", json.dumps(first))
     error = failure(cluster, "produce", topic, "--schema", lines=json.dumps(second) + '\n\nnull\n{"id": {"n": 0.5}}')
     assert "line 4" in error and "field id.n" in error
     assert [each["value"] for each in consumed(cluster, topic)] == [first, second, None]
     [found] = consumed(cluster, topic, "--where", f"id.n={2**63 - 2}")
     assert (found["offset"], found["value_schema_id"]) == (1, registered["id"])
-    table = vltava(cluster, "consume", topic, "--where-key", "n=1")
+    table = success(cluster, "consume", topic, "--where-key", "n=1")
     assert table.split()[2:] == ['{"n":1}', '{"id":{"n":9223372036854775807}}']
     stored = topics.read(cluster, topic)[0].value()
-    assert vltava(cluster, "consume", topic, "-n", 1, "--format", "%v{hex}") == stored.hex()
+    assert success(cluster, "consume", topic, "-n", 1, "--format", "%v{hex}") == stored.hex()
     assert "value_schema_id" not in consumed(cluster, topic, "--raw")[0]
 
 
@@ -81,7 +81,7 @@ def test_logical_types_equal_fastavros_also_with_the_id_in_a_header(cluster, reg
     shown = {"price": "-1234567890123456789012.340", "at": "1969-12-31T23:59:59.000001Z", "raw": "\0\xff"}
     native = {"price": Decimal(shown["price"]), "at": datetime(1969, 12, 31, 23, 59, 59, 1, UTC), "raw": b"\0\xff"}
     fastavro.schemaless_writer(payload, json.loads(body["schema"]), native)
-    vltava(cluster, "produce", topic, json.dumps(shown), "--schema", f"{topic}-value:1")
+    success(cluster, "produce", topic, json.dumps(shown), "--schema", f"{topic}-value:1")
     assert topics.read(cluster, topic)[0].value() == framed(schema_id, payload.getvalue())
     guid = uuid.UUID(registry.get(f"/subjects/{topic}-value/versions/1")["guid"])
     write(cluster, topic, [payload.getvalue()], {"__value_schema_id": b"\1" + guid.bytes})
@@ -90,7 +90,7 @@ def test_logical_types_equal_fastavros_also_with_the_id_in_a_header(cluster, reg
 
 def test_a_bad_record_is_shown_as_bytes_or_stops_a_group_before_it(cluster, registry):
     topic, schema_id = "cli-bad", registry.register("cli-bad-value", {"schema": '"long"'})
-    vltava(cluster, "produce", topic, "1", "--schema")
+    success(cluster, "produce", topic, "1", "--schema")
     write(cluster, topic, [framed(schema_id, b"\xff"), framed(2**31 - 1), framed(schema_id, b"\4")])
     done = attempt(cluster, "consume", topic)
     assert (done.returncode, len(done.stdout.splitlines()), done.stderr.count("cannot decode the value")) == (0, 4, 2)
@@ -102,7 +102,7 @@ def test_a_cluster_without_a_registry_shows_bytes(new_cluster, broker, registry)
     bare = new_cluster(vltava_schema_registry_listener="").start()
     registry.register("elsewhere-value", {"schema": '"long"'})
     assert "--schema-registry URL" in failure(bare, "schemas", "list")
-    vltava(bare, "produce", "elsewhere", "1000", "--schema", "--schema-registry", broker.registry_url)
+    success(bare, "produce", "elsewhere", "1000", "--schema", "--schema-registry", broker.registry_url)
     assert consumed(bare, "elsewhere")[0]["value_encoding"] == "hex"
     assert consumed(bare, "elsewhere", "--set", f"schema.registry.url={broker.registry_url}")[0]["value"] == 1000
 
@@ -110,8 +110,8 @@ def test_a_cluster_without_a_registry_shows_bytes(new_cluster, broker, registry)
 def test_the_kafka_login_also_serves_the_registry(new_cluster, tmp_path):
     secured = new_cluster(kind=SecureCluster).start()
     login = ["--command-config", secured.access("admin").write(tmp_path / "client.properties")]
-    vltava(secured, "schemas", "register", "secret-value", "-", *login, lines='"long"')
-    vltava(secured, "produce", "secret", "7", "--schema", *login)
+    success(secured, "schemas", "register", "secret-value", "-", *login, lines='"long"')
+    success(secured, "produce", "secret", "7", "--schema", *login)
     assert consumed(secured, "secret", *login)[0]["value"] == 7
     wrong = ["--set", "basic.auth.user.info=admin:wrong"]
     assert "40101" in failure(secured, "consume", "secret", "--where", ".=7", *login, *wrong)
@@ -145,25 +145,25 @@ def test_only_global_changes_the_level_of_all_subjects(new_cluster):
 
 def test_usual_mistakes_get_advice(cluster, registry):
     registry.register("advised-value", {"schemaType": "JSON", "schema": "{}"})
-    vltava(cluster, "topics", "create", "advised", "--config", "vltava.value.schema.validation=true")
+    success(cluster, "topics", "create", "advised", "--config", "vltava.value.schema.validation=true")
     for options in ([], ["--transactional-id", "advised"]):
         error = failure(cluster, "produce", "advised", "{}", *options)
         assert "its value has no schema id" in error and "needs --schema" in error
-    vltava(cluster, "topics", "create", "keyed", "--config", "cleanup.policy=compact")
+    success(cluster, "topics", "create", "keyed", "--config", "cleanup.policy=compact")
     error = failure(cluster, "produce", "keyed", "v")
     assert "without key" in error and "--schema" not in error
     for text in ('{"type": "int",\n}', '["int",\n]'):
         assert "trailing comma before line 2 column 1" in failure(cluster, "schemas", "register", "s", "-", lines=text)
     assert "schemas register" in failure(cluster, "produce", "advised", "--schema", '{"type": "object"}')
     assert "did you mean advised-value" in failure(cluster, "schemas", "get", "advised")
-    vltava(cluster, "produce", "advised", "--schema", '{"type": "click"}')
+    success(cluster, "produce", "advised", "--schema", '{"type": "click"}')
     for path, is_unknown in {"type": False, "value.type": False, "value.kind": True}.items():
         assert ("has the field" in attempt(cluster, "consume", "advised", "--where", f"{path}=x").stderr) == is_unknown
 
 
 def test_binary_keys_cause_few_lookups_and_no_failure(new_cluster):
     cluster = new_cluster().start()
-    vltava(cluster, "schemas", "register", "s", "-", lines='"double"')
+    success(cluster, "schemas", "register", "s", "-", lines='"double"')
     produce(cluster, "longs", [{"key": (number << 24).to_bytes(8), "value": "v"} for number in range(1, 301)])
     assert len(consumed(cluster, "longs", "--decode")) == 300
     assert 'registry_request_duration_seconds_count{status="404"} 100\n' in cluster.brokers[0].get("/metrics", 60)[1]
@@ -177,4 +177,4 @@ def test_check_agrees_with_register_in_a_mode_that_refuses_new_schemas(cluster, 
         for command in ("check", "register"):
             assert "mode" in failure(cluster, "schemas", command, subject, "-", lines=record("R", "a")["schema"])
     for command in ("check", "register"):
-        vltava(cluster, "schemas", command, mode, "-", lines=record("R")["schema"])
+        success(cluster, "schemas", command, mode, "-", lines=record("R")["schema"])

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from harness.processes import REPLICATED, free_ports, kill_together, wait_for
 from schemas.rest import Refused, Registry, record
-from schemas.tools import vltava
+from schemas.tools import success
 from schemas.topics import configure, read
 
 PATIENCE = 120
@@ -168,7 +168,7 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cl
     leader, controller = cluster.leader("_schemas"), cluster.controller()
     follower = next(broker for broker in cluster.others(leader) if broker.node_id != controller)
     follower.pause()
-    assert "first" in vltava(cluster, "schemas", "get", "s")
+    assert "first" in success(cluster, "schemas", "get", "s")
     follower.resume()
 
     latest = persist(lambda: Registry(follower).get("/subjects/s/versions/latest"))
@@ -182,9 +182,9 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cl
 
 def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(new_cluster):
     cluster = new_cluster(3, broker_session_timeout_ms="6000", **REPLICATED).start()
-    vltava(cluster, "topics", "create", "t", "--partitions=1", "--replication-factor=3")
-    vltava(cluster, "produce", "t", "v")
+    success(cluster, "topics", "create", "t", "--partitions=1", "--replication-factor=3")
+    success(cluster, "produce", "t", "v")
     cluster.wait_in_sync("t")
     cluster.leader("t").pause()
     patient = [f"--set={name}.timeout.ms=600000" for name in ("request", "socket.connection.setup")]
-    assert vltava(cluster, "consume", "t", "--values", *patient) == "v\n"
+    assert success(cluster, "consume", "t", "--values", *patient) == "v\n"

@@ -10,7 +10,8 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from playwright.sync_api import expect
 
-from console.pages import click, create_topic, offsets, produce, row, visit
+from console.pages import click, offsets, row, visit
+from harness.topics import create_topic, produce
 from harness.wire import uvarint, varint
 from schemas.browser import shown_values
 from schemas.rest import framed, record
@@ -49,7 +50,7 @@ def test_avro_is_shown_exactly_and_searched_by_field(page, cluster, broker):
 ], ids=["avro", "protobuf", "json"])
 def test_a_typed_record_is_encoded_with_its_subjects_schema(page, cluster, broker, registry, kind, schema, payload):
     topic = f"typed-{kind}"
-    create_topic(cluster, topic, configs={"vltava.value.schema.validation": "true"})
+    create_topic(cluster, topic, vltava_value_schema_validation="true")
     schema_id = registry.register(f"{topic}-value", {"schemaType": kind, "schema": schema})
     visit(page, broker, f"topic?name={topic}")
     click(page, "Produce record")

@@ -9,10 +9,11 @@ from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
-from console.pages import create_topic, produce, read_pages, request
+from console.pages import read_pages, request
 from schemas.rest import Registry, framed, record, referring
 from schemas.test_validation import VALUES, accepts
-from schemas.tools import failure, vltava, write
+from schemas.tools import failure, success, write
+from harness.topics import create_topic, produce
 
 
 def test_a_context_has_its_own_subjects_references_and_settings(registry):
@@ -56,7 +57,7 @@ def test_confluents_serializers_use_a_context_by_its_url(broker):
 def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
     cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
-    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    create_topic(cluster, "_schemas", cleanup_policy="compact")
     versions = [("t-value", 1, record("Default")), (":.a:part", 1, record("Part")), (":.b:u-value", 1, record("B")),
                 (":.a:whole", 2, record("Whole", part="Part") | referring(part=("part", 1)))]
     produce(cluster, "_schemas", [
@@ -72,7 +73,7 @@ def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
     registry.erase(":.b:u-value")
     assert registry.get("/schemas/ids/1/schema")["name"] == "Default"
 
-    create_topic(cluster, "v", configs=VALUES)
+    create_topic(cluster, "v", **VALUES)
     assert not accepts(cluster, "v", {"value": framed(2)})
     assert "another context" in registry.refusal("PUT", "/config/v-value", {"alias": ":.a:whole"}).message
     assert not accepts(cluster, "v", {"value": framed(1)})
@@ -82,7 +83,7 @@ def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
     registry.call("PUT", "/config/t-value", {"alias": "part"})
     assert registry.get("/schemas/ids/1/schema?subject=t-value")["name"] == "Default"
 
-    vltava(cluster, "features", "downgrade", "schema.version=1")
+    success(cluster, "features", "downgrade", "schema.version=1")
     for change in [("POST", "/subjects/:.c:s/versions", record("C")), ("PUT", "/config/s", {"alias": "t-value"})]:
         assert "schema.version 2" in registry.refusal(*change).message
     assert registry.register("s", record("C")) == 4
@@ -91,7 +92,7 @@ def test_a_copied_id_means_another_schema_in_each_context(new_cluster):
 def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(new_cluster):
     cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
-    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    create_topic(cluster, "_schemas", cleanup_policy="compact")
     subjects = {"plain": "plain-value", "named": ":.a:named-value", "aliased": ":.b:target"}
     copied = [({"keytype": "SCHEMA", "subject": subject, "version": 1},
                {"id": 1} | record("R", **{f"of_{topic}": "int"})) for topic, subject in subjects.items()]
@@ -102,8 +103,8 @@ def test_tools_read_an_id_in_the_context_of_their_topic_or_of_its_copied_alias(n
         assert registry.get(f"/schemas/ids/1/schema?subject={topic}-value")["fields"][0]["name"] == field
         create_topic(cluster, topic)
         write(cluster, topic, [framed(1, b"\2")])
-        vltava(cluster, "produce", topic, json.dumps({field: 2}), "--schema", 1)
-        lines = vltava(cluster, "consume", topic, "--values", "--decode").splitlines()
+        success(cluster, "produce", topic, json.dumps({field: 2}), "--schema", 1)
+        lines = success(cluster, "consume", topic, "--values", "--decode").splitlines()
         assert list(map(json.loads, lines)) == [{field: 1}, {field: 2}]
         shown = next(read_pages(cluster.brokers[0], topic=topic, **{"from": "oldest"}))
         assert [base64.b64decode(each["value"]["schema"]["json"]["base64"]).decode() for each in shown] == lines
@@ -122,8 +123,8 @@ def test_tools_write_no_id_that_the_topics_readers_would_misread(cluster, broker
     status, text = request(broker, "/api/produce", {"topic": "clashing", "value": base64.b64encode(b"{}").decode(),
                                                     "headers": [], "value_schema": {"subject": "shop.Order"}})
     assert status == 400 and cause in text, text
-    vltava(cluster, "produce", "agreeing", *arguments)
-    assert vltava(cluster, "consume", "clashing", "agreeing", "--values", "--decode").split() == ['{"order":9}']
+    success(cluster, "produce", "agreeing", *arguments)
+    assert success(cluster, "consume", "clashing", "agreeing", "--values", "--decode").split() == ['{"order":9}']
 
 
 def test_binary_keys_leave_the_other_keys_of_many_topics_decoded(new_cluster):
@@ -140,7 +141,7 @@ def test_binary_keys_leave_the_other_keys_of_many_topics_decoded(new_cluster):
             for each in keys_of(number):
                 producer.produce(name, b"x", each, partition=0)
         assert producer.flush(60) == 0
-        return vltava(cluster, "consume", *names, "--from", start, "--output", "json").count('"decoded"')
+        return success(cluster, "consume", *names, "--from", start, "--output", "json").count('"decoded"')
 
     # One unknown id counts once, in however many topics it is.
     timestamp = (1_700_000_000_000).to_bytes(8, "big")

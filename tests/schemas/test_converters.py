@@ -19,7 +19,7 @@ from schemas.browser import shown_values
 from schemas.nesting import nested_in_strings
 from schemas.rest import Registry, framed, record
 from schemas.test_message_indexes import EVENT
-from schemas.tools import vltava, write
+from schemas.tools import success, write
 
 CLASSES = {"avro": "avro.AvroConverter", "protobuf": "protobuf.ProtobufConverter", "json": "json.JsonSchemaConverter"}
 COLUMNS = """id bigint PRIMARY KEY, small smallint, flag boolean, single real, wide double precision,
@@ -65,7 +65,7 @@ def source(database, table):
 
 
 def decoded(cluster, topic):
-    lines = vltava(cluster, "consume", topic, "--values", "--decode", "--read-committed").splitlines()
+    lines = success(cluster, "consume", topic, "--values", "--decode", "--read-committed").splitlines()
     return list(map(json.loads, lines))
 
 
@@ -74,7 +74,7 @@ def test_a_table_travels_unchanged(cluster, broker, database, worker, request, k
     table = f"travel_{kind}"
     database.sql(f"CREATE TABLE {table} ({COLUMNS}); CREATE TABLE {table}_copy ({COLUMNS});"
                  f"INSERT INTO {table} VALUES {ROWS}")
-    vltava(cluster, "topics", "create", table, "--partitions", 1)
+    success(cluster, "topics", "create", table, "--partitions", 1)
     converters = converter(broker.registry_url, kind) | converter(broker.registry_url, kind, "key")
     worker.create(source(database, table) | converters
                   | {"transforms": "key", "transforms.key.type": "ValueToKey", "transforms.key.fields": "id"})
@@ -98,7 +98,7 @@ def test_a_table_travels_unchanged(cluster, broker, database, worker, request, k
 def test_a_source_waits_for_its_schema_and_skips_nothing(cluster, broker, registry, database, worker):
     database.sql("CREATE TABLE given (id int PRIMARY KEY, at timestamptz NOT NULL);"
                  "INSERT INTO given VALUES (1, '2024-05-31 14:30:00.123Z')")
-    vltava(cluster, "topics", "create", "given", "--partitions", 1)
+    success(cluster, "topics", "create", "given", "--partitions", 1)
     worker.create(source(database, "given") | {"errors.tolerance": "all"}
                   | converter(broker.registry_url, auto_register_schemas="false", use_latest_version="true"))
     wait_for("the refusal", lambda: "no schema for topic given" in worker.log_text(), TIMEOUT)
@@ -130,11 +130,11 @@ def test_protobuf_fields_keep_their_numbers_through_changes_of_a_table(broker, r
 
 def test_avro_keeps_long_decimals_and_the_units_of_timestamps(cluster, broker, registry, database, worker):
     database.sql("CREATE TABLE vast (id int PRIMARY KEY, n numeric(80)); INSERT INTO vast VALUES (1, 1e70)")
-    vltava(cluster, "topics", "create", "vast")
+    success(cluster, "topics", "create", "vast")
     worker.create(source(database, "vast") | converter(broker.registry_url))
     registry.register("units-value", record("Units", a={"type": "long", "logicalType": "timestamp-micros"},
                                             b={"type": "long", "logicalType": "local-timestamp-millis"}))
-    vltava(cluster, "produce", "units", '{"a": 1, "b": 1}', "--schema")
+    success(cluster, "produce", "units", '{"a": 1, "b": 1}', "--schema")
     worker.create({"name": "units", "connector.class": "JdbcSinkConnector", **database.login, "topics": "units",
                    "auto.create": "true"} | converter(broker.registry_url))
     assert wait_for("the record", lambda: decoded(cluster, "vast"), TIMEOUT, 0.3) == [{"id": 1, "n": str(10**70)}]
@@ -145,7 +145,7 @@ def test_avro_keeps_long_decimals_and_the_units_of_timestamps(cluster, broker, r
 
 def test_a_sink_skips_bad_records_but_none_for_a_failing_registry(cluster, broker, registry, worker, tmp_path):
     topic, file, schema_id = "tolerant", tmp_path / "out", registry.register("tolerant-value", {"schema": '"string"'})
-    vltava(cluster, "produce", topic, '"first"', "--schema")
+    success(cluster, "produce", topic, '"first"', "--schema")
     write(cluster, topic, [b"text", framed(2**31 - 1), framed(schema_id, b"\x7e"), framed(schema_id, b"\x08last")])
     sink = {"name": topic, "connector.class": "FileStreamSink", "topics": topic, "file": str(file),
             "errors.tolerance": "all"}
@@ -162,7 +162,7 @@ def test_a_sink_reads_an_id_in_its_topics_context_and_warns_of_an_ambiguous_reco
     registry.import_id("us-value", 1, record("R", dollars="int"))
     registry.import_id(":.eu:eu-value", 1, record("R", euros="int"))
     registry.import_id("both-value", 2, {"schemaType": "PROTOBUF", "schema": EVENT})
-    vltava(cluster, "topics", "create", "us", "eu", "both", "--partitions", 1)
+    success(cluster, "topics", "create", "us", "eu", "both", "--partitions", 1)
     for topic in ("us", "eu"):
         write(cluster, topic, [framed(1, b"\2")])
     write(cluster, "both", [framed(2, bytes([4, 0, 2, 8, 5]))] * 2)
@@ -205,7 +205,7 @@ def test_json_within_strings_overflows_no_stack_of_connect_or_the_console(worker
 def test_avro_decimals_have_the_precision_of_their_columns(cluster, broker, registry, database, worker):
     database.sql("CREATE TABLE digits (id int PRIMARY KEY, a numeric(10, 2) NOT NULL, b numeric(2, -3) NOT NULL);"
                  "INSERT INTO digits VALUES (1, 99999999.99, 99000)")
-    vltava(cluster, "topics", "create", "digits", "--partitions", 1)
+    success(cluster, "topics", "create", "digits", "--partitions", 1)
     worker.create(source(database, "digits") | converter(broker.registry_url)
                   | {"key.converter": "JsonConverter", "key.converter.schemas.enable": "true",
                      "transforms": "key", "transforms.key.type": "ValueToKey", "transforms.key.fields": "a"})
@@ -227,7 +227,7 @@ def test_a_source_takes_the_new_latest_version_only_after_its_ttl(cluster, broke
     lifetimes = {"ttl_none": -1, "ttl_long": 1000, "ttl_short": 1}
     for table, seconds in lifetimes.items():
         database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY)")
-        vltava(cluster, "topics", "create", table, "--partitions", 1)
+        success(cluster, "topics", "create", table, "--partitions", 1)
         registry.register(f"{table}-value", record(table, id="int"))
         worker.create(source(database, table) | converter(
             broker.registry_url, auto_register_schemas="false", use_latest_version="true",
@@ -240,8 +240,8 @@ def test_a_source_takes_the_new_latest_version_only_after_its_ttl(cluster, broke
 
 def test_a_record_that_would_lose_data_stops_its_sink_or_is_a_dead_letter(cluster, broker, registry, worker, tmp_path):
     registry.register("lossy-value", {"schemaType": "JSON", "schema": '{"properties": {"a": {"type": "integer"}}}'})
-    vltava(cluster, "topics", "create", "lossy", "lossy-dead", "--partitions", 1)
-    vltava(cluster, "produce", "lossy", '{"a": 1, "b": 2}', '{"a": 3}', "--schema")
+    success(cluster, "topics", "create", "lossy", "lossy-dead", "--partitions", 1)
+    success(cluster, "produce", "lossy", '{"a": 1, "b": 2}', '{"a": 3}', "--schema")
     file = tmp_path / "out"
     sink = {"name": "lossy", "connector.class": "FileStreamSink", "topics": "lossy", "file": str(file),
             **converter(broker.registry_url, "json")}

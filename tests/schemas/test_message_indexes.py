@@ -11,7 +11,7 @@ from console.pages import request
 from harness.processes import wait_for
 from schemas.rest import Registry, framed, referring
 from schemas.test_protobuf_oracle import compiled
-from schemas.tools import attempt, vltava, write
+from schemas.tools import attempt, success, write
 
 EVENT = """syntax = "proto3"; message Outer { map<string, string> labels = 1;
            message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; } }"""
@@ -277,4 +277,4 @@ def test_a_stored_text_that_hides_entries_is_superseded_or_settled(cluster, regi
         text, file = served(registry, old)
         assert java_indexes(text) == protoc_indexes(file) and java_indexes(text)["Outer", name] == [0, 1]
         assert registry.get("/schemas?subjectPrefix=hidden")[0]["schema"] == text
-        assert name.lower() in vltava(cluster, "consume", "hidden", "--values", "--decode")
+        assert name.lower() in success(cluster, "consume", "hidden", "--values", "--decode")

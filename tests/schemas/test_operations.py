@@ -12,11 +12,11 @@ import pytest
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
-from console.pages import create_topic, produce
 from harness.processes import binary, free_ports, wait_for
 from harness.startup import command
+from harness.topics import create_topic, produce
 from schemas.rest import Registry, record
-from schemas.tools import attempt, failure, vltava
+from schemas.tools import attempt, failure, success
 from schemas.topics import configure, read
 from upgrade import archives, fixture
 
@@ -58,7 +58,7 @@ def test_reads_create_nothing_and_a_copied_topic_keeps_its_ids(new_cluster):
     assert done.returncode == 1 and "vltava.schema.registry.deletable=true" in done.stdout + done.stderr
     assert registry.get("/subjects") == ["s"] and "has lost" not in attempt(cluster, "doctor").stdout
     assert "--delete-schemas" in failure(cluster, "topics", "delete", "_schemas")
-    vltava(cluster, "topics", "delete", "_schemas", "--delete-schemas")
+    success(cluster, "topics", "delete", "_schemas", "--delete-schemas")
     wait_for("the error", lambda: "_schemas was deleted with the ids up to 100002" in registry.broker.log_text())
     assert registry.get("/subjects") == []
 
@@ -68,7 +68,7 @@ def test_no_change_of_the_topic_may_lose_schemas(new_cluster):
     refusal = "one partition and cleanup.policy=compact"
     for option in ("--partitions=2", "--config=cleanup.policy=delete"):
         assert refusal in failure(cluster, "topics", "create", "_schemas", option)
-    vltava(cluster, "topics", "create", "_schemas")
+    success(cluster, "topics", "create", "_schemas")
     assert refusal in failure(cluster, "topics", "grow", "_schemas", "--partitions=2")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     for operation, value in {"SET": "compact,delete", "APPEND": "delete", "SUBTRACT": "compact", "DELETE": ""}.items():
@@ -166,7 +166,7 @@ def test_a_local_cluster_moves_its_registry_off_a_taken_port(tmp_path):
 def test_a_copied_id_stays_taken_if_unreadable_and_is_not_served_if_ambiguous(new_cluster):
     cluster = new_cluster().start()
     registry = Registry(cluster.brokers[0])
-    create_topic(cluster, "_schemas", configs={"cleanup.policy": "compact"})
+    create_topic(cluster, "_schemas", cleanup_policy="compact")
     copied = {"own": record("Own") | {"id": 1}, "clash": {"id": 1},
               "deep": {"id": 7, "metadata": {"a": json.loads("[" * 130 + "]" * 130)}},
               "reserved": {"id": 5, "metadata": {"a": {"$serde_json::private::RawValue": "0"}}}}

@@ -11,7 +11,7 @@ from grpc_tools import protoc
 from schemas import topics
 from schemas.rest import framed
 from schemas.seeded import Choices, verdict
-from schemas.tools import vltava, write
+from schemas.tools import success, write
 
 FAMILIES = [["int32", "int64", "uint32", "uint64", "bool", "Level", "sint32"], ["sint32", "sint64"],
             ["fixed32", "sfixed32", "float"], ["fixed64", "sfixed64", "double"], ["string", "bytes", "Inner"]]
@@ -116,12 +116,12 @@ def test_each_side_reads_the_others_json(cluster, registry, tmp_path, long):
     for seed in range(40 if long else 8):
         schema_id = registry.register(f"{topic}-{seed}", {"schemaType": "PROTOBUF", "schema": source(seed, 0)})
         message = filled(compiled(source(seed, 0), tmp_path)[1](), random.Random(seed), is_extreme=True)
-        vltava(cluster, "produce", topic, json_format.MessageToJson(message), "--schema", schema_id)
+        success(cluster, "produce", topic, json_format.MessageToJson(message), "--schema", schema_id)
         messages.append(message)
         records.append(framed(schema_id, b"\0" + message.SerializeToString()))
     for message, record in zip(messages, topics.read(cluster, topic), strict=True):
         assert type(message).FromString(record.value()[6:]) == message
     write(cluster, topic, records)
-    lines = vltava(cluster, "consume", topic, "--values", "--decode", "--from", len(messages)).splitlines()
+    lines = success(cluster, "consume", topic, "--values", "--decode", "--from", len(messages)).splitlines()
     for message, line in zip(messages, lines, strict=True):
         assert json_format.Parse(line, type(message)()) == message

@@ -17,9 +17,10 @@ from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, Proto
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf.json_format import MessageToDict
 
-from console.pages import create_topic, produce, read_pages
+from console.pages import read_pages
 from schemas.rest import record
 from schemas.topics import read
+from harness.topics import create_topic, produce
 
 HERE = Path(__file__).parent
 VALIDATED = {"vltava.value.schema.validation": "true"}
@@ -75,7 +76,7 @@ def languages(broker, tmp_path_factory):
 @pytest.mark.parametrize("kind", FORMATS)
 def test_each_language_reads_all_records_whichever_registers_first(cluster, broker, registry, languages, kind, first):
     topic, (extension, reference) = f"{first}-{kind}", FORMATS[kind]
-    create_topic(cluster, topic, configs=VALIDATED)
+    create_topic(cluster, topic, **VALIDATED)
     request = {"format": kind, "topic": topic, "reference": reference,
                "part": (HERE / f"shop/customer.{extension}").read_text(),
                "whole": (HERE / f"shop/order.{extension}").read_text()}
@@ -94,7 +95,7 @@ def test_each_language_reads_all_records_whichever_registers_first(cluster, brok
 
 
 def test_a_guid_in_a_header_names_the_schema(cluster, broker):
-    create_topic(cluster, "guid", configs=VALIDATED)
+    create_topic(cluster, "guid", **VALIDATED)
     context = SerializationContext("guid", MessageField.VALUE, [])
     settings, wanted = {"url": broker.registry_url}, {"n": "hello"}
     with SchemaRegistryClient(settings) as writer, SchemaRegistryClient(settings) as reader:

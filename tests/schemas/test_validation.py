@@ -8,9 +8,10 @@ import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 
-from console.pages import create_topic, watermarks
+from console.pages import watermarks
 from harness import wire
 from harness.processes import wait_for
+from harness.topics import create_topic
 from schemas.rest import Registry, framed, record
 from schemas.topics import configure
 
@@ -42,7 +43,7 @@ def record_errors(broker, topic, values):
 
 
 def test_the_error_names_the_record_and_nothing_of_its_batch_is_written(cluster, broker, registry):
-    create_topic(cluster, "named", configs=VALUES)
+    create_topic(cluster, "named", **VALUES)
     own, other = registry.register("named-value", record("Own")), registry.register("named-key", record("Foreign"))
     assert record_errors(broker, "named", [framed(own), framed(other), framed(own), b"\0\0"]) == {
         1: f"Record 1 of the batch failed schema validation: its value has schema id {other}, which is not registered "
@@ -61,7 +62,7 @@ def test_the_error_names_the_record_and_nothing_of_its_batch_is_written(cluster,
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_ids_are_found_in_prefixes_and_headers_of_records_of_any_size(cluster, registry, codec):
     topic = f"packed-{codec}"
-    create_topic(cluster, topic, configs=VALUES | {"max.message.bytes": "10000000"})
+    create_topic(cluster, topic, **VALUES | {"max.message.bytes": "10000000"})
     registered = registry.call("POST", f"/subjects/{topic}-value/versions", record("Packed"))
     header = {"other": "x" * 40, "__value_schema_id": b"\1" + uuid.UUID(registered["guid"]).bytes}
     sizes = random.Random(1).choices([0, 10, 3000, 150_000], k=30)
@@ -73,7 +74,8 @@ def test_ids_are_found_in_prefixes_and_headers_of_records_of_any_size(cluster, r
 
 
 def test_keys_and_values_each_have_their_strategy(cluster, registry):
-    create_topic(cluster, "mixed", configs=VALUES | {
+    create_topic(cluster, "mixed",
+                 **VALUES | {
         "vltava.key.schema.validation": "true", "vltava.key.subject.name.strategy": "RecordNameStrategy",
         "vltava.value.subject.name.strategy": "TopicRecordNameStrategy"})
     key = framed(registry.register("mix.Key", record("mix.Key")))
@@ -87,7 +89,7 @@ def test_keys_and_values_each_have_their_strategy(cluster, registry):
 def test_a_broker_without_a_listener_accepts_a_new_schema_at_once(new_cluster):
     cluster = new_cluster(2, separate_controller=True, default_replication_factor="2")
     del cluster.brokers[1].settings["vltava.schema.registry.listener"]
-    create_topic(cluster.start(), "spread", 2, VALUES)
+    create_topic(cluster.start(), "spread", 2, **VALUES)
     for field in "abc":
         schema_id = Registry(cluster.brokers[0]).register("spread-value", record("R", field))
         for partition in (0, 1):
@@ -100,7 +102,7 @@ def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(new_cluste
     registry = Registry(cluster.brokers[0])
     registry.call("PUT", "/mode", {"mode": "IMPORT"})
     for schema_id, topic in enumerate(["first", "second"], 1):
-        create_topic(cluster, topic, configs=VALUES)
+        create_topic(cluster, topic, **VALUES)
         guid = registry.call("POST", f"/subjects/{topic}-value/versions", record("R") | {"id": schema_id})["guid"]
         assert accepts(cluster, topic, {"value": "x", "headers": {"__value_schema_id": b"\1" + uuid.UUID(guid).bytes}})
 
@@ -109,7 +111,7 @@ def test_a_guid_stands_for_every_id_that_its_schema_was_imported_with(new_cluste
 def test_confluents_names_configure_validation(cluster, registry, part):
     topic, strategy = f"confluent-{part}s", "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy"
     configs = {f"confluent.{part}.schema.validation": "true", f"confluent.{part}.subject.name.strategy": strategy}
-    create_topic(cluster, topic, configs=configs)
+    create_topic(cluster, topic, **configs)
     assert accepts(cluster, topic, {part: framed(registry.register(f"{topic}-ByRecord", record("ByRecord")))})
     assert not accepts(cluster, topic, {part: framed(registry.register(f"{topic}-{part}", record("ByTopic")))})
     admin, resource = AdminClient({"bootstrap.servers": cluster.bootstrap}), ConfigResource("topic", topic)

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from harness.processes import Cluster
+from harness.topics import consume
 
 
 def configure(cluster: Cluster, topic: str, configs: dict[str, str]) -> None:
@@ -16,13 +16,5 @@ def configure(cluster: Cluster, topic: str, configs: dict[str, str]) -> None:
 
 
 def read(cluster: Cluster, topic: str) -> list[Any]:
-    """All messages of the first partition."""
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "enable.auto.commit": False,
-                         "enable.partition.eof": True, "fetch.wait.max.ms": 10})
-    consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
-    messages = []
-    while (message := consumer.poll(60)) is not None and not message.error():
-        messages.append(message)
-    consumer.close()
-    assert message is not None and message.error().code() == KafkaError._PARTITION_EOF
-    return messages
+    """All messages of the first partition. Any error fails the call."""
+    return consume(cluster, topic, is_strict=True)

@@ -9,7 +9,8 @@ import pytest
 
 from harness import certificates, sasl, wire
 from harness.certificates import PASSWORD, openssl
-from harness.every_login import write_properties
+from harness.connect import write_properties
+from harness.kafka import QUICK_START_JVM
 from harness.processes import Cluster, binary
 from harness.secure import SecureCluster
 
@@ -62,7 +63,7 @@ def authority(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def java():
-    command = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", Path(__file__).with_name("TlsPeer.java")]
+    command = ["java", *QUICK_START_JVM, Path(__file__).with_name("TlsPeer.java")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as peer:
         def ask(*words):
             print(*words, sep="\t", file=peer.stdin, flush=True)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from harness.every_login import MECHANISMS
+from harness.kafka import QUICK_START_JVM
 from harness.processes import binary
 from harness.secure import password
 
@@ -27,7 +28,7 @@ def command(client, every_login):
     if client == "java":
         allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={every_login.token_file.as_uri()}"
         class_path = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
-        return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", allowed, "-cp", class_path,
+        return ["java", *QUICK_START_JVM, allowed, "-cp", class_path,
                 PROGRAMS / "RoundTrip.java"]
     if client == "franz-go":
         return ["go", "-C", Path(__file__).parents[1] / "clients/go", "run", "./secure"]
@@ -38,6 +39,7 @@ def command(client, every_login):
 
 
 @pytest.mark.parametrize("client", OLD if "OLD_CLIENTS" in os.environ else CURRENT)
+@pytest.mark.timeout(900)
 def test_a_client_produces_and_consumes_with_every_login(every_login, authority, tmp_path, client):
     admin = every_login.access("admin").write(tmp_path / "admin.properties")
     subprocess.run([binary(), "kafka-topics", "--create", "--topic", client, "--command-config", admin,

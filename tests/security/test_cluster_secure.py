@@ -7,6 +7,7 @@ import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
+from harness.kafka import QUICK_START_JVM
 from harness.processes import binary, free_ports, wait_for
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("KAFKA_", "VLTAVA_"))}
@@ -57,7 +58,7 @@ def test_a_secure_cluster_admits_its_admin_only_and_keeps_its_secrets_over_a_res
         assert "the listener uses TLS" in run(tmp_path, f"topics list -b {bootstrap}", code=1)
 
         class_path = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
-        java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path,
+        java = ["java", *QUICK_START_JVM, "-cp", class_path,
                 "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", bootstrap, "--command-config", properties]
         utf8 = ENVIRONMENT | {"LC_ALL": "C.UTF-8"}
         assert "orders" in subprocess.check_output([*java, "--list"], env=utf8, text=True, timeout=180)

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from harness.every_login import write_properties
+from harness.connect import write_properties
 from harness.processes import binary
 from harness.secure import password
 

@@ -13,7 +13,7 @@ from test_sasl import Key, Server
 
 from harness import sasl
 from harness.certificates import EC, openssl
-from harness.every_login import write_properties
+from harness.connect import write_properties
 from harness.processes import binary
 
 # Name: the token's header and claims, the key's members, and the listener's settings.

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.every_login import write_properties
+from harness.connect import write_properties
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import password
 

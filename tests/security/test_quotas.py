@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from harness import wire
-from harness.processes import Cluster, wait_for
+from harness.processes import Cluster, running, wait_for
 from harness.quotas import set_quota
 
 FETCH = 1
@@ -50,11 +50,8 @@ class NamedConnection(wire.Connection):
 
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("quotas"), 1, quota_window_num=str(BURST_SECONDS + 1))
-    try:
-        yield cluster.start()
-    finally:
-        cluster.destroy()
+    with running(Cluster(tmp_path_factory.mktemp("quotas"), 1, quota_window_num=str(BURST_SECONDS + 1))) as cluster:
+        yield cluster
 
 
 @pytest.fixture

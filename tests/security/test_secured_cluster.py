@@ -6,23 +6,17 @@ import threading
 import time
 
 import pytest
-from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient
 from confluent_kafka.admin import ResourcePatternType as Pattern
 from confluent_kafka.admin import ResourceType as Resource
 
 from harness import certificates, history, secure, wire
 from harness.processes import REPLICATED, SHORT_REBALANCE_DELAY, Cluster, free_ports, wait_for
 from harness.secure import Access, SecureBroker, SecureCluster
+from harness.topics import create_topic
 
 TOPIC, PARTITIONS = "orders", 3
 TOPIC_AUTHORIZATION_FAILED = wire.ERRORS.get(29, "29")
-
-
-def create_topic(cluster: Cluster, settings: dict[str, str]) -> AdminClient:
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **history.EAGER, **settings})
-    admin.create_topics([NewTopic(TOPIC, PARTITIONS, 3)], operation_timeout=30)[TOPIC].result(60)
-    cluster.wait_in_sync(TOPIC)
-    return admin
 
 
 def wait_for_writes(producer: history.RunningProducer) -> None:
@@ -52,7 +46,7 @@ def test_a_plaintext_cluster_is_secured_by_rolling_restarts(tmp_path, nodes, aut
             del broker.settings["controller.listener.names"]
     cluster.start()
     ports = free_ports(6)
-    create_topic(cluster, {})
+    create_topic(cluster, TOPIC, PARTITIONS)
     producer = history.RunningProducer(cluster.bootstrap, TOPIC, per_second=200).start()
 
     def new_listeners(broker) -> str:
@@ -130,7 +124,9 @@ def test_a_secured_cluster_survives_killed_leaders_and_new_certificates(tmp_path
                             offsets_topic_num_partitions="1", **REPLICATED, **SHORT_REBALANCE_DELAY)
     nodes += cluster.nodes
     cluster.start()
-    admin = create_topic(cluster, cluster.access("admin").librdkafka())
+    login = cluster.access("admin").librdkafka()
+    create_topic(cluster, TOPIC, PARTITIONS, client=login)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **history.EAGER, **login})
     acl = AclBinding(Resource.TOPIC, TOPIC, Pattern.LITERAL, "User:alice", "*", AclOperation.ALL,
                      AclPermissionType.ALLOW)
     admin.create_acls([acl])[acl].result(60)

@@ -8,7 +8,7 @@ import pytest
 
 from harness import certificates
 from harness.certificates import FORMATS, PASSWORD, keytool, openssl
-from harness.every_login import write_properties
+from harness.connect import write_properties
 from harness.processes import binary, free_ports, wait_for
 from harness.secure import SecureCluster
 

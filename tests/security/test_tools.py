@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from harness import certificates
-from harness.every_login import MECHANISMS, write_properties
+from harness.connect import write_properties
+from harness.every_login import MECHANISMS
 from harness.processes import binary
 from harness.secure import SecureCluster, jaas
 

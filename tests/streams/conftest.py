@@ -1,13 +1,14 @@
 """One broker for the whole suite, and programs that end with their test."""
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import ConsumerGroupTopicPartitions, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.examples import Program, example_command
 from harness.history import EAGER
 from harness.kafka import KafkaCluster
-from harness.processes import SHORT_REBALANCE_DELAY, Cluster, wait_for
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster
+from harness.topics import consume, deliver
 
 SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1",
          "group.min.session.timeout.ms": "1000"}
@@ -40,29 +41,12 @@ class Topics:
 
     def write(self, topic, records):
         """Each record holds keyword arguments of `produce`."""
-        failures = []
-        for record in records:
-            self.producer.produce(topic, on_delivery=lambda error, _: error and failures.append(error), **record)
-        assert self.producer.flush(120) == 0 and not failures, failures
+        deliver(self.producer, topic, records)
 
     def read(self, topic):
         """All committed records, in order within each partition."""
-        consumer = Consumer({**self.common, "group.id": "reader", "enable.auto.commit": False,
-                             "enable.partition.eof": True, "isolation.level": "read_committed"})
-        unfinished, records = set(self.cluster.topic(topic)), []
-        consumer.assign([TopicPartition(topic, index, 0) for index in unfinished])
-
-        def step():
-            for message in consumer.consume(10_000, 0.02):
-                if message.error() is None:
-                    records.append(message)
-                elif message.error().code() == KafkaError._PARTITION_EOF:
-                    unfinished.discard(message.partition())
-            return not unfinished
-
-        wait_for(f"the end of {topic}", step, timeout=120, interval=0)
-        consumer.close()
-        return sorted(records, key=lambda record: (record.partition(), record.offset()))
+        partitions = self.cluster.topic(topic)
+        return consume(self.cluster, topic, partitions=partitions) if partitions else []
 
     def committed(self, group):
         """The sum of the group's offsets in each topic."""

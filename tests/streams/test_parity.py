@@ -6,6 +6,8 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 from harness.kafka import QUICK_START_JVM, java_command
 from harness.processes import wait_for
 
@@ -37,6 +39,7 @@ def by_key(topics, topic):
     return dict(results)
 
 
+@pytest.mark.timeout(900)
 def test_windows_and_joins_match_kafka_streams(topics, start, tmp_path, request):
     outputs = JOINS + [f"{kind}-{form}" for kind in WINDOWS for form in ("changes", "final")]
     topics.create(*INPUTS)

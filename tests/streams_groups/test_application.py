@@ -6,13 +6,12 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from commands import create_topics, vltava
-from harness.kafka import class_path, java_command
+from commands import create_topics, run_line
+from harness.kafka import QUICK_START_JDK_TOOL, QUICK_START_JVM, class_path, java_command
 from harness.processes import replicated_on, wait_for
 from harness.running_totals import ACCOUNTS, PARTITIONS, Ledger
 
-JVM = ["-Xmx256M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
-       "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+JVM = [*QUICK_START_JVM, "-Xms64M", "-Xmx256M", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 TIMEOUT_SECONDS = 240
 
 
@@ -20,11 +19,11 @@ class Application:
     def __init__(self, cluster, directory):
         self.cluster, self.directory, self.instances = cluster, directory, {}
         source = Path(__file__).with_name("JoinedTotals.java")
-        javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", class_path()]
+        javac = ["javac", *QUICK_START_JDK_TOOL, "-proc:none", "-cp", class_path()]
         subprocess.run([*javac, "-d", directory, source], check=True)
         create_topics(cluster, PARTITIONS, "payments", "accounts", "totals")
-        vltava(cluster, "kafka-configs --alter --entity-type groups --entity-name totals "
-                        "--add-config streams.num.standby.replicas=1,streams.session.timeout.ms=10000")
+        run_line(cluster, "kafka-configs --alter --entity-type groups --entity-name totals "
+                          "--add-config streams.num.standby.replicas=1,streams.session.timeout.ms=10000")
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "partitioner": "murmur2_random"})
         for account in range(ACCOUNTS):
             producer.produce("accounts", "open", str(account))
@@ -100,8 +99,8 @@ def test_two_instances_share_the_work_and_one_takes_over(make_application):
     application.start("a", "b")
     application.wait_for_endpoints()
     application.wait_for_progress()
-    assert "streams" in vltava(application.cluster, "groups list")
-    changelog = vltava(application.cluster, "kafka-topics --describe --topic totals-sums-changelog")
+    assert "streams" in run_line(application.cluster, "groups list")
+    changelog = run_line(application.cluster, "kafka-topics --describe --topic totals-sums-changelog")
     assert "cleanup.policy=compact" in changelog
     leaving = application.instances.pop("a")
     leaving.terminate()
@@ -125,7 +124,7 @@ def test_totals_are_exact_while_instances_and_brokers_are_killed(make_applicatio
         application.wait_for_endpoints()
         application.start(name)
         cluster.start()
-        application.wait(f"{name} to return", lambda: vltava(
+        application.wait(f"{name} to return", lambda: run_line(
             cluster, "kafka-streams-groups --describe --state --group totals").split()[-2:] == ["Stable", "3"])
         application.wait_for_endpoints()
         cluster.wait_in_sync("payments", "totals", topic)

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from commands import create_topics, vltava
+from commands import create_topics, run_line
 from compare import errors
 from endpoint import Endpoint
 from harness import doctor, wire
@@ -48,7 +48,7 @@ def running(cluster, group="shop"):
 
 
 def offsets(cluster, group="shop"):
-    rows = json.loads(vltava(cluster, f"groups describe {group} -o json"))
+    rows = json.loads(run_line(cluster, f"groups describe {group} -o json"))
     return {f"{row['topic']}-{row['partition']}": (row["offset"], row["lag"], row["consumer"]) for row in rows}
 
 
@@ -64,7 +64,7 @@ def cluster(make_cluster):
 
 def test_every_view_shows_the_members_and_the_lag(cluster):
     (broker,), thread = cluster.brokers, running(cluster)
-    assert "streams" in vltava(cluster, "groups list")
+    assert "streams" in run_line(cluster, "groups list")
     found = offsets(cluster)
     assert set(found) == {"input-0", "input-1", "narrow-0"} and found["input-0"] == (3, 7, "thread")
     console = json.loads(broker.get("/api/group?name=shop", 60)[1])
@@ -72,10 +72,10 @@ def test_every_view_shows_the_members_and_the_lag(cluster):
     assert console["group"]["members"][0]["assignment"] == {"input": [0, 1], "narrow": [0]}
     wait_for("the metrics", lambda: 'vltava_streams_groups{state="Stable"} 1' in broker.get("/metrics", 60)[1]
              and broker.metric('vltava_group_lag_records{group="shop"') == 7)
-    assert "ACTIVE: 0:[0,1];" in vltava(cluster, f"{TOOL} --describe --members --group shop")
-    assert "still active" in vltava(cluster, "kafka-streams-application-reset --application-id shop", code=1)
+    assert "ACTIVE: 0:[0,1];" in run_line(cluster, f"{TOOL} --describe --members --group shop")
+    assert "still active" in run_line(cluster, "kafka-streams-application-reset --application-id shop", code=1)
     thread.left()
-    log = vltava(cluster, "consume __consumer_offsets --from earliest")
+    log = run_line(cluster, "consume __consumer_offsets --from earliest")
     assert "StreamsGroupTopology" in log and "StreamsGroupCurrentMemberAssignment" in log
 
 
@@ -91,18 +91,18 @@ def test_a_topic_that_cannot_be_created_is_reported_until_it_exists(cluster):
 def test_a_reset_deletes_only_internal_topics_and_only_of_an_empty_group(cluster):
     thread = running(cluster)
     reset = f"{TOOL} --reset-offsets --group shop --all-input-topics --to-earliest --execute"
-    assert "inactive" in vltava(cluster, f"{reset} --delete-all-internal-topics")
+    assert "inactive" in run_line(cluster, f"{reset} --delete-all-internal-topics")
     thread.left()
-    assert "not an internal topic" in vltava(cluster, f"{reset} --delete-internal-topic input", code=1)
-    assert offsets(cluster)["input-0"][0] == 3 and "shop-sums-changelog" in vltava(cluster, "kafka-topics --list")
-    vltava(cluster, f"{reset} --delete-all-internal-topics")
+    assert "not an internal topic" in run_line(cluster, f"{reset} --delete-internal-topic input", code=1)
+    assert offsets(cluster)["input-0"][0] == 3 and "shop-sums-changelog" in run_line(cluster, "kafka-topics --list")
+    run_line(cluster, f"{reset} --delete-all-internal-topics")
     assert offsets(cluster)["input-0"][0] == 0
-    assert vltava(cluster, "kafka-topics --list --exclude-internal").split() == ["input", "narrow"]
+    assert run_line(cluster, "kafka-topics --list --exclude-internal").split() == ["input", "narrow"]
 
 
 def test_a_group_outlives_its_broker_and_moves_with_a_mirror(cluster, make_cluster):
-    vltava(cluster, "kafka-configs --alter --entity-type groups --entity-name shop "
-                    "--add-config streams.heartbeat.interval.ms=700")
+    run_line(cluster, "kafka-configs --alter --entity-type groups --entity-name shop "
+                      "--add-config streams.heartbeat.interval.ms=700")
     thread = running(cluster)
     cluster.brokers[0].kill()
     thread.pair = member_of(cluster.start(), "shop").pair
@@ -110,8 +110,8 @@ def test_a_group_outlives_its_broker_and_moves_with_a_mirror(cluster, make_clust
     thread.left()
 
     target = make_cluster()
-    vltava(target, f"mirror create m --source {cluster.bootstrap}")
-    vltava(target, "mirror promote m --yes --quiet-period 0")
+    run_line(target, f"mirror create m --source {cluster.bootstrap}")
+    run_line(target, "mirror promote m --yes --quiet-period 0")
     response = member_of(target, "shop").beat()
     assert response["ActiveTasks"] and response["HeartbeatIntervalMs"] == 700
     assert offsets(target)["input-0"] == (3, 7, "thread")
@@ -125,14 +125,14 @@ def test_a_group_comes_back_with_a_restore(make_cluster, tmp_path):
     create_topics(cluster, 1, "narrow")
     with cluster.brokers[0].connect() as connection:
         assert wire.produce(connection, "input", 0, wire.record_batch([b"x"] * 10))[0] == "NONE"
-    vltava(cluster, "configs set group shop streams.heartbeat.interval.ms=700")
+    run_line(cluster, "configs set group shop streams.heartbeat.interval.ms=700")
     running(cluster)
-    vltava(cluster, "configs set broker default vltava.backup.enable=true")
+    run_line(cluster, "configs set broker default vltava.backup.enable=true")
     wait_for("a backup point", lambda: "\nvltava_backup_age_seconds" in cluster.brokers[0].get("/metrics")[1], 60)
     cluster.brokers[0].kill()
 
     target = make_cluster(**store)
-    vltava(target, "restore")
+    run_line(target, "restore")
     thread = member_of(target, "shop")
     assert wait_for("the tasks", lambda: (it := thread.beat())["ActiveTasks"] and it)["HeartbeatIntervalMs"] == 700
     assert offsets(target)["input-0"] == (3, 7, "thread")
@@ -154,7 +154,7 @@ def test_the_protocol_can_be_disabled(new_cluster):
 @pytest.mark.long
 def test_the_tool_prints_what_kafkas_does(cluster):
     # Kafka's tool asks for the offsets of every task's partition in every input, whether it exists or not.
-    vltava(cluster, "kafka-topics --alter --topic narrow --partitions 2")
+    run_line(cluster, "kafka-topics --alter --topic narrow --partitions 2")
     threads = [running(cluster, group) for group in ("java", "rust")]
 
     def compare(options):
@@ -180,5 +180,5 @@ def test_the_tool_prints_what_kafkas_does(cluster):
     assert [offsets(cluster, group)["input-0"][0] for group in ("java", "rust")] == [5, 5]
     compare("--delete-offsets --group @ --all-input-topics")
     compare("--delete --group @ --delete-all-internal-topics")
-    assert vltava(cluster, "kafka-topics --list --exclude-internal").split() == ["input", "narrow"]
-    assert vltava(cluster, f"{TOOL} --list") == ""
+    assert run_line(cluster, "kafka-topics --list --exclude-internal").split() == ["input", "narrow"]
+    assert run_line(cluster, f"{TOOL} --list") == ""

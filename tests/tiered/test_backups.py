@@ -7,9 +7,10 @@ import time
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
-from tiering import Topic, alter, metric, offloaded, set_grace, spawn, vltava, wait_finding, wait_renewed
+from tiering import Topic, alter, metric, offloaded, set_grace, spawn, wait_finding, wait_renewed
 
 from harness import log_files
+from harness.commands import vltava
 from harness.object_store import FileStore
 from harness.processes import REPLICATED, Cluster, replicated_on, wait_for
 from harness.recovery import offline

@@ -4,8 +4,9 @@ import json
 
 from test_deletion import delete_records
 from test_restore import moved, ranges, restore, wait_saved
-from tiering import EARLIEST, Topic, assert_same, metric, offloaded, set_grace, vltava
+from tiering import EARLIEST, Topic, assert_same, metric, offloaded, set_grace
 
+from harness.commands import vltava
 from harness.processes import wait_for
 
 HOUR = 3_600_000

@@ -3,8 +3,9 @@
 from contextlib import contextmanager
 
 import pytest
-from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, MIB, Topic, assert_same, metric, vltava
+from tiering import EARLIEST_LOCAL, LATEST, LATEST_TIERED, MIB, Topic, assert_same, metric
 
+from harness.commands import vltava
 from harness.object_store import S3Server
 from harness.processes import REPLICATED, wait_for
 

@@ -16,11 +16,11 @@ from tiering import (
     offloaded,
     offsets_of,
     set_aside,
-    vltava,
     wait_finding,
     wait_renewed,
 )
 
+from harness.commands import vltava
 from harness.object_store import FileStore
 from harness.processes import REPLICATED, wait_for
 

@@ -9,8 +9,9 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
-from tiering import EARLIEST, LATEST, Topic, alter, assert_same, offsets_of, vltava
+from tiering import EARLIEST, LATEST, Topic, alter, assert_same, offsets_of
 
+from harness.commands import vltava
 from harness.processes import REPLICATED, binary, wait_for
 from harness.secure import SecureCluster
 

@@ -6,8 +6,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 from confluent_kafka import KafkaException
 from conftest import SHORT_TIERING_TIMERS, SMALL, running_checked
-from tiering import Topic, alter, vltava
+from tiering import Topic, alter
 
+from harness.commands import vltava
 from harness.object_store import KEY_ID, SECRET, FileStore
 from harness.processes import Cluster, free_ports, wait_for
 from upgrade import archives, fixture

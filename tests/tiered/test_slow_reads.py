@@ -4,9 +4,10 @@ import struct
 import time
 
 import pytest
-from tiering import MIB, Topic, alter, metric, vltava
+from tiering import MIB, Topic, alter, metric
 
 from harness import wire
+from harness.commands import vltava
 from harness.processes import wait_for
 
 

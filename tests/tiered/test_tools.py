@@ -8,9 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tiering import EARLIEST_LOCAL, MIB, Topic, alter, findings, metric, rows, spawn, vltava, wait_finding
+from tiering import EARLIEST_LOCAL, MIB, Topic, alter, findings, metric, rows, spawn, wait_finding
 
 from harness import doctor
+from harness.commands import vltava
+from harness.kafka import QUICK_START_JVM
 from harness.processes import wait_for
 
 RECORDS = 400
@@ -28,7 +30,7 @@ def topic(start, files):
     return topic
 
 
-def consume(topic, options=""):
+def consumed_offsets(topic, options=""):
     out = vltava(topic.cluster, *rf"consume events --timeout 60 --format %o\n {options}".split())
     return [int(line) for line in out.split()]
 
@@ -67,7 +69,7 @@ def test_sizes_are_those_of_the_files(topic, files):
 def test_kafka_dump_log_reads_the_objects(topic, files):
     paths = ",".join(str(files.directory / key) for key in topic.objects(files, ".log"))
     class_path = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
-    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path]
+    java = ["java", *QUICK_START_JVM, "-cp", class_path]
     tool = "org.apache.kafka.tools.DumpLogSegments"
     out = subprocess.check_output([*java, tool, "--deep-iteration", "--files", paths], text=True)
     assert re.findall(r"^\| offset: (\d+)", out, re.MULTILINE) == [str(offset) for offset in range(RECORDS)]
@@ -83,8 +85,8 @@ def test_consume_and_redrive_wait_for_slow_downloads(topic):
     assert producer.flush(60) == 0
     vltava(cluster, "queues", "redrive", "work", "--timeout", "60")
     assert topic.read(RECORDS) == {(0, RECORDS): topic.written[0, 5]}
-    assert consume(topic, "--last 300") == list(range(RECORDS - 299, RECORDS + 1))
-    assert consume(topic, "--read-committed") == list(range(RECORDS + 1))
+    assert consumed_offsets(topic, "--last 300") == list(range(RECORDS - 299, RECORDS + 1))
+    assert consumed_offsets(topic, "--read-committed") == list(range(RECORDS + 1))
 
 
 def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, files):
@@ -97,7 +99,7 @@ def test_an_outage_is_reported_with_its_lag_and_a_consumer_outlasts_it(topic, fi
         assert metric(broker, "vltava_remote_pending_offsets") == 330
         assert 2 * MIB < metric(broker, "vltava_remote_upload_lag_bytes") < 4 * MIB
         assert metric(broker, "vltava_remote_request_errors_total", "get") > 0
-        assert consume(topic, "--last 1") == [RECORDS + 329]
+        assert consumed_offsets(topic, "--last 1") == [RECORDS + 329]
         assert "events-0 cannot be read from the object store" in follower.stderr.readline()
     assert follower.communicate(timeout=60)[0].split() == [str(offset) for offset in range(RECORDS)]
     topic.wait_uploaded()

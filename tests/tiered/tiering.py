@@ -15,6 +15,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from harness import log_files, wire
+from harness.commands import vltava
 from harness.kafka import java_command
 from harness.object_store import FileStore, S3Store
 from harness.processes import Broker, Cluster, binary, wait_for
@@ -25,13 +26,6 @@ Records = dict[tuple[int, int], bytes]
 MIB = 1 << 20
 LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING = range(-1, -7, -1)
 TIERED = {"remote.storage.enable": "true", "segment.bytes": MIB, "local.retention.bytes": MIB}
-
-
-def vltava(cluster: Cluster, *arguments: str) -> str:
-    command = [str(binary()), *arguments, "--bootstrap-server", cluster.bootstrap]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 def spawn(cluster: Cluster, line: str) -> subprocess.Popen[str]:

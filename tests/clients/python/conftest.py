@@ -42,13 +42,3 @@ def fresh(request):
         return f"{kind}-{os.getpid()}-{int(time.time())}-{next(COUNTER)}"
 
     return name
-
-
-def wait_for(what: str, condition, timeout: float = 30.0):
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline:
-        value = condition()
-        if value:
-            return value
-        time.sleep(0.02)
-    raise AssertionError(f"timed out after {timeout} s waiting for {what}")

@@ -4,8 +4,8 @@ from contextlib import closing
 
 from confluent_kafka import Consumer, ConsumerGroupType
 from confluent_kafka.admin import AdminClient
-from conftest import wait_for
 from test_confluent import create, produce, read
+from harness.processes import wait_for
 
 
 def test_members_share_partitions_and_resume(bootstrap, fresh):

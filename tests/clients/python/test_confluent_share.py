@@ -3,8 +3,9 @@
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from conftest import RECORDS, wait_for
+from conftest import RECORDS
 from test_confluent import create, produce
+from harness.processes import wait_for
 
 
 @pytest.fixture

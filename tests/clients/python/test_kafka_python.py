@@ -9,10 +9,11 @@ from collections import defaultdict
 
 import kafka
 import pytest
-from conftest import RECORDS, wait_for
+from conftest import RECORDS
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewTopic
 from kafka.partitioner.default import murmur2
+from harness.processes import wait_for
 
 IS_OLD = kafka.__version__.startswith("2.0")
 

@@ -5,7 +5,7 @@ import time
 from collections import defaultdict
 from contextlib import ExitStack
 
-from harness.processes import LOOPBACK
+from harness.processes import LOOPBACK, cpu_seconds
 
 from . import limits, loads, measurements, probes, programs
 from .brokers import Brokers
@@ -121,13 +121,13 @@ def thread_shares(brokers: Brokers, window: Window) -> Figures:
         clients = [stack.enter_context(measurements.start_client(brokers, topic, load, window)) for topic in topics]
         for running in clients:
             running.expect("start")
-        before = [(probes.thread_cpu_seconds([pid]), probes.cpu_seconds([pid])) for pid in brokers.pids]
+        before = [(probes.thread_cpu_seconds([pid]), cpu_seconds(pid)) for pid in brokers.pids]
         for running in clients:
             running.expect("end")
         figures: Figures = defaultdict(float)
         for broker, (threads, process) in zip(brokers.cluster.brokers, before, strict=True):
             now = probes.thread_cpu_seconds([broker.pid])
-            total = probes.cpu_seconds([broker.pid]) - process
+            total = cpu_seconds(broker.pid) - process
             for thread, seconds in now.items():
                 share = (seconds - threads.get(thread, 0)) / total * 100
                 figures[f"{THREAD_PREFIX}{broker.node_id}/{thread.name}"] += share

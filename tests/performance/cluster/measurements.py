@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
 
-from harness.processes import wait_for
+from harness.processes import cpu_seconds, wait_for
 
 from . import client, loads, probes
 from .brokers import Brokers
@@ -53,7 +53,7 @@ def observe(brokers: Brokers, topic: str, load: Load, window: Window, starting: 
     with ExitStack() as stack:
         running = stack.enter_context(starting)
         running.expect("start")
-        brokers_before, client_before = probes.cpu_seconds(brokers.pids), probes.cpu_seconds([running.process.pid])
+        brokers_before, client_before = cpu_seconds(*brokers.pids), cpu_seconds(running.process.pid)
         jvms = brokers.pids if brokers.is_kafka else []
         compilers_before = probes.compiler_cpu_seconds(jvms)
         machine_before = probes.machine_counters(brokers.log_dir)
@@ -66,8 +66,8 @@ def observe(brokers: Brokers, topic: str, load: Load, window: Window, starting: 
         watch()
         running.expect("end")
         machine = probes.machine_counters(brokers.log_dir)
-        broker_cpu = probes.cpu_seconds(brokers.pids) - brokers_before
-        client_cpu = probes.cpu_seconds([running.process.pid]) - client_before
+        broker_cpu = cpu_seconds(*brokers.pids) - brokers_before
+        client_cpu = cpu_seconds(running.process.pid) - client_before
         compiler_cpu = sum(seconds - compilers_before.get(thread, 0)
                            for thread, seconds in probes.compiler_cpu_seconds(jvms).items())
         memory = brokers.resident_mb()

@@ -33,12 +33,6 @@ def file_write_events() -> list[Event]:
     return events + [Event(name, writes) for name in listed if name.startswith("io_uring:io_uring_submit_")]
 
 
-def cpu_seconds(pids: list[int]) -> float:
-    """User and system time of all threads, including those that have ended."""
-    # This is the clock that clock_getcpuclockid(3) returns. /proc has only hundredths of a second.
-    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
-
-
 def thread_cpu_seconds(pids: list[int]) -> dict[Thread, float]:
     seconds = {}
     for task in (task for pid in pids for task in Path(f"/proc/{pid}/task").iterdir()):

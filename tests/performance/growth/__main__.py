@@ -7,16 +7,14 @@ tests/performance/README.md has the method. VLTAVA_BINARY names the broker.
 """
 
 import argparse
-import ctypes
 import resource
 import shutil
 import sys
 import tempfile
-import time
 from pathlib import Path
 from typing import NamedTuple
 
-from harness.processes import Broker, Cluster
+from harness.processes import Broker, Cluster, cpu_seconds
 
 from .kinds import KINDS, TIMEOUT, Kind
 
@@ -45,14 +43,6 @@ class Cost(NamedTuple):
     memory_bytes: int
 
 
-def cpu_seconds(broker: Broker) -> float:
-    """User and system time of all threads, from the process's CPU clock. /proc counts only in steps of 10 ms."""
-    clock = ctypes.c_int()
-    if ctypes.CDLL(None).clock_getcpuclockid(broker.pid, ctypes.byref(clock)) != 0:
-        raise RuntimeError(f"the broker has ended:\n{broker.log_text()[-2000:]}")
-    return time.clock_gettime(clock.value)
-
-
 def anonymous_bytes(broker: Broker) -> int:
     """Resident memory without the program's own pages, which are read as code first runs."""
     lines = Path(f"/proc/{broker.pid}/status").read_text().splitlines()
@@ -68,11 +58,11 @@ def measure(kind: Kind, count: int, parent: Path | None) -> Cost:
             with broker.connect(TIMEOUT) as connection:
                 phases = kind.workload(broker, connection, count)
                 next(phases)
-                before = Cost(cpu_seconds(broker), anonymous_bytes(broker))
+                before = Cost(cpu_seconds(broker.pid), anonymous_bytes(broker))
                 next(phases)
                 memory = anonymous_bytes(broker)
                 next(phases, None)
-                return Cost(cpu_seconds(broker) - before.cpu_seconds, memory - before.memory_bytes)
+                return Cost(cpu_seconds(broker.pid) - before.cpu_seconds, memory - before.memory_bytes)
         finally:
             cluster.destroy()
 
