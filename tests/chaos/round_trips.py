@@ -1,4 +1,4 @@
-"""Produces a record and consumes it in a group, again and again, with librdkafka's default timeouts.
+"""Produces a record and consumes it in a group, again and again, with timeouts of five minutes.
 
 Arguments: bootstrap servers, topic. Prints the monotonic time in nanoseconds after each round trip.
 
@@ -11,10 +11,14 @@ import time
 
 from confluent_kafka import Consumer, Producer
 
+#: No timeout rescues a client that the broker leaves waiting.
+TIMEOUT_MS = 300_000
+
 
 def main(bootstrap: str, topic: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
+    common = {"bootstrap.servers": bootstrap, "socket.timeout.ms": TIMEOUT_MS}
+    producer = Producer(common | {"enable.idempotence": True, "request.timeout.ms": TIMEOUT_MS})
+    consumer = Consumer(common | {"group.id": topic, "auto.offset.reset": "earliest", "session.timeout.ms": TIMEOUT_MS})
     consumer.subscribe([topic])
     while True:
         producer.produce(topic, b"record")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from harness.kafka import QUICK_START_JVM
 from harness.processes import binary
 
 #: The main classes behind the names.
@@ -51,7 +52,7 @@ class KafkaTools:
     def start(self) -> None:
         classpath = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
         self.process = subprocess.Popen(
-            ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, Path(__file__).parent / "ToolRunner.java"],
+            ["java", *QUICK_START_JVM, "-cp", classpath, Path(__file__).parent / "ToolRunner.java"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )
 
@@ -81,6 +82,14 @@ def run_ours(tool: str, arguments: list[str]) -> tuple[int, str]:
     if done.stderr:
         print(f"[{tool} {' '.join(arguments)}] {done.stderr.splitlines()[0]}")
     return done.returncode, done.stdout
+
+
+@pytest.fixture
+def never_give_up(tmp_path) -> list[str]:
+    """Options with which a tool that waits for a missing broker outlasts the timeout of `run_ours`."""
+    file = tmp_path / "patient.properties"
+    file.write_text("request.timeout.ms=3600000\ndefault.api.timeout.ms=3600000\n")
+    return ["--command-config", str(file)]
 
 
 @pytest.fixture(scope="session")

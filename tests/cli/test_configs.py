@@ -1,6 +1,5 @@
 """kafka-configs."""
 
-import time
 
 from conftest import run_ours
 
@@ -41,12 +40,11 @@ def test_log_levels(compare):
     compare("kafka-configs --alter --broker-logger 1 --add-config no.such.Logger=DEBUG", code=1)
 
 
-def test_a_broker_that_is_not_there_is_not_waited_for(bootstrap):
+def test_a_broker_that_is_not_there_is_not_waited_for(bootstrap, never_give_up):
     """Only the broker itself knows all its configs. Kafka's tool looks for it for a minute."""
-    began = time.monotonic()
-    code, out = run_ours("kafka-configs", ["--bootstrap-server", bootstrap, "--describe", "--broker", "9", "--all"])
+    arguments = ["--bootstrap-server", bootstrap, *never_give_up, "--describe", "--broker", "9", "--all"]
+    code, out = run_ours("kafka-configs", arguments)
     assert (code, out) == (1, "All configs for broker 9 are:\n")
-    assert time.monotonic() - began < 20
 
 
 def test_configs_of_groups(compare):

@@ -15,6 +15,7 @@ import pytest
 from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient
 
+from harness.kafka import QUICK_START_JVM
 from harness.processes import binary, wait_for
 
 CLASSES = {
@@ -33,7 +34,7 @@ def command(side: str, tool: str) -> list[str]:
     if side == OURS:
         return [str(binary()), tool]
     classpath = Path(os.environ["TOOLS_CLASS_PATH"]).read_text().strip()
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath, CLASSES[tool]]
+    return ["java", *QUICK_START_JVM, "-cp", classpath, CLASSES[tool]]
 
 
 @pytest.fixture
@@ -137,7 +138,7 @@ def test_a_group_goes_on_where_it_was_whoever_reads(run, topic, first):
     assert consume(run, second, topic, group, count=6, ordered=True) == ["4", "5", "6", "7", "8", "9"]
 
 
-def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic):
+def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic, tmp_path):
     """A group whose leader is Kafka's client or ours: each member gets its part, and all records are read once."""
     group = f"{topic}-shared"
     members = {}
@@ -145,7 +146,7 @@ def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic):
         members[side] = subprocess.Popen(
             [*command(side, "kafka-console-consumer"), "--topic", topic, "--group", group, "--bootstrap-server", bootstrap,
              "--command-property", "auto.offset.reset=earliest", "--formatter-property", "print.partition=true"],
-            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
+            stdout=(tmp_path / side).open("w"), stderr=subprocess.DEVNULL,
             # A shell that runs tests in the background ignores it, and Java inherits that.
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL))
     try:
@@ -158,15 +159,17 @@ def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic):
         wait_for("two members with three partitions", both_are_members, timeout=60)
         run(OURS, f"kafka-console-producer --topic {topic} --reader-property parse.key=true --reader-property key.separator=:",
             "".join(f"{number}:{number}\n" for number in range(60)))
-        time.sleep(5)
+        wait_for("all records", lambda: sum((tmp_path / side).read_text().count("\n") for side in SIDES) >= 60, 120)
     finally:
         for member in members.values():
             member.send_signal(signal.SIGINT)
     try:
-        seen = {side: member.communicate(timeout=60)[0].splitlines() for side, member in members.items()}
+        for member in members.values():
+            member.wait(60)
     finally:
         for member in members.values():
             member.kill()
+    seen = {side: (tmp_path / side).read_text().splitlines() for side in SIDES}
     partitions = {side: {line.split("\t")[0] for line in lines} for side, lines in seen.items()}
     assert partitions[KAFKA] & partitions[OURS] == set()
     values = sorted(int(line.split("\t")[1]) for lines in seen.values() for line in lines)
@@ -258,7 +261,11 @@ def test_performance_tools_tell_the_same_figures_in_the_same_form(run, topic, si
 def test_throughput_is_bounded(run, topic):
     started = time.monotonic()
     run(OURS, f"kafka-producer-perf-test --topic {topic} --num-records 300 --record-size 10 --throughput 100")
-    assert 2.5 < time.monotonic() - started < 15
+    assert 2.5 < time.monotonic() - started
+    # A busy machine delays some records. A limit that is too low delays all of them.
+    lines = consume(run, OURS, topic, "--formatter-property print.timestamp=true", count=300)
+    times = sorted(int(re.match(r"CreateTime:(\d+)", line)[1]) for line in lines)
+    assert min(last - first for first, last in zip(times, times[10:])) < 500
 
 
 def test_commands_for_people(bootstrap, topic):

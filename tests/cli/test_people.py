@@ -6,6 +6,7 @@ import subprocess
 import time
 
 import pytest
+from harness.commands import run_vltava
 from harness.processes import binary, wait_for
 
 from conftest import CLASSES
@@ -13,9 +14,7 @@ from conftest import CLASSES
 
 def vltava(*arguments: str, server: str | None = None, code: int = 0) -> subprocess.CompletedProcess:
     environment = {**os.environ, "VLTAVA_BOOTSTRAP_SERVER": server or os.environ["BOOTSTRAP_SERVERS"]}
-    done = subprocess.run([binary(), *arguments], capture_output=True, text=True, timeout=60, env=environment)
-    assert done.returncode == code, done
-    return done
+    return run_vltava(*arguments, code=code, timeout=60, env=environment)
 
 
 def rows(*arguments: str) -> list[dict]:
@@ -107,8 +106,8 @@ def test_a_tool_waits_as_long_as_it_is_told(tmp_path):
     settings.write_text("default.api.timeout.ms=1500\n")
     began = time.monotonic()
     done = vltava("kafka-topics", "--bootstrap-server", "127.0.0.1:1", "--list", "--command-config", str(settings), code=1)
-    assert 1.0 < time.monotonic() - began < 15
-    assert "waiting up to" in done.stderr
+    assert 1.0 < time.monotonic() - began
+    assert "waiting up to 1 s" in done.stderr
     assert "Timed out waiting for a node assignment" in done.stdout
 
 

@@ -9,11 +9,11 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from conftest import create_topic
 from harness import wire
 from harness.history import EAGER
 from harness.log_files import partition_directory
 from harness.processes import wait_for
+from harness.topics import create_topic
 
 TOPIC = "much"
 MIB = 1 << 20
@@ -59,6 +59,16 @@ def fetches_begun(broker) -> int:
     assert status == 200
     name = 'vltava_request_duration_seconds_count{api="Fetch"} '
     return sum(int(line.removeprefix(name)) for line in text.splitlines() if line.startswith(name))
+
+
+def wait_until_no_fetch_begins(broker) -> None:
+    counts = []
+
+    def is_still() -> bool:
+        counts.append(fetches_begun(broker))
+        return len(counts) > 4 and counts[-5] == counts[-1]
+
+    wait_for("the fetches to stall", is_still, 120, interval=0.5)
 
 
 def write(cluster, count: int) -> float:
@@ -116,8 +126,7 @@ def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         reader.ask()
         wait_for("a first answer", lambda: fetches_begun(broker) > begun_before + count)
-    # Until nothing moves any more.
-    time.sleep(2)
+    wait_until_no_fetch_begins(broker)
     begun = fetches_begun(broker) - begun_before
     held = broker.resident_bytes() - before
     asked = REQUESTS * sum(len(expected) - reader.offset * batch_size for reader in readers)
@@ -128,9 +137,9 @@ def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report
     # One answer a reader: nothing of what is in files, 4 MiB of what is not.
     assert held < READERS * (1 if is_checked else 6) * MIB
 
-    # Others write and read the same partition, and its oldest segments go.
+    # Others write and read the same partition, and its oldest segments go. The slow readers read nothing until then,
+    # so a request that waited for one of them would never end.
     longest = write(cluster, 50)
-    assert longest < 2, f"a record of 100 kB took {longest:.1f} s"
     started = time.monotonic()
     assert read_at(cluster, BATCHES + 49) == b"00000049" * 12_500
     assert read_at(cluster, 3) == b"00000003" * 12_500
@@ -168,8 +177,7 @@ def test_many_slow_readers_share_what_memory_there_is_for_them(make_cluster, rep
     for reader in readers:
         reader.ask()
     wait_for("as many answers", lambda: fetches_begun(broker) >= begun_before + len(readers))
-    # Until nothing moves any more.
-    time.sleep(2)
+    wait_until_no_fetch_begins(broker)
     held = broker.resident_bytes() - before
     report(f"{held / MIB:.0f} MiB held for {len(readers)} readers")
     assert held < 400 * MIB

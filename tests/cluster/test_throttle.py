@@ -6,11 +6,13 @@ import time
 
 from confluent_kafka import Producer
 
-from conftest import create_topic
 from harness.processes import binary, wait_for
+from harness.topics import create_topic
 
 TOPIC = "moved"
 MEGABYTE = 1_000_000
+#: In bytes a second. Whatever is held to it outlasts the test's waits: 2 MB take 200 s, and the move 20 minutes.
+TRICKLE = 10_000
 
 
 def write(cluster, count: int) -> float:
@@ -46,18 +48,17 @@ def test_a_throttled_move_takes_its_time_and_a_lifted_throttle_counts_at_once(cl
         partition = cluster.topic(TOPIC)[0]
         return sorted(partition["replicas"]) == sorted(targets) == sorted(partition["isr"])
 
-    told = execute(cluster, tmp_path, targets, MEGABYTE)
+    told = execute(cluster, tmp_path, targets, TRICKLE)
     started = time.monotonic()
-    assert f"The inter-broker throttle limit was set to {MEGABYTE} B/s" in told
-    # Those in sync are as fast as ever: at the limit of a megabyte a second this would take as long as it has records.
+    assert f"The inter-broker throttle limit was set to {TRICKLE} B/s" in told
+    # Those in sync are not throttled: the write ends, and no replica has left the ISR for that.
     taken = write(cluster, 2_000)
-    report(f"2 MB with acks=all in {taken:.2f} s beside a move of 12 MB at 1 MB/s")
-    assert taken < 2
+    assert set(replicas) <= set(cluster.topic(TOPIC)[0]["isr"])
+    report(f"2 MB with acks=all in {taken:.2f} s beside a throttled move of 12 MB")
     time.sleep(max(0.0, started + 6 - time.monotonic()))
-    assert not is_moved(), "12 MB at 1 MB/s take longer than six seconds"
-    assert [broker.get("/readyz")[0] for broker in cluster.brokers] == [200] * 3
+    assert not is_moved(), "the move is not throttled"
+    assert [broker.get("/readyz", timeout=30)[0] for broker in cluster.brokers] == [200] * 3
     lifted = time.monotonic()
     execute(cluster, tmp_path, targets, 100 * MEGABYTE, "--additional")
-    wait_for("the move", is_moved)
+    wait_for("the move", is_moved, 60)
     report(f"moved {time.monotonic() - lifted:.2f} s after the limit was raised to 100 MB/s")
-    assert time.monotonic() - started < 12

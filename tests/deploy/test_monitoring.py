@@ -188,10 +188,10 @@ def test_a_cluster_is_watched(cluster, prometheus):
     behind = [RECORDS - CONSUMED for _ in PARTITIONS]
     wait_for("the group's lag", lambda: lags("lag_records") == behind)
     assert lags("committed_offset") == [CONSUMED for _ in PARTITIONS]
-    waited = time.time() - written
-    assert all(abs(waited - seconds) < 5 for seconds in lags("lag_seconds")), (waited, lags("lag_seconds"))
-    time.sleep(3)
-    assert all(seconds >= waited for seconds in lags("lag_seconds")), "they wait on"
+    # The lag reaches any age that the records had earlier, and never exceeds their current one.
+    for waited in (time.time() - written, time.time() - written + 3):
+        wait_for("the lag in seconds", lambda: min(lags("lag_seconds"), default=0) >= waited, timeout=60)
+        assert max(lags("lag_seconds")) <= time.time() - written + 1
     for name in ("lag_records", "lag_seconds"):
         assert lags(name, "done") == [0 for _ in PARTITIONS]
 

@@ -13,8 +13,10 @@ from datetime import UTC, datetime
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from test_restore import commit, committed, lose, moved, own_configs, restore
-from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, spawn, vltava, wait_finding
+from tiering import EARLIEST, LATEST, Topic, assert_same, findings, metric, rows, spawn, wait_finding
 
+from harness import wire
+from harness.commands import vltava
 from harness.processes import REPLICATED, binary, free_ports, replicated_on, wait_for
 from harness.secure import SecureCluster, password
 
@@ -47,12 +49,12 @@ def register(cluster, directory, *fields):
     vltava(cluster, "schemas", "register", "payments-value", str(directory / "payment.avsc"))
 
 
-def consume(cluster, topic, *arguments):
+def consumed(cluster, topic, *arguments):
     return [json.loads(line) for line in vltava(cluster, "consume", topic, "-o", "json", *arguments).splitlines()]
 
 
 def values(cluster, topic, *arguments):
-    return [record["value"] for record in consume(cluster, topic, *arguments)]
+    return [record["value"] for record in consumed(cluster, topic, *arguments)]
 
 
 def set_default(cluster, setting):
@@ -97,9 +99,10 @@ def test_topics_schemas_groups_and_queues_return(start, files, tmp_path):
     wait_for("the dead letter", lambda: values(old, "dlq.workers"))
     vltava(old, "queues", "redrive", "workers")
     vltava(old, "produce", "jobs", "waiting")
-    wait_point(files)
-    wait_for("the age", lambda: metric(old.brokers[0], "vltava_backup_overdue") == 0)
-    assert metric(old.brokers[0], "vltava_backup_age_seconds") < 60 and not findings(old)
+    point = wait_point(files) / 1000
+    wait_for("a timely backup", lambda: metric(old.brokers[0], "vltava_backup_overdue") == 0)
+    wait_for("the age", lambda: metric(old.brokers[0], "vltava_backup_age_seconds") <= time.time() - point)
+    assert not findings(old)
     configs = own_configs(plain)
     lose(old)
 
@@ -228,17 +231,17 @@ def test_compacted_table_returns_without_its_deleted_keys(start, files):
     put("kept", "2")
     wait_for(
         "compaction",
-        lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consume(old, "table")},
+        lambda: put("filler", "x") or "deleted" not in {it["key"] for it in consumed(old, "table")},
         60,
         0.2,
     )
     set_default(old, "vltava.backup.interval.ms=300")
     wait_point(files)
-    kept = [it for it in consume(old, "table") if it["key"] == "kept"]
+    kept = [it for it in consumed(old, "table") if it["key"] == "kept"]
     lose(old)
     new = start(files)
     assert "cluster-configs: 1 restored" in restore(new)[1]
-    assert [it for it in consume(new, "table") if it["key"] != "filler"] == kept
+    assert [it for it in consumed(new, "table") if it["key"] != "filler"] == kept
 
 
 @pytest.mark.long
@@ -465,19 +468,43 @@ def test_restore_stops_at_damage_and_survives_the_loss_of_its_leader(start, file
     assert_same(moved(topic, new).read(), topic.written)
 
 
+def move_leaders(cluster, topic, leader):
+    replicas = [broker.node_id for broker in (leader, *cluster.others(leader))]
+    for partition in cluster.topic(topic):
+        def has_moved(partition=partition):
+            with leader.connect(60) as connection:
+                assert wire.reassign(connection, topic, partition, replicas) == "NONE"
+                wire.elect_preferred(connection, topic, partition)
+            return cluster.leader(topic, partition) is leader
+
+        wait_for(f"broker {leader.node_id} to lead {topic}-{partition}", has_moved, 60, interval=0.5)
+    cluster.wait_in_sync(topic)
+
+
 @pytest.mark.long
 def test_paused_broker_holds_no_commit_for_long_and_an_overdue_backup_is_reported(start, files):
     assert "no backup point yet: remote.log.storage.system.enable" in "".join(findings(start(None, **BACKUP)))
     cluster = start(files, 3, **BACKUP | {"vltava_backup_max_pause_ms": "1000"}, **REPLICATED)
     topics = [Topic(cluster, "input", **UNTIERED), Topic(cluster, "plain", 3, **UNTIERED), Topic(cluster, "tiered", 3)]
     with pipeline(cluster, "a") as done:
+        def wait_for_commits():
+            before = len(done)
+            wait_for("commits", lambda: len(done) > before + 5, 120)
+
+        wait_for_commits()
         for broker in cluster.brokers:
+            # librdkafka can hang if one paused broker is both of its coordinators, with Apache Kafka too. So the three
+            # pauses hit the transaction coordinator, the group coordinator and neither.
+            move_leaders(cluster, "__transaction_state", cluster.broker(1))
+            move_leaders(cluster, "__consumer_offsets", cluster.broker(2))
+            wait_for_commits()
             wait_point(files)
             broker.pause()
-            before = len(done)
-            wait_for("commits", lambda before=before: len(done) > before + 5, 120)
-            broker.resume()
-            cluster.wait_in_sync(*(topic.name for topic in topics))
+            try:
+                wait_for_commits()
+            finally:
+                broker.resume()
+            cluster.wait_in_sync("__transaction_state", "__consumer_offsets", *(topic.name for topic in topics))
     wait_point(files)
 
 

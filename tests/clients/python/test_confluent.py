@@ -8,7 +8,9 @@ from confluent_kafka import TIMESTAMP_CREATE_TIME, Consumer, Producer, TopicPart
 from confluent_kafka.admin import (
     AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType,
 )
-from conftest import RECORDS, wait_for
+from conftest import RECORDS
+from harness.processes import wait_for
+from harness.topics import deliver
 
 
 def create(bootstrap: str, name: str, partitions: int = 1, **configs: str) -> None:
@@ -19,21 +21,8 @@ def create(bootstrap: str, name: str, partitions: int = 1, **configs: str) -> No
 
 def produce(bootstrap: str, topic: str, records: list[dict], **settings) -> list[tuple[int, int]]:
     """Produces and returns partition and offset of each record."""
-    places, errors = {}, []
     producer = Producer({"bootstrap.servers": bootstrap, "linger.ms": 20, **settings})
-
-    def delivered(index):
-        def note(error, message):
-            if error:
-                errors.append(error)
-            places[index] = (message.partition(), message.offset())
-        return note
-
-    for index, record in enumerate(records):
-        producer.produce(topic, on_delivery=delivered(index), **record)
-    assert producer.flush(60) == 0
-    assert not errors, errors
-    return [places[index] for index in range(len(records))]
+    return [(message.partition(), message.offset()) for message in deliver(producer, topic, records)]
 
 
 def read(consumer: Consumer, count: int, timeout: float = 30.0) -> list:
@@ -182,11 +171,11 @@ def test_configs_partitions_and_offsets_through_the_admin_client(bootstrap, fres
 def test_a_long_poll_returns_as_soon_as_there_is_something(bootstrap, fresh):
     topic = fresh("tail")
     create(bootstrap, topic)
-    consumer = consumer_of(bootstrap, fresh("tailers"), topic, **{"fetch.wait.max.ms": 10_000})
+    # The fetch would outlast the poll below if the record did not end it.
+    endless = {"fetch.wait.max.ms": 290_000, "socket.timeout.ms": 300_000}
+    consumer = consumer_of(bootstrap, fresh("tailers"), topic, **endless)
     wait_for("an assignment", lambda: consumer.poll(0.05) is None and consumer.assignment())
     time.sleep(1)
-    produced = time.monotonic()
     produce(bootstrap, topic, [{"value": b"now"}], **{"linger.ms": 0})
-    assert consumer.poll(10).value() == b"now"
-    assert time.monotonic() - produced < 3
+    assert consumer.poll(120).value() == b"now"
     consumer.close()
