@@ -1,0 +1,5 @@
+//! The leader and follower states through the public API.
+
+mod impaired;
+mod interleavings;
+mod rules;

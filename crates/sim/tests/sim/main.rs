@@ -1,0 +1,20 @@
+//! The simulator's tests.
+//!
+//! Each test that simulates a cluster runs in a process of its own, through [`vltava_testing::alone`]. A seed repeats only
+//! if no other simulation takes tokio's task ids or counts open files meanwhile. Disabled rules and tracing's cache of
+//! enabled events also belong to the whole process.
+
+mod balancer;
+mod damage;
+mod determinism;
+mod long_run;
+mod long_run_determinism;
+mod mirror;
+mod nemesis;
+mod quorum_changes;
+mod raft_storage;
+mod share_groups;
+mod storage;
+mod streams_groups;
+mod three_brokers;
+mod tiering;
