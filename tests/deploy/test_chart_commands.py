@@ -2,7 +2,6 @@
 
 import json
 import ssl
-import subprocess
 import tarfile
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -11,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness import balancing, certificates
-from harness.processes import Cluster, binary, free_ports, wait_for
+from harness.commands import run_vltava
+from harness.processes import REPLICATED, Cluster, free_ports, wait_for
 
 ZONE = "topology.kubernetes.io/zone"
 VOTERS = "controller.quorum.voters"
@@ -19,7 +19,7 @@ OLD_DATA = Path(__file__).resolve().parents[1] / "upgrade/b2f62a8.tar.gz"
 
 
 def vltava(*arguments: object) -> tuple[int, str]:
-    done = subprocess.run([binary(), *map(str, arguments)], capture_output=True, text=True, timeout=180)
+    done = run_vltava(*arguments, code=None)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -30,7 +30,7 @@ def check(cluster: Cluster, command: str, code: int = 0, message: str = "") -> N
 
 def start_four(directory: Path, voters: int) -> Cluster:
     """Brokers 1 to 4. The size 4 therefore removes one broker, and the size 3 two."""
-    cluster = Cluster(directory, 4, **{"vltava.balancer.mode": "off"})
+    cluster = Cluster(directory, 4, vltava_balancer_mode="off", **REPLICATED)
     for broker in cluster.brokers:
         broker.settings[VOTERS] = ",".join(broker.settings[VOTERS].split(",")[:voters])
         del broker.settings["process.roles"]

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 from harness.history import RunningConsumer, RunningProducer, check, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import Broker, Cluster, wait_for
+from harness.processes import REPLICATED, Broker, Cluster, wait_for
 from harness.startup import command, fingerprint, formation_id, refusal
 
 from .levels import pending
@@ -113,7 +113,8 @@ def main() -> None:
     arguments = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="vltava-upgrade-"))
     print(f"data and logs are in {directory}, and are kept if the run fails", flush=True)
-    cluster = Cluster(directory, vltava_metadata_snapshot_interval_entries="10", offsets_topic_num_partitions="3")
+    cluster = Cluster(directory, vltava_metadata_snapshot_interval_entries="10", offsets_topic_num_partitions="3",
+                      **REPLICATED)
     try:
         with using(arguments.new):
             run(cluster, arguments.old)
