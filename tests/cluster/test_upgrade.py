@@ -13,6 +13,12 @@ from upgrade import archives, fixture
 from upgrade.levels import finalize_and_restart, finalized
 
 UNSUPPORTED_VERSION = 35
+LEVELS_OF_DB78B2B = {
+    "balancer.version": 1, "controller.version": 3, "eligible.leader.replicas.version": 1, "group.version": 1,
+    "metadata.version": 30, "mirror.version": 2, "remote.storage.version": 2, "schema.version": 2,
+    "security.version": 1, "share.state.version": 1, "share.version": 2, "storage.version": 1, "streams.version": 1,
+    "transaction.version": 2,
+}
 
 
 @pytest.fixture
@@ -117,6 +123,21 @@ def test_data_of_the_third_release_is_whole_and_keeps_its_formation_id(upgraded,
         command(broker, *line.split())
     assert_whole(upgraded)
     assert formation_id(broker) == formation_id(released)
+    assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
+
+
+@pytest.mark.parametrize("release", ["db78b2b"])
+def test_data_of_the_fourth_release_is_whole_and_keeps_its_levels(upgraded, release, tmp_path):
+    (broker,) = upgraded.brokers
+    archives.unpack(release, tmp_path / "released")
+    (released,) = fixture.single_broker(tmp_path / "released" / upgraded.directory.name).brokers
+    assert_whole(upgraded)
+    assert {name: level for name, level in finalized(broker).items() if level} == LEVELS_OF_DB78B2B
+    assert set(recorded(released)) <= set(recorded(broker)), "the release must still accept the directory"
+
+    finalize_and_restart(upgraded)
+    assert_whole(upgraded)
+    assert formation_id(broker) == formation_id(released) is not None
     assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
 
 

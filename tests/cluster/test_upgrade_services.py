@@ -1,4 +1,4 @@
-"""A share group, schemas, a mirror and a tiered topic continue from the data of release 0.1.2 (b2f62a8)."""
+"""A share group, schemas, a mirror and a tiered topic continue from the data of an earlier release."""
 
 import subprocess
 
@@ -13,16 +13,23 @@ from upgrade.all_features import Installation
 from upgrade.levels import finalize_and_restart
 from upgrade.services import MIRRORED, ONLY_LOCAL, ONLY_REMOTE, SCHEMAS, Services, commit, committed
 
+RELEASES = ["b2f62a8", "db78b2b"]
 
-def unpack(directory):
-    archives.unpack("b2f62a8-services", directory)
+
+def unpack(release, directory):
+    archives.unpack(f"{release}-services", directory)
     return Services(directory)
 
 
+@pytest.fixture(scope="module", params=RELEASES)
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module", params=["unfinalized", "finalized"])
-def upgraded(request, tmp_path_factory):
+def upgraded(request, release, tmp_path_factory):
     """The tests share one broker, and each changes only its own topics."""
-    installation = unpack(tmp_path_factory.mktemp("upgraded"))
+    installation = unpack(release, tmp_path_factory.mktemp("upgraded"))
     try:
         installation.start()
         if request.param == "finalized":
@@ -57,9 +64,10 @@ def test_a_share_group_delivers_only_its_unfinished_records(upgraded):
 
 
 def test_a_queue_that_its_backoff_has_stopped_is_reported_and_continues_after_finalizing(tmp_path):
-    installation = unpack(tmp_path)
+    installation = unpack("b2f62a8", tmp_path)
     try:
-        installation.start()
+        # The mirror's source stays down, because the shared installation may be using its address.
+        installation.cluster.start()
         broker, producer = installation.broker, Producer(installation.client | {"batch.num.messages": 100})
         command(broker, *"queues configure workers --backoff 1h -c share.partition.max.record.locks=100".split())
         for _ in range(300):
@@ -112,13 +120,14 @@ def test_a_mirror_resumes_by_itself_and_can_be_promoted(upgraded):
     assert committed(upgraded, "mirrored") == len(MIRRORED) + 1
 
 
-def test_a_tiered_topic_is_whole_and_its_uploads_continue(upgraded, tmp_path):
-    released = unpack(tmp_path)
+def test_a_tiered_topic_is_whole_and_its_uploads_continue(upgraded, release, tmp_path):
+    released = unpack(release, tmp_path)
     disk = b"".join(file.read_bytes() for file in released.broker.data.rglob("*") if file.is_file())
     assert not any(value in disk for value in ONLY_REMOTE)
     assert not any(map(released.is_uploaded, ONLY_LOCAL))
 
     assert upgraded.values("history") == ONLY_REMOTE + ONLY_LOCAL
+    command(upgraded.broker, "configs", "set", "topic", "history", "local.retention.bytes=0")
     upgraded.write("history", b"after the upgrade")
     upgraded.wait_offloaded(b"after the upgrade")
     expected = [b"aborted", *ONLY_REMOTE, *ONLY_LOCAL, b"after the upgrade"]
@@ -126,12 +135,17 @@ def test_a_tiered_topic_is_whole_and_its_uploads_continue(upgraded, tmp_path):
     assert len(list(upgraded.store.directory.glob("cluster-*"))) == 1, "the cluster must keep its directory"
 
 
-def test_a_new_cluster_is_restored_from_the_released_bucket(tmp_path):
+def test_a_new_cluster_is_restored_from_the_released_bucket(release, tmp_path):
     new = Installation(tmp_path / "new")
-    new.broker.settings |= unpack(tmp_path).store.settings | services.QUICK_UPLOADS
+    new.broker.settings |= unpack(release, tmp_path).store.settings | services.QUICK_UPLOADS
     try:
         new.cluster.start()
-        command(new.broker, "restore")
+        if release == "b2f62a8":
+            command(new.broker, "restore")
+        else:
+            # Later releases record what a restore without a backup lacks.
+            assert "left behind: mirrors (migration)" in command(new.broker, "restore", code=1)
+            command(new.broker, "restore", "--leave-behind", "topics,group-configs,mirrors")
         assert new.values("history") == ONLY_REMOTE
         assert committed(new, "history") == services.TIERED_POSITION
     finally:

@@ -10,12 +10,12 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
 
 from harness.connect import Worker
-from harness.history import EAGER, read_all
-from harness.processes import Cluster, binary, wait_for
+from harness.history import read_all
+from harness.processes import SHORT_REBALANCE_DELAY, Cluster, binary, wait_for
 from harness.startup import command, rows
+from harness.topics import produce
 from schemas.rest import SETTINGS
 
 FILES = sorted((Path(__file__).parents[1] / "upgrade/usage").glob("*.toml"))
@@ -33,7 +33,8 @@ def sends_to(server, release):
 @pytest.fixture
 def broker(release, tmp_path_factory):
     """It has only settings that the release knows, so that the tests also run on that release's binary."""
-    cluster = Cluster(tmp_path_factory.mktemp("usage"), 1, **(SETTINGS if sends_to("registry", release) else {}))
+    settings = SHORT_REBALANCE_DELAY | (SETTINGS if sends_to("registry", release) else {})
+    cluster = Cluster(tmp_path_factory.mktemp("usage"), 1, **settings)
     try:
         yield cluster.start().brokers[0]
     finally:
@@ -105,13 +106,6 @@ def test_commands_and_requests_give_the_same_results(release, broker, tmp_path):
         worker.kill()
 
 
-def write(broker, topic, values):
-    producer = Producer({"bootstrap.servers": broker.address, **EAGER})
-    for value in values:
-        producer.produce(topic, value)
-    assert producer.flush(30) == 0
-
-
 @releases_with("worker")
 def test_connectors_copy_the_same_records(release, broker, tmp_path):
     for number, stored in enumerate(RELEASES[release]["worker"]):
@@ -121,7 +115,7 @@ def test_connectors_copy_the_same_records(release, broker, tmp_path):
         connectors = []
         for name, case in cases.items():
             if "sink" in case:
-                write(broker, name, case["input"])
+                produce(broker.address, name, [{"value": value} for value in case["input"]])
                 connectors.append({"connector.class": "FileStreamSink", "topics": name, **case["sink"]})
             else:
                 (worker.directory / name).write_text("".join(f"{line}\n" for line in case["input"]))

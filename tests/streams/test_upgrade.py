@@ -7,7 +7,7 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from harness.startup import command
-from upgrade.all_features import CHANGELOG, COUNTS, RELEASES, WORDS, Installation
+from upgrade.all_features import CHANGELOG, COUNTS, STREAMS_RELEASES, WORDS, Installation
 
 
 def delete_the_local_store(upgraded):
@@ -21,7 +21,7 @@ def empty_the_changelog(upgraded):
     assert deletion.result(30).low_watermark > 0
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", STREAMS_RELEASES)
 @pytest.mark.parametrize("remove_one_copy", [delete_the_local_store, empty_the_changelog])
 def test_either_copy_of_the_released_state_continues_the_counts(tmp_path, release, remove_one_copy):
     upgraded = Installation.unpack(release, tmp_path)

@@ -4,14 +4,16 @@ It needs Debian's libfaketime. From `tests/`:
 
     VLTAVA_BINARY=<the released binary> VLTAVA_EXAMPLES=<a directory with that release's word_count> \\
         python -m upgrade.all_features upgrade/<release>-all-features.tar.gz
+
+Without VLTAVA_EXAMPLES the archive has no Streams application. That suits a release which has not changed its store.
 """
 
-import argparse
-import tempfile
+import os
 import time
 from pathlib import Path
+from typing import Any
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, Message, Producer, TopicPartition
 
 from harness.clocks import FAKE_CLOCK
 from harness.connect import Worker
@@ -19,12 +21,15 @@ from harness.examples import Program, example_command
 from harness.history import EAGER
 from harness.processes import LOOPBACK, free_ports, wait_for
 from harness.secure import AUTHORIZER, password
-from harness.startup import command
+from harness.startup import command, rows
+from harness.topics import consume
 
 from . import archives, fixture
 from .power_loss import drop_unsynced_tails
 
-RELEASES = ["865f5ab", "b2f62a8"]
+RELEASES = ["865f5ab", "b2f62a8", "db78b2b"]
+#: The Streams library of db78b2b writes its store and changelog with the code of b2f62a8.
+STREAMS_RELEASES = ["865f5ab", "b2f62a8"]
 
 #: A transaction times out by the wall clock, at most 25 days after its start. The fixture's broker therefore runs a
 #: century ahead. A coordinator grants the whole timeout to a transaction that starts in its future.
@@ -50,7 +55,7 @@ class Installation:
         self.cluster = fixture.single_broker(directory)
         self.broker = self.cluster.broker(1)
         self.sasl_address = f"127.0.0.1:{free_ports(1)[0]}"
-        self.client = {"bootstrap.servers": self.broker.address, "log_level": 0, **EAGER}
+        self.client: dict[str, Any] = {"bootstrap.servers": self.broker.address, "log_level": 0, **EAGER}
         self.state_dir = directory / "streams"
         settings = self.broker.settings
         settings["listeners"] += f",SASL_PLAINTEXT://{self.sasl_address}"
@@ -78,18 +83,13 @@ class Installation:
 
     def read(self, topic: str, isolation: str = "read_committed") -> list[Message]:
         """The records of partition 0, up to the last stable offset or the high watermark."""
-        consumer = Consumer({**self.client, "group.id": "unused", "enable.auto.commit": False, "fetch.wait.max.ms": 10,
-                             "enable.partition.eof": True, "isolation.level": isolation})
-        consumer.assign([TopicPartition(topic, 0, 0)])
-        records = []
-        while (record := consumer.poll(30)) is not None and not record.error():
-            records.append(record)
-        consumer.close()
-        assert record is not None and (error := record.error()) and error.code() == KafkaError._PARTITION_EOF
-        return records
+        return consume(self.cluster, topic, is_strict=True, isolation_level=isolation)
 
     def values(self, topic: str, isolation: str = "read_committed") -> list[bytes | None]:
         return [record.value() for record in self.read(topic, isolation)]
+
+    def wait_queue(self, **counts: int) -> None:
+        wait_for(f"the counts {counts}", lambda: counts.items() <= rows(self.broker, "queues", "list")[0].items())
 
     def transactional_producer(self, transactional_id: str) -> Producer:
         producer = Producer({**self.client, "transactional.id": transactional_id, "transaction.timeout.ms": TIMEOUT_MS})
@@ -182,32 +182,30 @@ def write_transactions(old: Installation) -> None:
     begin("later").commit_transaction(30)
 
 
-def fill(old: Installation) -> None:
+def fill(old: Installation, has_streams: bool) -> None:
     for topic in ("orders", "payments", "audit-log", "lines", "lines-once", WORDS, COUNTS):
         command(old.broker, "topics", "create", topic, "--partitions", "1")
     write_security(old)
     run_connectors(old)
-    assert old.count_words(b"kafka prague kafka") == {b"kafka": 2, b"prague": 1}
+    if has_streams:
+        assert old.count_words(b"kafka prague kafka") == {b"kafka": 2, b"prague": 1}
     old.write("orders", *ORDERS)
     join_consumer_group(old)
     write_transactions(old)
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("archive", type=Path)
-    destination = parser.parse_args().archive
-    with tempfile.TemporaryDirectory() as root:
-        old = Installation(Path(root))
+    has_streams = "VLTAVA_EXAMPLES" in os.environ
+    names = ["broker-1/data", "connect/input.txt", "connect/output.txt", "connect/offsets"]
+    with archives.workspace(__doc__, [*names, "streams"] if has_streams else names) as root:
+        old = Installation(root)
         old.broker.home = LOOPBACK._replace(enter=CENTURY_AHEAD)
         try:
             old.cluster.start()
-            fill(old)
+            fill(old, has_streams)
         finally:
             old.cluster.destroy()
         drop_unsynced_tails(old.broker.data)
-        names = ["broker-1/data", "connect/input.txt", "connect/output.txt", "connect/offsets", "streams"]
-        archives.pack(destination, Path(root), names)
 
 
 if __name__ == "__main__":

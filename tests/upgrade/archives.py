@@ -1,7 +1,11 @@
 """The archives in this directory. Each is named after the commit of the release that wrote it."""
 
+import argparse
+import shutil
 import tarfile
-from collections.abc import Iterable
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 
@@ -9,6 +13,19 @@ def unpack(name: str, directory: Path) -> None:
     with tarfile.open(Path(__file__).with_name(f"{name}.tar.gz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
+
+
+@contextmanager
+def workspace(description: str | None, names: Iterable[str]) -> Iterator[Path]:
+    """A directory for a generator. Its named entries then go into the archive that the command line names."""
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("archive", type=Path)
+    destination = parser.parse_args().archive
+    root = Path(tempfile.mkdtemp(prefix="vltava-upgrade-"))
+    print(f"data and logs are in {root}, and are kept if the run fails", flush=True)
+    yield root
+    pack(destination, root, names)
+    shutil.rmtree(root)
 
 
 def pack(destination: Path, root: Path, names: Iterable[str]) -> None:

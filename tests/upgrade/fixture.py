@@ -3,8 +3,6 @@
 From `tests/`: VLTAVA_BINARY=<the released binary> python -m upgrade.fixture upgrade/<release>.tar.gz
 """
 
-import argparse
-import tempfile
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -27,6 +25,7 @@ SETTINGS = {
     "offsets.retention.minutes": str(2**31 - 1),
     "log.retention.check.interval.ms": str(2**31 - 1),
     "offsets.topic.num.partitions": "1",
+    "group.initial.rebalance.delay.ms": "0",
     "vltava.metadata.reserve.bytes": "0",
 }
 
@@ -80,13 +79,10 @@ def delete_longest_topic(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("archive", type=Path)
-    destination = parser.parse_args().archive
     endings = {"stopped": Cluster.stop, "killed": Cluster.destroy, "longest-topic-deleted": delete_longest_topic}
-    with tempfile.TemporaryDirectory() as root:
+    with archives.workspace(__doc__, [f"{name}/broker-1/data" for name in endings]) as root:
         for name, end in endings.items():
-            cluster = single_broker(Path(root, name))
+            cluster = single_broker(root / name)
             broker = cluster.broker(1)
             broker.settings.update({"log.cleaner.backoff.ms": "100", "vltava.metadata.snapshot.interval.entries": "10"})
             try:
@@ -94,7 +90,6 @@ def main() -> None:
                 end(cluster)
             finally:
                 cluster.destroy()
-        archives.pack(destination, Path(root), [f"{name}/broker-1/data" for name in endings])
 
 
 if __name__ == "__main__":

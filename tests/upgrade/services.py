@@ -5,19 +5,16 @@ The archive also holds the mirror's source and the bucket. From `tests/`:
     VLTAVA_BINARY=<the released binary> python -m upgrade.services upgrade/<release>-services.tar.gz
 """
 
-import argparse
 import json
-import tempfile
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import AcknowledgeType, Consumer, ShareConsumer, TopicPartition
+from confluent_kafka import AcknowledgeType, Consumer, KafkaError, KafkaException, ShareConsumer, TopicPartition
 
-from harness.log_files import batches
 from harness.object_store import FileStore
 from harness.processes import Home, wait_for
-from harness.startup import command, rows
+from harness.startup import command
 from schemas.rest import Registry, record, referring
 
 from . import archives
@@ -91,28 +88,43 @@ class Services(Installation):
         member.subscribe(["jobs"])
         return member
 
-    def wait_queue(self, **counts: int) -> None:
-        wait_for(f"the counts {counts}", lambda: counts.items() <= rows(self.broker, "queues", "list")[0].items())
-
     def is_uploaded(self, value: bytes) -> bool:
         return any(value in self.store.get(key) for key in self.store.objects() if key.endswith(".log"))
 
     def wait_offloaded(self, last: bytes) -> None:
         """Waits until the tiered topic's records, up to `last`, are only in the bucket."""
-        wait_for("local retention", lambda: self.is_uploaded(last) and not batches(self.broker.data / "history-0"), 60)
+        end_offset = next(it.offset() or 0 for it in self.read("history") if it.value() == last) + 1
+
+        # The segments' contents are no evidence, because they are written after the journal.
+        def is_deleted() -> bool:
+            return all(int(file.stem) >= end_offset for file in self.broker.data.glob("history-0/*.log"))
+
+        wait_for("local retention", lambda: self.is_uploaded(last) and is_deleted(), 60)
 
 
 def commit(installation: Installation, topic: str, offset: int) -> None:
     """Commits in a group that has the topic's name."""
     with closing(Consumer({**installation.client, "group.id": topic})) as consumer:
-        # Unlike a commit, this waits for a coordinator that is still loading.
-        consumer.committed([TopicPartition(topic, 0)], 30)
+        fetch_offset(consumer, topic)
         consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
 
 
 def committed(installation: Installation, topic: str) -> int:
     with closing(Consumer({**installation.client, "group.id": topic})) as consumer:
-        return consumer.committed([TopicPartition(topic, 0)], 30)[0].offset
+        return fetch_offset(consumer, topic)
+
+
+def fetch_offset(consumer: Consumer, topic: str) -> int:
+    """Waits for the group's coordinator, which may not have taken its role yet."""
+    def attempt() -> list[TopicPartition]:
+        try:
+            return consumer.committed([TopicPartition(topic, 0)], 30)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR:
+                raise
+            return []
+
+    return wait_for("the coordinator", attempt)[0].offset
 
 
 def write_tiered_topic(old: Services) -> None:
@@ -130,8 +142,10 @@ def write_tiered_topic(old: Services) -> None:
         old.wait_offloaded(values[-1])
     wait_for("the saved position", lambda: any(
         json.loads(old.store.get(key))["content"] for key in old.store.objects() if "/groups/" in key))
+    # A long task interval would end them too, but an unpacked copy waits for two of those before its first upload.
+    command(old.broker, "configs", "set", "topic", "history", "local.retention.bytes=-2")
     old.broker.stop()
-    old.broker.settings |= dict.fromkeys(QUICK_UPLOADS, "3600000")
+    old.broker.settings["vltava.remote.storage.upload.interval.ms"] = "3600000"
     old.cluster.start()
     old.write("history", *ONLY_LOCAL)
 
@@ -168,11 +182,8 @@ def kill_with_a_job_in_flight(old: Services) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("archive", type=Path)
-    destination = parser.parse_args().archive
-    with tempfile.TemporaryDirectory() as root:
-        old = Services(Path(root))
+    with archives.workspace(__doc__, ["broker-1/data", "source/broker-1/data", "bucket"]) as root:
+        old = Services(root)
         try:
             old.start()
             write_tiered_topic(old)
@@ -182,7 +193,6 @@ def main() -> None:
             old.source.cluster.stop()
         finally:
             old.destroy()
-        archives.pack(destination, Path(root), ["broker-1/data", "source/broker-1/data", "bucket"])
 
 
 if __name__ == "__main__":
