@@ -15,7 +15,7 @@ from pytest_timeout import Settings
 from . import process_logs
 
 #: How long the timer's thread gets to report before faulthandler, which needs no interpreter lock, ends the process.
-REPORT_SECONDS = 10
+REPORT_SECONDS = 3
 
 
 class Backstop:
@@ -52,8 +52,9 @@ class Backstop:
         self.cancel()
 
     def pytest_unconfigure(self) -> None:
+        """A thread that a failed test left hanging would keep the interpreter from exiting."""
         self.cancel()
-        self.stderr.close()
+        faulthandler.dump_traceback_later(self.grace_seconds + REPORT_SECONDS, exit=True, file=self.stderr)
 
     def arm_faulthandler(self) -> None:
         remaining = max(0.0, self.deadline - time.monotonic())

@@ -16,7 +16,7 @@ PRODUCTION_JVM = (
     "-XX:+ExplicitGCInvokesConcurrent", "-XX:MaxInlineLevel=15", "-Djava.awt.headless=true",
 )
 
-#: The least CPU time for a short-lived process. Functional tests use these. Later heap options replace these.
+#: The least CPU time for a short-lived process. Functional tests use these. A later heap option wins.
 QUICK_START_JVM = (
     "-Xmx1G", "-Xms512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
     "-Djava.awt.headless=true",

@@ -38,7 +38,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     selected, deselected = [], []
     for item in items:
         is_long = item.get_closest_marker("long") is not None
-        if (is_long or item.path.parent.name in SLOW_SUITES) and item.get_closest_marker("timeout") is None:
+        # A mark would take precedence over --timeout.
+        has_timeout = item.get_closest_marker("timeout") is not None or config.getoption("timeout") is not None
+        if (is_long or item.path.parent.name in SLOW_SUITES) and not has_timeout:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_SECONDS))
         if is_long != config.getoption("long") and not config.getoption("with_long"):
             deselected.append(item)

@@ -32,6 +32,9 @@ def _state(process: subprocess.Popen[Any]) -> str:
 
 
 def _tail(log: Path) -> str:
+    # Opening a named pipe would block.
+    if not log.is_file():
+        return "not a regular file"
     try:
         with log.open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))

@@ -93,6 +93,13 @@ def test_each_test_has_a_timeout(run, suite, usual):
     """, "--with-long", suite=suite)
 
 
+def test_the_command_line_sets_the_timeout_of_long_tests_too(run):
+    run("""
+        @pytest.mark.long
+        def test_long(): assert signal.getitimer(signal.ITIMER_REAL)[0] <= 200
+    """, "--long", "--timeout=200")
+
+
 def test_hanging_tests_and_fixtures_are_named_and_the_run_continues(run):
     done = run("""
         @pytest.fixture
@@ -131,6 +138,15 @@ def test_a_hang_that_holds_the_interpreter_lock_ends_with_its_stack(run):
         def test_hangs(): hang_in_c(ctypes.PyDLL)
     """, "-o", "timeout_grace=0", code=1)
     assert "in test_hangs" in done.stderr
+
+
+def test_a_thread_that_outlives_the_tests_ends_the_run_with_its_stack(run):
+    done = run("""
+        def forgotten(): threading.Event().wait()
+
+        def test_starts(): threading.Thread(target=forgotten).start()
+    """, "-o", "timeout_grace=0", code=1)
+    assert "in forgotten" in done.stderr
 
 
 def test_a_hang_in_the_teardown_of_a_failed_test_is_named(run):
