@@ -44,14 +44,17 @@ def fetch_error(response):
     return wire.ERRORS[response.int16()]
 
 
-def check_sends_clients_away(broker, topic):
-    def answers():
+def rejects_connections(broker):
+    try:
         with broker.connect() as connection:
-            return wire.api_versions(connection)
+            wire.api_versions(connection)
+    except wire.ConnectionClosed:
+        return True
+    return False
 
-    with pytest.raises(wire.ConnectionClosed):
-        answers()
-    wait_for("new connections to be served again", answers, interval=0.2)
+
+def check_sends_clients_away(broker, topic):
+    wait_for("new connections to be served again", lambda: not rejects_connections(broker), interval=0.2)
     with broker.connect() as connection:
         metadata = wire.metadata(connection, [topic])
         assert set(metadata["brokers"]) == {1, 2, 3}
@@ -103,6 +106,7 @@ def test_clients_reach_the_new_leader_and_coordinator_while_the_cut_lasts(tmp_pa
         worker.socket.settimeout(FAILOVER_SECONDS)
         with pytest.raises(requests.Refused, match="NOT_LEADER_OR_FOLLOWER"):
             requests.share_fetch(worker, "workers", "member", 1, topic_id, [0], accept=True)
+        wait_for("new connections to be rejected", lambda: rejects_connections(leader))
         wait_for_round_trips(cut, timeout=FAILOVER_SECONDS)
         pauses = {name: max(end - max(start, cut) for start, end in pairwise(round_trips(name))) for name in clients}
         print(f"pauses in seconds: {pauses}")

@@ -39,7 +39,7 @@ def test_records_cross_between_host_and_containers(compose):
     cluster.wait_ready(*SERVICES)
     create_topic("crossing", 3)
     producer = RunningProducer(BOOTSTRAP, "crossing", per_second=200).start()
-    time.sleep(1)
+    wait_for("200 records", lambda: len(producer.acknowledged) >= 200, timeout=60)
     producer.stop()
     inside = cluster.exec(
         "broker-2", f"{TOOLS}/kafka-console-consumer.sh", "--bootstrap-server", INSIDE, "--topic", "crossing",

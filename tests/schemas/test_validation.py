@@ -74,8 +74,7 @@ def test_ids_are_found_in_prefixes_and_headers_of_records_of_any_size(cluster, r
 
 
 def test_keys_and_values_each_have_their_strategy(cluster, registry):
-    create_topic(cluster, "mixed",
-                 **VALUES | {
+    create_topic(cluster, "mixed", **VALUES | {
         "vltava.key.schema.validation": "true", "vltava.key.subject.name.strategy": "RecordNameStrategy",
         "vltava.value.subject.name.strategy": "TopicRecordNameStrategy"})
     key = framed(registry.register("mix.Key", record("mix.Key")))

@@ -106,6 +106,13 @@ def test_a_tiered_topic_needs_the_broker_setting_and_no_compaction(start, files)
         Topic(start(files, timers={}), cleanup_policy="compact")
 
 
+def test_a_tiered_topic_is_served_with_default_timers(start, files):
+    topic = Topic(start(files, timers={}))
+    topic.write(300)
+    topic.assert_readable()
+
+
+@pytest.mark.long
 def test_full_segments_are_uploaded_with_default_timers(start, files):
     topic = Topic(start(files, timers={}))
     topic.write(300)

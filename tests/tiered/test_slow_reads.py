@@ -34,6 +34,8 @@ def test_waiting_for_space_in_the_cache_costs_no_requests(start, files):
 def test_a_brief_reader_downloads_two_blocks(start, files):
     cluster = start(files)
     assert offloaded(cluster, 1, 80).fetch(0)[0] == 0
+    wait_for("two blocks", lambda: metric(cluster.broker(1), "vltava_remote_cache_bytes") > 2 * MIB)
+    # The time for a wrong third download. A slow machine can only hide one.
     time.sleep(0.5)
     assert 2 * MIB < metric(cluster.broker(1), "vltava_remote_cache_bytes") < 5 * MIB
 

@@ -163,13 +163,14 @@ def pipeline(cluster, name):
         except KafkaException:
             assert stop.is_set()
 
-    thread = threading.Thread(target=run_until_the_cluster_ends)
+    thread = threading.Thread(target=run_until_the_cluster_ends, daemon=True)
     thread.start()
     try:
         yield done
     finally:
         stop.set()
-        thread.join()
+        thread.join(240)
+        assert not thread.is_alive(), "a call of librdkafka has outlasted its timeout"
         consumer.close()
 
 
@@ -493,10 +494,10 @@ def test_paused_broker_holds_no_commit_for_long_and_an_overdue_backup_is_reporte
 
         wait_for_commits()
         for broker in cluster.brokers:
-            # librdkafka can hang if one paused broker is both of its coordinators, with Apache Kafka too. So the three
-            # pauses hit the transaction coordinator, the group coordinator and neither.
+            # librdkafka can hang for good if the paused broker is its group coordinator, so that role moves away.
+            # The first pause hits the transaction coordinator, and each hits leaders of the written partitions.
             move_leaders(cluster, "__transaction_state", cluster.broker(1))
-            move_leaders(cluster, "__consumer_offsets", cluster.broker(2))
+            move_leaders(cluster, "__consumer_offsets", cluster.others(broker)[-1])
             wait_for_commits()
             wait_point(files)
             broker.pause()
