@@ -29,8 +29,9 @@ jobs:
       volumes:
         # The suite `containers` starts a Docker engine, whose storage cannot be on the container's overlay.
         - /var/lib/docker
-        # Power cuts create loop devices.
+        # Power cuts need new loop devices, and the modules of their file systems.
         - /dev:/dev
+        - /lib/modules:/lib/modules:ro
     env:
       TEST_WITHOUT: cgroup_v1
     steps:
@@ -39,6 +40,7 @@ jobs:
           # The rolling upgrade and the API check start from the last release.
           fetch-depth: 0
       - uses: ./.github/actions/prepare
+      - run: apt-get update -qq && apt-get install -qq --yes kmod && modprobe --all xfs btrfs
       - run: .ci/run --long --without kubernetes --shard ${{ matrix.shard }}/6
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -84,6 +84,7 @@ def replicas(cluster, topic="t"):
     return [partition["replicas"] for _, partition in sorted(cluster.topic(topic).items())]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("operation", "is_created_again"), [(REBALANCE, False), (DRAIN, True)])
 def test_the_topic_is_deleted(shell, cluster, operation, is_created_again):
     with slow_move(shell, operation) as (process, _):
@@ -108,6 +109,7 @@ def test_the_topic_is_deleted_in_a_resumed_rebalance(shell):
     assert "topic t was deleted" in said and "0 of 0 partitions moved" in said
 
 
+@pytest.mark.long
 def test_the_throttles_of_users_stay(shell, cluster):
     shell.create("t", "1,1")
     shell.run("configs set topic t leader.replication.throttled.replicas=*")
@@ -133,6 +135,7 @@ def test_the_controller_completes_the_drain_of_a_killed_command(shell, cluster):
     assert replicas(cluster, "new") == [[2]] * 4
 
 
+@pytest.mark.long
 def test_a_drain_repeats_a_move_that_another_client_cancels(shell, cluster):
     with slow_move(shell, DRAIN) as (process, partition):
         shell.run(f"reassign cancel t {partition}")
@@ -141,6 +144,7 @@ def test_a_drain_repeats_a_move_that_another_client_cancels(shell, cluster):
     assert replicas(cluster) == [[2], [2]]
 
 
+@pytest.mark.long
 def test_another_client_ends_the_drain(shell, cluster):
     with slow_move(shell, DRAIN) as (process, _):
         shell.run("brokers activate 1")
@@ -149,6 +153,7 @@ def test_another_client_ends_the_drain(shell, cluster):
     assert replicas(cluster) == [[1], [1]]
 
 
+@pytest.mark.long
 def test_another_client_ends_the_rebalance(shell):
     with slow_move(shell, REBALANCE) as (first, partition), shell.background(REBALANCE) as second:
         assert "0 of 1 partitions moved\n" in iter(second.stderr.readline, "")
@@ -157,6 +162,7 @@ def test_another_client_ends_the_rebalance(shell):
     assert_clean(shell)
 
 
+@pytest.mark.long
 def test_a_paused_balancer_starts_no_move(shell, cluster):
     with slow_move(shell, f"{DRAIN} --timeout 3") as (process, partition):
         assert shell.rows("balancer pause") == [{"mode": "continuous", "paused": True, "running_moves": 1}]
@@ -203,6 +209,7 @@ def test_a_reassignment_to_a_broker_in_maintenance_completes(shell, cluster):
     shell.run("brokers activate 1")
 
 
+@pytest.mark.long
 def test_an_interrupted_drain_leaves_a_broker_in_maintenance_as_it_was(shell):
     shell.run("brokers maintenance 1")
     with slow_move(shell, DRAIN) as (process, _):
@@ -212,6 +219,7 @@ def test_an_interrupted_drain_leaves_a_broker_in_maintenance_as_it_was(shell):
     assert status(shell)["brokers"][0]["condition"] == "maintenance"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("operation", "number"), [(REBALANCE, signal.SIGINT), (DRAIN, signal.SIGTERM),
                                                    (REBALANCE, signal.SIGHUP)])
 def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):
@@ -223,6 +231,7 @@ def test_an_interruption_cancels_the_moves(shell, cluster, operation, number):
     assert replicas(cluster) == [[1], [1]]
 
 
+@pytest.mark.long
 def test_the_target_broker_dies(shell, cluster):
     with slow_move(shell, f"{REBALANCE} --timeout 3") as (process, partition):
         cluster.broker(2).kill()
@@ -232,6 +241,7 @@ def test_the_target_broker_dies(shell, cluster):
     assert replicas(cluster) == [[1], [1]]
 
 
+@pytest.mark.long
 def test_partitions_without_a_leader(shell, cluster):
     shell.create("lost", "2,2,2")
     shell.run("produce lost x")

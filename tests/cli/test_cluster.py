@@ -1,8 +1,11 @@
 """kafka-metadata-quorum, kafka-broker-api-versions, kafka-cluster."""
 
+import pytest
+
 #: Kafka's client hides versions that it does not speak, and brokers differ in which are unstable.
 
 
+@pytest.mark.long
 def test_metadata_quorum(compare):
     moving = r"(HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs): +-?\d+"
     status = compare("kafka-metadata-quorum describe --status", hide=moving, code=0)

@@ -81,6 +81,7 @@ def test_lines_with_keys_headers_and_nulls_arrive_the_same(run, topic, producer)
         assert expected in told
 
 
+@pytest.mark.long
 def test_the_same_keys_go_to_the_same_partitions(run, topic):
     lines = "".join(f"key-{number}:{number}\n" for number in range(200))
     placed = {}
@@ -95,6 +96,7 @@ def test_the_same_keys_go_to_the_same_partitions(run, topic):
     assert len({of_key[0] for of_key in placed.values()}) == 3
 
 
+@pytest.mark.long(except_ids=["zstd"])
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_every_codec_is_read_by_the_other_side(run, topic, codec):
     lines = [f"line {number} of a text that can be compressed" for number in range(500)]
@@ -102,6 +104,7 @@ def test_every_codec_is_read_by_the_other_side(run, topic, codec):
     assert consume(run, KAFKA, topic, count=500) == sorted(lines)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [
     "--request-required-acks 0", "--request-required-acks 1", "--sync", "--command-property linger.ms=0",
     "--batch-size 1", "--max-memory-bytes 20000",
@@ -119,6 +122,7 @@ def test_records_of_a_partition_keep_their_order(run, topic):
     assert consume(run, OURS, topic, count=2_000, ordered=True) == [str(number) for number in range(2_000)]
 
 
+@pytest.mark.long
 def test_older_spellings_are_understood_with_a_warning(run, topic):
     run(OURS, f"kafka-console-producer --topic {topic}", "one\n")
     options = "--property print.partition=true --consumer-property fetch.min.bytes=1 --timeout-ms 60000 --max-messages 1"
@@ -128,6 +132,7 @@ def test_older_spellings_are_understood_with_a_warning(run, topic):
     assert run(OURS, line, "two\n").stdout == run(KAFKA, line, "two\n").stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", SIDES)
 def test_a_group_goes_on_where_it_was_whoever_reads(run, topic, first):
     second = KAFKA if first == OURS else OURS
@@ -138,6 +143,7 @@ def test_a_group_goes_on_where_it_was_whoever_reads(run, topic, first):
     assert consume(run, second, topic, group, count=6, ordered=True) == ["4", "5", "6", "7", "8", "9"]
 
 
+@pytest.mark.long
 def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic, tmp_path):
     """A group whose leader is Kafka's client or ours: each member gets its part, and all records are read once."""
     group = f"{topic}-shared"
@@ -176,6 +182,7 @@ def test_two_members_of_both_kinds_share_the_partitions(run, bootstrap, topic, t
     assert values == list(range(60))
 
 
+@pytest.mark.long
 def test_one_partition_from_an_offset(run, topic):
     run(OURS, f"kafka-console-producer --topic {topic} --reader-property parse.key=true --reader-property key.separator=:",
         "".join(f"k:{number}\n" for number in range(10)))
@@ -186,6 +193,7 @@ def test_one_partition_from_an_offset(run, topic):
         assert run(side, line).stdout.splitlines() == ["7", "8", "9"]
 
 
+@pytest.mark.long
 def test_commits_and_generations_are_shown_as_kafka_shows_them(run, topic):
     run(OURS, f"kafka-console-producer --topic {topic}", "one\n")
     consume(run, OURS, topic, f"--group {topic}-shown", count=1)
@@ -202,6 +210,7 @@ def test_commits_and_generations_are_shown_as_kafka_shows_them(run, topic):
         assert shown[OURS] and shown[OURS] == shown[KAFKA]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [
     "kafka-console-consumer",
     "kafka-console-consumer --topic t --include u",
@@ -223,6 +232,7 @@ def test_mistakes_end_alike(run, line):
     assert results[OURS].stderr
 
 
+@pytest.mark.long
 def test_a_line_without_a_key_ends_the_producer_and_what_came_before_is_sent(run, topic):
     options = f"--topic {topic} --reader-property parse.key=true --reader-property key.separator=:"
     for side in SIDES:
@@ -232,6 +242,7 @@ def test_a_line_without_a_key_ends_the_producer_and_what_came_before_is_sent(run
     assert consume(run, OURS, topic, count=2) == ["v", "v"]
 
 
+@pytest.mark.long
 def test_a_timeout_ends_the_consumer_in_order(run, topic):
     for side in SIDES:
         done = run(side, f"kafka-console-consumer --topic {topic} --timeout-ms 3000")
@@ -246,6 +257,7 @@ HEADER = ("start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.n
           "fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("side", SIDES)
 def test_performance_tools_tell_the_same_figures_in_the_same_form(run, topic, side):
     line = f"kafka-producer-perf-test --topic {topic} --num-records 2000 --record-size 100 --throughput -1"

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import time
 
+import pytest
 from confluent_kafka import Producer
 from harness import certificates
 from harness.processes import REPLICATED, Cluster, binary, running, wait_for
@@ -95,6 +96,7 @@ def test_the_age_of_a_transaction_does_not_depend_on_its_timestamps(tmp_path):
             find(shell, f"the transaction of {name} has been open", "--max-transaction-age 1")
 
 
+@pytest.mark.long
 def test_voters_brokers_and_partitions(tmp_path):
     with running(Cluster(tmp_path, 4, **REPLICATED)) as cluster:
         shell = Shell(cluster.bootstrap)

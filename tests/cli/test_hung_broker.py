@@ -1,10 +1,13 @@
 """A command that needs every broker names the one that hangs."""
 
+import pytest
+
 from harness.processes import Cluster, running
 
 from shell import Shell
 
 
+@pytest.mark.long
 def test_lists_name_the_broker_that_does_not_answer(tmp_path):
     # The broker must not be fenced while the commands run.
     with running(Cluster(tmp_path, 2, separate_controller=True, broker_session_timeout_ms="120000")) as cluster:

@@ -141,6 +141,7 @@ def silent_server():
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
+@pytest.mark.long
 def test_a_server_that_never_answers(silent_server, lines):
     for line, done in run_all(Shell(silent_server, "--timeout", "1"), lines).items():
         said = done.stdout if line == "doctor" else done.stderr
@@ -153,6 +154,7 @@ def test_kafkas_tools_and_a_server_that_never_answers(silent_server, tmp_path):
         assert re.search("Timed out|[Tt]imeout|after 2000 ms", done.stdout + done.stderr), done
 
 
+@pytest.mark.long
 def test_a_lost_quorum(tmp_path, lines):
     with running(Cluster(tmp_path, **REPLICATED, **SHORT_REBALANCE_DELAY)) as cluster:
         shell = Shell(cluster.bootstrap)
@@ -206,6 +208,7 @@ def test_a_lost_quorum(tmp_path, lines):
     assert json.loads(results["doctor"].stdout)[0]["check"] == "quorum" and results["doctor"].returncode == 1
 
 
+@pytest.mark.long
 def test_one_broker_that_hangs_is_passed_over_and_a_stall_has_a_cause(tmp_path):
     with running(Cluster(tmp_path, 2, separate_controller=True, auto_create_topics_enable="false")) as cluster:
         shell = Shell(cluster.bootstrap)

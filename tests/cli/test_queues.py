@@ -110,6 +110,7 @@ def test_the_doctor_reports_blocked_dead_letters(cluster):
     assert "queues" not in [row["check"] for row in shell.rows("doctor", None)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mode", "fault"), [("batch_optimized", "kill"), ("record_limit", "pause")])
 def test_a_member_follows_new_leaders(tmp_path, mode, fault):
     with running(Cluster(tmp_path, **SMALL, **REPLICATED)) as cluster:
@@ -128,6 +129,7 @@ def test_a_member_follows_new_leaders(tmp_path, mode, fault):
         assert (worker.returncode, sorted(map(int, out.split()))) == (0, list(range(60))), errors
 
 
+@pytest.mark.long
 def test_against_apache_kafka(tmp_path):
     state = {f"share_coordinator_state_topic_{it}": "1" for it in ("replication_factor", "min_isr", "num_partitions")}
     with running(KafkaCluster(tmp_path, **SMALL, **state)) as kafka:

@@ -131,6 +131,7 @@ def test_a_compacted_topic_gets_old_values_only_on_request(address):
     assert redrive(queue, "--allow-compacted") == {"sent": 1}
 
 
+@pytest.mark.long
 def test_destinations_are_checked_for_a_user_who_may_describe_neither_the_queue_nor_their_configs(tmp_path):
     settings = {"authorizer_class_name": AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
     with running(Cluster(tmp_path, 3, **SMALL, **settings, **REPLICATED)) as cluster:

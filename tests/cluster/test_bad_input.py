@@ -193,6 +193,7 @@ def test_impossible_topics_are_refused_with_the_right_error(broker):
         assert wire.ERRORS.get(code, str(code)) == expected, f"{name}: {raised.value}"
 
 
+@pytest.mark.long
 def test_a_slow_reader_of_large_answers_holds_bounded_memory(broker):
     with wire.Connection(broker.port, 30) as connection:
         for _ in range(32):

@@ -141,6 +141,7 @@ def test_a_destroyed_broker_is_rebuilt_and_a_new_one_is_filled(make_cluster, rep
     assert assert_replicas_identical(cluster, TOPIC, partitions) > 0
 
 
+@pytest.mark.long
 def test_off_and_advise_move_nothing_until_the_mode_changes(make_cluster):
     cluster = make_cluster(2, vltava_balancer_mode="off", **PROMPT, default_replication_factor="2")
     create_topic(cluster, TOPIC, 6, replicas=2)
@@ -174,6 +175,7 @@ def test_advise_only_advises_a_repair(make_cluster):
     assert assignment(cluster, TOPIC) == before
 
 
+@pytest.mark.long
 def test_explicit_assignments_stay_except_for_repairs(make_cluster):
     cluster = make_cluster(4, **PROMPT, **REPLICATED)
     admin = admin_of(cluster)
@@ -198,6 +200,7 @@ def test_explicit_assignments_stay_except_for_repairs(make_cluster):
     assert read_all(cluster.bootstrap, TOPIC, 3) == written
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("roles", ["broker,controller", pytest.param("controller", marks=pytest.mark.long)])
 def test_a_dead_voter_is_replaced_only_by_a_spare_controller(make_cluster, roles):
     cluster = make_cluster(3, **PROMPT, **REPLICATED)

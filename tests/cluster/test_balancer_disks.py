@@ -87,6 +87,7 @@ def test_a_full_directory_is_relieved_to_another_broker_and_gets_no_new_partitio
     assert read_all(cluster.bootstrap, TOPIC, 6) == written
 
 
+@pytest.mark.long
 def test_a_full_directory_is_relieved_to_a_sibling_and_gets_no_new_partitions(on_small_disks):
     cluster, disks = on_small_disks(1, "ab")
     full, sibling = disks[1, "a"], disks[1, "b"]

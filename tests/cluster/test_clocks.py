@@ -57,6 +57,7 @@ def with_clock_offset(offset: Path) -> Home:
                               "NO_FAKE_STAT=1"))
 
 
+@pytest.mark.long(except_ids=["8"])
 @pytest.mark.parametrize("days", [8, -8])
 def test_a_wrong_clock_deletes_nothing_early(make_cluster, tmp_path, days):
     offset = tmp_path / "clock-offset"

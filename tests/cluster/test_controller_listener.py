@@ -3,6 +3,8 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from harness import sasl, wire
 from harness.kafka import java_command
 from harness.secure import listener_port
@@ -14,6 +16,7 @@ LOGIN = (
 )
 
 
+@pytest.mark.long
 def test_the_java_admin_client_is_sent_to_the_brokers(make_cluster):
     broker = make_cluster(1).broker(1)
     controller = f"127.0.0.1:{listener_port(broker, 'CONTROLLER')}"

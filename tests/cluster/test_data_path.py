@@ -109,6 +109,7 @@ def test_a_leader_whose_data_thread_is_blocked_by_its_disk_is_replaced(tmp_path)
             cluster.destroy()
 
 
+@pytest.mark.long
 def test_the_streams_of_a_follower_share_its_throttle(make_cluster):
     cluster = make_cluster(num_replica_fetchers="8", **REPLICATED)
     create_topic(cluster, TOPIC, 16, follower_replication_throttled_replicas="*")

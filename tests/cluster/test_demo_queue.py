@@ -8,6 +8,7 @@ import pytest
 from harness.processes import binary
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "lost"), [([], 0), (["--accept-early"], 1)])
 def test_the_exit_code_follows_the_accounts(tmp_path, options, lost):
     done = subprocess.run([binary(), "demo", "queue", "--rounds", "1", "--data-dir", tmp_path, *options],

@@ -3,9 +3,12 @@
 import re
 import subprocess
 
+import pytest
+
 from harness.processes import binary
 
 
+@pytest.mark.long
 def test_a_destroyed_broker_is_replaced_without_a_command(tmp_path):
     done = subprocess.run([binary(), "demo", "self-healing", "--data-dir", tmp_path],
                           capture_output=True, text=True, timeout=400, check=False)

@@ -4,6 +4,7 @@ import json
 import subprocess
 import time
 
+import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.history import EAGER, RunningProducer, check, read_all
@@ -33,6 +34,7 @@ def hosted(cluster, broker: int) -> list[int]:
     return [index for index, partition in cluster.topic(TOPIC).items() if broker in partition["replicas"]]
 
 
+@pytest.mark.long
 def test_a_drained_broker_can_go(make_cluster, report):
     cluster = make_cluster(4, **REPLICATED)
     create_topic(cluster, TOPIC, PARTITIONS)
@@ -81,6 +83,7 @@ def test_what_would_break_a_replication_factor_is_refused(cluster):
     assert unknown.returncode == 1 and "there is no broker 9" in unknown.stderr
 
 
+@pytest.mark.long
 def test_a_drain_that_was_broken_off_goes_on(make_cluster):
     cluster = make_cluster(4, default_replication_factor="2", min_insync_replicas="1")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})

@@ -64,6 +64,7 @@ def assert_recovers_after_emptying(cluster, first):
     assert len({formation_id(node) for node in cluster.brokers}) == 1
 
 
+@pytest.mark.long(except_ids=["restored backup"])
 @pytest.mark.parametrize("accident", ["lost disk", "restored backup"])
 def test_a_survivor_refuses_the_founders_other_history(nodes, accident):
     first, _, third = nodes.brokers
@@ -123,6 +124,7 @@ def test_a_wiped_founder_stops_when_the_real_leader_reaches_it(nodes):
     assert_recovers_after_emptying(nodes, first)
 
 
+@pytest.mark.long
 def test_bootstrap_servers_that_name_all_controllers_form_and_keep_three_voters(nodes):
     first, second, third = nodes.brokers
     name_servers(nodes.brokers, nodes.brokers)
@@ -142,6 +144,7 @@ def test_bootstrap_servers_that_name_all_controllers_form_and_keep_three_voters(
     create_topic(nodes, "afterwards", replicas=2)
 
 
+@pytest.mark.long
 def test_static_voters_switch_to_bootstrap_servers_one_by_one(cluster):
     for node in cluster.brokers:
         node.stop()
@@ -160,6 +163,7 @@ def test_a_node_that_ran_alone_takes_in_the_other_bootstrap_servers(nodes):
     assert voters(first) == {1, 2, 3}
 
 
+@pytest.mark.long
 def test_a_removed_voters_id_returns_at_a_new_address(cluster):
     first, second, third = cluster.brokers
     directory = re.search(r"directory.id=(\S+)", (third.data / "meta.properties").read_text())[1]
@@ -180,6 +184,7 @@ def test_a_removed_voters_id_returns_at_a_new_address(cluster):
     create_topic(cluster, "afterwards", replicas=2)
 
 
+@pytest.mark.long
 def test_all_voters_move_at_once(cluster):
     create_topic(cluster, "orders")
     cluster.stop()

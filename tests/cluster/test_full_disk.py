@@ -94,6 +94,7 @@ def test_disks_that_are_really_full_refuse_records_and_nothing_else(small_disks,
     assert_replicas_identical(cluster, TOPIC, 3)
 
 
+@pytest.mark.long
 def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost_no_broker(small_disks, report):
     cluster, disks = small_disks
     create_topic(cluster, TOPIC, partitions=3)
@@ -136,6 +137,7 @@ def test_disks_that_are_full_again_before_the_metadata_has_its_reserve_back_cost
     report(f"metadata went on, and all was in sync, {time.monotonic() - started:.1f} s after there was room")
 
 
+@pytest.mark.long
 def test_retention_goes_on_while_disks_are_full_and_makes_the_room_that_records_are_taken_in_again(small_disks, report):
     cluster, disks = small_disks
     old = ["old-by-size", "old-by-time", "old-by-hand"]
@@ -262,6 +264,7 @@ def test_a_full_broker_that_is_in_sync_is_elected_only_as_the_last_one(small_dis
     wait_for("the full broker to lead", lambda: cluster.leader(TOPIC) is victim)
 
 
+@pytest.mark.long
 def test_a_follower_without_room_leaves_the_isr_and_comes_back_by_itself(small_disks, report):
     cluster, disks = small_disks
     create_topic(cluster, TOPIC, partitions=3)
@@ -289,6 +292,7 @@ def test_a_follower_without_room_leaves_the_isr_and_comes_back_by_itself(small_d
     assert_replicas_identical(cluster, TOPIC, 3)
 
 
+@pytest.mark.long
 def test_a_fast_producer_stops_at_the_reserve_and_metadata_keeps_its_own(small_disks, report):
     cluster, disks = small_disks
     create_topic(cluster, "flood", partitions=1)

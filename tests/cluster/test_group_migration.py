@@ -95,6 +95,7 @@ def test_a_group_migrates_both_ways_and_reads_every_record_once(make_cluster, as
             consumer.close()
 
 
+@pytest.mark.long
 def test_a_mixed_group_survives_a_coordinator_crash_and_reports_its_lag(make_cluster):
     cluster = make_cluster(1, **SETTINGS)
     create_topic(cluster, "t", PARTITIONS, replicas=1)

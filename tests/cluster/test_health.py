@@ -41,6 +41,7 @@ def assert_lost(broker):
     wait_for("the log line", lambda: LOST in broker.log_text())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("voters", "survivors"), [(3, "leader"), (3, "follower"), (5, "leader follower")])
 def test_survivors_say_that_the_quorum_is_lost_and_that_it_is_back(make_cluster, voters, survivors):
     cluster = make_cluster(voters, **replicated_on(voters))
@@ -128,6 +129,7 @@ def test_a_broker_that_lost_the_only_replicas_is_ready_and_its_advice_works(clus
     write_to_new_topic(broker, "elected")
 
 
+@pytest.mark.long
 def test_the_advice_for_missing_logs_works(cluster, tmp_path):
     first, second = cluster.broker(1), cluster.broker(2)
     for name, replicas in {"deleted": [1], "restored": [1], "pair": [1, 2]}.items():

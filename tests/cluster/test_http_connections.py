@@ -6,6 +6,8 @@ import resource
 import socket
 import urllib.request
 
+import pytest
+
 from harness.connect import Worker
 
 CONNECTIONS = 2000
@@ -39,6 +41,7 @@ def crowd(port, opening, count):
         yield
 
 
+@pytest.mark.long
 def test_probes_and_scrapes_are_answered(make_cluster):
     (broker,) = make_cluster(1).brokers
     for kind, opening in OPENINGS.items():

@@ -2,13 +2,19 @@
 
 from contextlib import ExitStack, closing
 
+import pytest
 
 from harness.processes import REPLICATED, wait_for
 from harness.running_totals import PARTITIONS, Instance, Ledger
 from harness.topics import create_topic
 
+#: The topic whose leader is killed, and the index of the instance that is killed with it.
+KILLS = [("__transaction_state", 1), ("totals", 0), ("__consumer_offsets", None), ("payments", None),
+         ("__transaction_state", None)]
 
-def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(make_cluster, tmp_path, report):
+
+@pytest.mark.parametrize("kills", [1, pytest.param(len(KILLS), marks=pytest.mark.long)])
+def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(make_cluster, tmp_path, report, kills):
     # With one partition each, the leaders of the internal topics are the coordinators.
     cluster = make_cluster(transaction_state_log_num_partitions="1", offsets_topic_num_partitions="1", **REPLICATED)
     for topic in ("payments", "totals"):
@@ -31,13 +37,12 @@ def test_totals_are_exact_while_instances_coordinators_and_leaders_are_killed(ma
             pay_until(f"new totals {when}", lambda: ledger.has_counted(target))
 
         make_progress("at the start")
-        for topic, instance in [("__transaction_state", None), ("totals", instances[0]), ("__consumer_offsets", None),
-                                ("payments", None), ("__transaction_state", instances[1])]:
+        for topic, index in KILLS[:kills]:
             broker = cluster.leader(topic)
             broker.kill()
-            if instance:
-                instance.kill()
-                instance.start()
+            if index is not None:
+                instances[index].kill()
+                instances[index].start()
             make_progress(f"without the leader of {topic}")
             broker.start()
             pay_until("the restarted broker", lambda broker=broker: broker.get("/readyz")[0] == 200)

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness.history import RunningProducer, check, read_all, summary
 from harness.log_files import assert_replicas_identical
 from harness.processes import wait_for
@@ -12,6 +14,7 @@ TOPIC = "rolled"
 PARTITIONS = 6
 
 
+@pytest.mark.long
 def test_a_rolling_update_loses_nothing_and_fails_nothing(cluster, report):
     create_topic(cluster, TOPIC, PARTITIONS)
     stateful_set = StatefulSet(cluster.brokers)

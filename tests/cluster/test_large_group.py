@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+
 from harness.processes import wait_for
 from performance.growth import requests
 from performance.growth.kinds import prepare_groups, prepare_topics
@@ -10,6 +12,7 @@ MEMBERS = 800
 TOPICS = [f"orders-{index}" for index in range(120)]
 
 
+@pytest.mark.long
 def test_a_large_group_expires_while_the_broker_takes_writes(make_cluster):
     cluster = make_cluster(1, offsets_topic_num_partitions="1", vltava_durability="page-cache",
                            group_consumer_session_timeout_ms="600000", group_consumer_max_session_timeout_ms="600000")

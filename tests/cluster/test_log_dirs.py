@@ -63,6 +63,7 @@ def place(broker) -> list[str]:
     return [name for name in ("a", "b") if (broker.directory / name / f"{TOPIC}-0").exists()]
 
 
+@pytest.mark.long
 def test_replicas_move_under_load_and_nothing_is_lost(two_directories, report):
     cluster = two_directories
     create_topic(cluster, TOPIC, partitions=1)

@@ -2,6 +2,7 @@
 
 import time
 
+import pytest
 from confluent_kafka import Producer
 
 from harness import wire
@@ -25,6 +26,7 @@ def produce_until_accepted(cluster, value: bytes) -> None:
     wait_for("a record to be accepted", lambda: try_produce(cluster.leader(TOPIC), value) == "NONE", timeout=60)
 
 
+@pytest.mark.long
 def test_with_a_controller_alive_writes_are_refused_with_not_enough_replicas(make_cluster, report):
     cluster = make_cluster(separate_controller=True, **REPLICATED)
     create_topic(cluster, TOPIC)

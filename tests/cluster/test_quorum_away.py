@@ -80,6 +80,7 @@ def test_a_leader_that_only_the_controller_cannot_reach_learns_of_its_successor(
         assert errors == [None]
 
 
+@pytest.mark.long
 def test_brokers_that_are_cut_off_together_serve_their_own_partitions_and_give_up_the_others(tmp_path):
     with linked_cluster(tmp_path, brokers=4, controllers=1, **REPLICATED) as (cluster, links):
         former = cluster.start().broker(1)

@@ -88,6 +88,7 @@ def resume_the_rebalance(cluster: Cluster, admin: AdminClient) -> str:
     return resumed.stderr
 
 
+@pytest.mark.long
 def test_a_killed_rebalance_finishes_and_sets_no_throttle(make_cluster):
     cluster = make_cluster(vltava_balancer_max_disk_percent="100", **REPLICATED)
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness.history import RunningProducer, read_all
 from harness.processes import wait_for
 from harness.topics import create_topic
@@ -19,6 +21,7 @@ class EpochBumps(list):
             self.append(line)
 
 
+@pytest.mark.long
 def test_changes_of_leader_cost_a_producer_no_epoch(cluster):
     bumps = EpochBumps()
     settings = {

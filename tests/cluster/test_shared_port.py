@@ -3,9 +3,12 @@
 import struct
 import time
 
+import pytest
+
 from harness import wire
 
 
+@pytest.mark.long
 def test_a_client_may_stay_silent_before_or_within_its_first_request(make_cluster):
     [broker] = make_cluster(1, separate_controller=True).brokers
     request = struct.pack(">ihhih", 10, wire.API_VERSIONS, 0, 1, -1)

@@ -52,6 +52,7 @@ def secure_controller_listeners(cluster: Cluster, directory: Path) -> None:
         }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_secure", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_voters_300_ms_apart_form_a_cluster_and_replace_their_leader(tmp_path: Path, is_secure: bool) -> None:
     with linked_cluster(tmp_path, **REPLICATED) as (cluster, links):

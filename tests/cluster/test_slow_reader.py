@@ -97,6 +97,7 @@ def read_at(cluster, offset: int) -> bytes:
     return message.value()
 
 
+@pytest.mark.long(except_ids=["sent from files"])
 @pytest.mark.parametrize("is_checked", [True, False], ids=["sent from files", "read through memory"])
 def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report, is_checked):
     """A broker sends from files what it has checked. What an earlier process wrote passes through its memory first."""
@@ -162,6 +163,7 @@ def test_slow_readers_hold_up_nobody_and_cost_little_memory(make_cluster, report
     assert wire.crc32c(expected[21:12 + length]) == struct.unpack_from(">I", expected, 17)[0]
 
 
+@pytest.mark.long
 def test_many_slow_readers_share_what_memory_there_is_for_them(make_cluster, report):
     """Each would hold an answer of 4 MiB. They have 256 MiB together, and beyond that a batch each."""
     cluster = make_cluster(1)

@@ -44,6 +44,7 @@ def stream_failures(broker: Broker) -> int:
     return int(broker.get("/metrics", 30)[1].split(FAILURES)[1].split()[0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mbit_per_second", "round_trip_ms", "records"), [
     (30, 0, 12),
     pytest.param(100, 300, 80, marks=pytest.mark.long),
@@ -82,6 +83,7 @@ def test_live_writes_overtake_a_catch_up_that_still_ends_under_load(
         assert background.flush(60) == 0
 
 
+@pytest.mark.long
 def test_a_slow_batch_keeps_its_stream_and_a_cut_link_is_reported(tmp_path: Path) -> None:
     with linked_cluster(tmp_path, brokers=2, controllers=1, **SETTINGS) as (cluster, links):
         create(cluster.start(), "large", [[1, 2]])

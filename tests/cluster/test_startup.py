@@ -192,6 +192,7 @@ def test_a_node_waits_for_its_bootstrap_server_on_the_same_port_of_another_host(
     assert cluster.start().controller() == first.node_id
 
 
+@pytest.mark.long
 def test_copies_of_a_zookeeper_era_file_are_advised_a_quorum_that_survives_a_failure(unstarted):
     cluster = unstarted(3)
     first, second, third = cluster.brokers

@@ -71,6 +71,7 @@ def wait_until_caught_up(via: Broker, node_id: int) -> None:
     wait_for(f"node {node_id} to catch up", lambda: quorum(via).get(node_id, {}).get("lag") == 0)
 
 
+@pytest.mark.long(except_ids=["ours"])
 @pytest.mark.parametrize("tool", [ours, kafkas])
 def test_a_dead_voter_is_replaced_for_good(make_cluster, tool):
     cluster = make_cluster(vltava_metadata_snapshot_interval_entries="10", **REPLICATED)
@@ -107,6 +108,7 @@ def test_a_dead_voter_is_replaced_for_good(make_cluster, tool):
     create_topic(cluster, "afterwards", replicas=2)
 
 
+@pytest.mark.long
 def test_a_controller_is_unregistered_once_it_neither_votes_nor_runs(cluster):
     def unregister(node_id):
         command = [binary(), "kafka-cluster", "unregister-controller", "-b", first.address, "-i", str(node_id)]

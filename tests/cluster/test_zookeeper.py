@@ -89,6 +89,7 @@ def assert_record_is_kept(cluster):
     assert read_all(cluster.bootstrap, "orders", 1) == {(0, 0): b"kept"}
 
 
+@pytest.mark.long
 def test_three_brokers_wait_for_zookeeper_and_survive_the_loss_of_the_first(tutorial, zookeeper):
     cluster = tutorial(3)
     start_until("no ZooKeeper at", *cluster.brokers)

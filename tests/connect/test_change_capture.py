@@ -184,6 +184,7 @@ def test_a_slot_that_cannot_be_read(worker, name):
         server.destroy()
 
 
+@pytest.mark.long
 def test_the_slot_follows_committed_offsets(worker, database, source, name):
     def confirmed():
         query = f"SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = '{name}'"
@@ -225,6 +226,7 @@ def test_retained_wal_is_measured_during_a_pause_and_after_a_lost_connection(wor
     wait_for("the WAL", lambda: worker.task(name).get("retained_wal_bytes", 0) > 8_000_000, TIMEOUT)
 
 
+@pytest.mark.long
 def test_a_commit_that_waits_for_the_connector_ends(worker, cluster, database, source, name):
     source.sql(f"{TABLE} CREATE TABLE g (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED)")
     heartbeats = {"heartbeat.interval.ms": 500, "heartbeat.action.query": "CREATE TABLE beat (); DROP TABLE beat"}

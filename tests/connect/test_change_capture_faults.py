@@ -115,6 +115,7 @@ def test_kills_during_the_snapshot_and_a_large_transaction(make_worker, cluster,
     assert applied == sorted(rows(source, "t"), key=json.dumps)
 
 
+@pytest.mark.long
 def test_a_snapshot_query_keeps_its_order_and_is_committed_whole(make_worker, cluster, database, name):
     source, overrides = database.create(name), "snapshot.select.statement.overrides"
     source.sql(f"""CREATE TABLE a (id int PRIMARY KEY, other int NOT NULL, note text);
@@ -143,6 +144,7 @@ def stop_in_a_table_of_large_notes(worker, source, name, last):
     source.sql("DELETE FROM t WHERE id = 1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
 def test_unread_rows_never_get_toast_values_of_another_time(make_worker, cluster, database, exactly_once):
     """The task also stops between the changes of a transaction, and between the rows that have moved."""
@@ -299,6 +301,7 @@ def test_a_second_snapshot_streams_the_deletes_of_unread_rows(make_worker, clust
     assert apply(read(cluster, name)["public.t"], False) == rows(source, "t")
 
 
+@pytest.mark.long
 def test_a_table_that_is_rewritten_during_the_snapshot_is_not_read_as_empty(make_worker, cluster, database):
     name, source = "rewritten", database.create("rewritten")
     source.sql("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL); INSERT INTO b VALUES (1)")

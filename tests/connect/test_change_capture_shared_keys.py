@@ -68,6 +68,7 @@ def run_while_stopped(worker, source, name, table, statements, settings=None):
     catch_up(worker, source, name)
 
 
+@pytest.mark.long
 def test_other_ways_to_share_a_key(make_worker, cluster, database):
     worker, columns = start(make_worker, "enabled"), "id int, code int NOT NULL, note text"
     chosen = {"message.key.columns": "public.t:code,id"}

@@ -163,6 +163,7 @@ def test_every_type_is_copied(started, run, cluster, database, side, mode, is_av
         expect_equal(started("ours"), table, sink["name"], is_created=number >= 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("side", "rounds"), [("ours", 1), *(pytest.param(side, 8, marks=pytest.mark.long) for side in SIDES)]
 )

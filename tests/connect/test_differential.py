@@ -69,6 +69,7 @@ def unordered(line):
     return line if "Struct{" in line else sorted(re.split(r", |(?=[{}])|(?<=[{}])", line))
 
 
+@pytest.mark.long
 def test_transforms_in_a_sink(workers, cluster):
     """One connector has all chains, and a header selects the chain for each record."""
     settings, aliases = converter("Json replace.null.with.default=false"), []
@@ -111,6 +112,7 @@ def test_converters_in_a_sink(workers, cluster):
     assert ours == java
 
 
+@pytest.mark.long
 def test_sources_write_the_same_bytes(workers, cluster):
     """All write to one topic, and a last header names the case."""
     count = sum(not line.startswith("!") for _, _, lines in SOURCES for line in lines)
@@ -146,6 +148,7 @@ def missing(expected, found, path=""):
     return absent + [each for name in expected for each in missing(expected[name], found.get(name), f"{path}.{name}")]
 
 
+@pytest.mark.long
 def test_rest_routes(workers, cluster):
     send(cluster, "routes", [(None, {})])
     sink = file_sink("routes", workers["ours"].directory / "routes") | {"name": "r"}

@@ -23,6 +23,7 @@ def lines(cluster, topic, at_least=0):
     return [record.value().decode() for record in consume(cluster, topic, at_least)]
 
 
+@pytest.mark.long(except_ids=["enabled"])
 @pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
 def test_any_worker_takes_any_request(make_worker, cluster, tmp_path, exactly_once):
     name = f"any-{exactly_once}"
@@ -228,6 +229,7 @@ def test_a_long_error_reaches_other_workers_and_a_deleted_topic_ends_them(make_w
         assert f"offset.storage.topic {name}-offset was deleted" in worker.log_text()
 
 
+@pytest.mark.long
 def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worker, cluster, database, name):
     """The first worker is paused in a transaction, whose lock would also block its successor."""
     database.sql(f"CREATE TABLE {name} (id int PRIMARY KEY, version int); INSERT INTO {name} VALUES (1, 0)")

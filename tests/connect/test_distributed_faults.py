@@ -97,6 +97,7 @@ class Faults:
             time.sleep(pause)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("exactly_once", "in_snapshot", "in_stream"),
     [

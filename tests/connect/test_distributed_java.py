@@ -25,6 +25,7 @@ def jars(tmp_path):
     return f"{Path(os.environ['CONNECT_CLASS_PATH']).read_text().strip()}:{tmp_path / 'classes'}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
 def test_each_continues_where_the_other_stopped(make_worker, cluster, database, jars, tmp_path, exactly_once):
     name = f"handover_{exactly_once}"

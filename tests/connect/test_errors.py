@@ -35,6 +35,7 @@ def wait_for_task(worker, connector, **fields):
     return wait_for(f"{connector} to have {fields}", matching, TIMEOUT)
 
 
+@pytest.mark.long(except_ids=["disabled"])
 @MODES
 def test_source_accounts_for_each_line(make_worker, cluster, tmp_path, name, exactly_once):
     """Seeded lines fail in a transform, the producer and the broker. Leading zeros make a valid number long."""
@@ -215,6 +216,7 @@ def test_refusal_in_a_transaction_that_cannot_be_split(make_worker, cluster, dat
     assert wait_for_task(worker, name, records=3, skipped_records=2)["state"] == "RUNNING"
 
 
+@pytest.mark.long
 def test_a_sink_does_not_decompress_a_whole_fetch(make_worker, cluster, tmp_path, name):
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "compression.type": "zstd"})
     for _ in range(400):

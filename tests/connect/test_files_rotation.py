@@ -42,6 +42,7 @@ def rotate(directory, logs):
     subprocess.run(command, check=True, timeout=TIMEOUT)
 
 
+@pytest.mark.long
 def test_rotations_while_the_worker_is_down_lose_nothing_in_silence(make_worker, cluster, tmp_path, name):
     logs = {style: tmp_path / style / "app.log" for style in STYLES}
     settings = {"value.converter": "StringConverter", "vltava.rotated.directory": "old"}

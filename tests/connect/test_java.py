@@ -5,6 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from records import append, expect_text, file_sink, file_source, write_pairs
@@ -110,6 +111,7 @@ def test_a_distributed_worker_runs_and_writes_the_same_bytes(make_worker, cluste
     assert re.search(r"by-java-source +source +RUNNING +RUNNING", listed)
 
 
+@pytest.mark.long
 def test_mirror_maker_migrates_records_settings_and_group_offsets(cluster, tmp_path):
     kafka = KafkaCluster(tmp_path / "kafka", offsets_topic_num_partitions="1")
     guide = (Path(__file__).parents[2] / "docs/develop/java-connect.md").read_text()

@@ -57,6 +57,7 @@ def encoded(records):
     return [tuple(None if part is None else json.dumps(part).encode() for part in record) for record in records]
 
 
+@pytest.mark.long(except_ids=["disabled"])
 @pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
 def test_faults(make_worker, cluster, database, name, exactly_once):
     """A table and its copy end equal after SIGKILL of the worker and of a leader, and a crash of the database."""

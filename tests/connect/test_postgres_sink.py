@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from records import write_pairs
 from test_postgres import PLAIN_JSON, encoded, expect_rows, sink
 
@@ -87,6 +89,7 @@ def test_a_running_sink_follows_altered_columns(make_worker, cluster, database, 
     assert ['column "price"' in cause for cause in causes(cluster, name, 1)] == [True]
 
 
+@pytest.mark.long
 def test_dots_name_the_schema(make_worker, cluster, database):
     database.sql("""CREATE SCHEMA sales; CREATE TABLE sales.orders (id int); CREATE TABLE sales.items (id int);
                     CREATE TABLE "shop.Notes" (id int);

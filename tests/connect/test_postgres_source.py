@@ -106,6 +106,7 @@ def test_coarse_timestamps_lose_no_row(make_worker, cluster, database, name):
         assert sorted(ids(cluster, table, 40)) == [*range(1, 41)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
 def test_bad_rows(make_worker, cluster, database, name, exactly_once):
     """Row 500 is too large for the producer, and row 600 has no logical value."""
@@ -129,6 +130,7 @@ def test_bad_rows(make_worker, cluster, database, name, exactly_once):
     assert re.findall(r'skipped the row at \{"incrementing":(\d+)', worker.log_text()) == ["600", "601", "602"]
 
 
+@pytest.mark.long
 def test_wide_rows_take_little_memory(make_worker, database, name):
     database.sql(f"CREATE TABLE {name} AS SELECT n AS id, repeat('x', 100000) FROM generate_series(1, 1000) n")
     compression = {"producer_override_compression_type": "lz4"}
@@ -140,6 +142,7 @@ def test_wide_rows_take_little_memory(make_worker, database, name):
     assert peak_kb - code_kb < 20_000
 
 
+@pytest.mark.long
 def test_usual_settings(make_worker, cluster, database, name):
     database.sql(f"""CREATE SCHEMA {name}; SET search_path = {name};
         CREATE TABLE t (n int, id int GENERATED ALWAYS AS IDENTITY, at timestamp NOT NULL, price numeric(20, 2));

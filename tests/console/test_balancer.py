@@ -1,5 +1,6 @@
 """The balancer's page, and the doctor's findings about the balancer."""
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import actions, click, row, visit
@@ -11,6 +12,7 @@ from harness.topics import create_topic, produce
 RACK = "<img src=x onerror=alert(1)>"
 
 
+@pytest.mark.long
 def test_advice_a_move_a_pause_and_a_dead_broker(page, new_cluster, tmp_path):
     cluster = new_cluster(3, racks=["a", "a", RACK], vltava_balancer_mode="advise", vltava_balancer_interval_ms="500",
                           vltava_balancer_max_disk_percent="100", vltava_balancer_throttle_bytes_per_second="1024",

@@ -1,5 +1,6 @@
 """A broker's page."""
 
+import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from playwright.sync_api import expect
 
@@ -7,6 +8,7 @@ from console.pages import click, row, visit
 from harness.processes import REPLICATED, wait_for
 
 
+@pytest.mark.long
 def test_another_brokers_configs_are_shown_and_changed(page, new_cluster):
     cluster = new_cluster(3, ssl_key_password="not-for-pages", **REPLICATED).start()
     own, other = cluster.brokers[:2]

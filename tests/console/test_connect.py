@@ -2,12 +2,14 @@
 
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, row, visit
 from harness.processes import binary, free_ports
 
 
+@pytest.mark.long
 def test_connectors_are_shown_after_the_workers_own_login(page, new_cluster, tmp_path):
     [port] = free_ports(1)
     cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()

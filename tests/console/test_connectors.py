@@ -5,6 +5,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import quote
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, first_record, request, row, visit, watermarks
@@ -14,6 +15,7 @@ from harness.processes import free_ports, wait_for
 NAME = "copy ž+?#%"
 
 
+@pytest.mark.long
 def test_a_connectors_life(page, new_cluster, tmp_path):
     [port] = free_ports(1)
     cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()

@@ -3,6 +3,7 @@
 import re
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import visit, wait_healthy
@@ -10,6 +11,7 @@ from harness.processes import REPLICATED, binary, wait_for
 from harness.topics import create_topic, produce
 
 
+@pytest.mark.long
 def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, new_cluster):
     cluster = new_cluster(3, **REPLICATED).start()
     create_topic(cluster, "orders")
@@ -48,6 +50,7 @@ def test_leadership_moves_on_the_page_and_a_dead_console_says_so(page, new_clust
     expect(page.get_by_role("alert")).to_have_count(0)
 
 
+@pytest.mark.long
 def test_a_broker_without_a_quorum_explains_itself(page, new_cluster):
     broker = new_cluster(3, **REPLICATED).brokers[0]
     broker.start()
@@ -56,6 +59,7 @@ def test_a_broker_without_a_quorum_explains_itself(page, new_cluster):
     expect(page.get_by_role("alert")).to_contain_text(f"The broker at {broker.address} does not answer")
 
 
+@pytest.mark.long
 def test_the_failover_demo_can_be_watched(page):
     command = [binary(), "demo", "failover", "--plain", "--kills", "20", "--rate", "50"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as demo:

@@ -5,6 +5,7 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, request, visit, wait_healthy
@@ -62,6 +63,7 @@ def test_a_full_disk(page, new_cluster, tmp_path):
     wait_agreed(page, broker)
 
 
+@pytest.mark.long
 def test_a_failing_mirror_and_blocked_dead_letters(page, new_cluster, tmp_path):
     source, cluster = new_cluster().start(), new_cluster().start()
     [broker] = cluster.brokers
@@ -86,6 +88,7 @@ def test_a_failing_mirror_and_blocked_dead_letters(page, new_cluster, tmp_path):
     wait_agreed(page, broker)
 
 
+@pytest.mark.long
 def test_many_tabs_are_answered_while_a_broker_hangs(page, new_cluster):
     cluster = new_cluster(3, **REPLICATED).start()
     watcher, victim, _ = cluster.brokers

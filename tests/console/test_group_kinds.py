@@ -38,6 +38,7 @@ def wait_for_lag(broker, name, lag, described=None):
     wait_for(f"a lag of {lag} in every view", lambda: lags() == [*[str(lag)] * 3, str(described or lag)], 60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["classic", "share"])
 def test_every_view_has_the_same_lag_and_the_same_reset(page, cluster, broker, kind):
     name = f"kind-{kind}"

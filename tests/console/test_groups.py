@@ -49,6 +49,7 @@ def test_lag_in_records_and_time_and_a_reset_with_preview(page, cluster, broker)
     assert all(offset < 0 for offset in committed(cluster, NAME, "lag", 2))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_members_are_shown_and_prevent_a_reset(page, cluster, broker, protocol):
     name = f"members-{protocol}"

@@ -148,6 +148,7 @@ def test_a_listener_that_needs_a_certificate_is_not_used_with_the_nodes(page, ne
     assert request(broker, "/api/cluster")[0] == 503
 
 
+@pytest.mark.long
 def test_a_mirror_reaches_a_secured_source_with_pem_text(page, secured, broker):
     session = {"x_vltava_session": token_of(secured, "admin", secured.password)}
     [source] = json.loads(request(secured, "/api/cluster", **session)[1])["brokers"]

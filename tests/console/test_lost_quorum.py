@@ -1,5 +1,6 @@
 """Every page says when the quorum is lost."""
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import visit, wait_healthy
@@ -9,6 +10,7 @@ from harness.topics import create_topic
 ROUTES = ["findings", "topics", "topic?name=orders", "groups", "queues", "transactions", "security", "connect", ""]
 
 
+@pytest.mark.long
 def test_every_page_says_that_it_is_stale(page, new_cluster):
     cluster = new_cluster(3, **REPLICATED).start()
     create_topic(cluster, "orders")

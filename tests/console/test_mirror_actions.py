@@ -28,6 +28,7 @@ def preview_promotion(page, force=False):
     form.get_by_label("Type the mirror's name").fill("old")
 
 
+@pytest.mark.long
 def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, new_cluster, tmp_path):
     target = new_cluster().start()
     [broker], state = target.brokers, page.locator(".tile strong").first
@@ -90,6 +91,7 @@ def test_a_promotion_misses_no_late_record_and_needs_no_page(page, cluster, new_
     expect(page.get_by_text("No other cluster is mirrored")).to_be_visible()
 
 
+@pytest.mark.long
 def test_a_password_is_literal_and_a_forced_promotion_lists_its_losses(page, new_cluster, tmp_path):
     source, target, [port] = new_cluster(), new_cluster().start(), free_ports(1)
     source.brokers[0].settings["listeners"] += f",USERS://127.0.0.1:{port}"

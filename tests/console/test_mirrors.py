@@ -3,6 +3,7 @@
 import re
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import row, visit
@@ -10,6 +11,7 @@ from harness.processes import binary
 from harness.topics import create_topic, produce
 
 
+@pytest.mark.long
 def test_state_lag_and_problems_are_shown(page, cluster, new_cluster, tmp_path):
     target = new_cluster().start()
 

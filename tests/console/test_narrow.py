@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, commit, visit
@@ -18,6 +19,7 @@ OUTSIDE = """() => [...document.querySelectorAll("td, a, button, input, select, 
   .map((element) => element.outerHTML.slice(0, 100))"""
 
 
+@pytest.mark.long
 def test_every_page_and_form_fits_390_pixels(page, new_cluster, tmp_path):
     [port] = free_ports(1)
     cluster = new_cluster(vltava_console_connect_url=f"http://127.0.0.1:{port}").start()

@@ -3,6 +3,7 @@
 import json
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import actions, click, commit, request, visit
@@ -11,6 +12,7 @@ from harness.topics import create_topic
 from upgrade import archives, fixture
 
 
+@pytest.mark.long
 def test_the_buttons_depend_on_the_topic(page, cluster, broker):
     create_topic(cluster, "offered")
     create_topic(cluster, "offered-compacted", cleanup_policy="compact")
@@ -25,6 +27,7 @@ def test_the_buttons_depend_on_the_topic(page, cluster, broker):
     assert not any(internal[change] for change in ("produce", "purge", "add_partitions", "delete"))
 
 
+@pytest.mark.long
 def test_the_buttons_depend_on_the_brokers_settings(page, new_cluster):
     cluster = new_cluster(delete_topic_enable="false").start()
     [broker] = cluster.brokers
@@ -44,6 +47,7 @@ def test_the_buttons_depend_on_the_brokers_settings(page, new_cluster):
     expect(page.get_by_role("dialog").get_by_role("option")).to_have_text(["All brokers"])
 
 
+@pytest.mark.long
 def test_the_buttons_depend_on_the_finalized_features(page, tmp_path):
     archives.unpack("d515edb", tmp_path)
     cluster = fixture.single_broker(tmp_path / "stopped")

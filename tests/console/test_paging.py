@@ -66,6 +66,7 @@ def test_backwards_over_the_gaps_of_compaction(new_cluster):
     check_backwards(cluster.brokers[0], read_places(cluster, "compacted", 2), topic="compacted")
 
 
+@pytest.mark.long
 def test_the_page_steps_both_ways_from_the_newest_and_from_an_offset(page, cluster, broker):
     create_topic(cluster, "steps")
     produce(cluster, "steps", ({"value": "needle" if index % 2 else "hay"} for index in range(130)))
@@ -92,6 +93,7 @@ def test_the_page_steps_both_ways_from_the_newest_and_from_an_offset(page, clust
     expect(previous).to_be_disabled()
 
 
+@pytest.mark.long
 def test_pages_that_are_no_longer_kept_are_read_again(page, cluster, broker):
     create_topic(cluster, "far")
     produce(cluster, "far", [{"value": "x"}] * 1100)

@@ -5,6 +5,7 @@ import operator
 import random
 from decimal import Decimal
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, offsets, read_pages, request, visit
@@ -39,6 +40,7 @@ def test_filters_and_searches_agree_with_python(cluster, broker):
         check(lambda _, name, w=wanted: name == w, query=wanted.upper())
 
 
+@pytest.mark.long
 def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
     create_topic(cluster, "queried")
     produce(cluster, "queried", [{"value": json.dumps({"id": 2**53 + index, "city": "Plzeň"})} for index in range(3)])
@@ -60,6 +62,7 @@ def test_a_filter_is_typed_explained_and_shared(page, cluster, broker):
     expect(shown).to_have_text([r'{"id": 9007199254740993, "city": "Plze\u0148"}'])
 
 
+@pytest.mark.long
 def test_times_are_accepted_with_any_precision(browser, cluster, broker):
     noon = 1_769_860_800_000
     create_topic(cluster, "times", retention_ms="-1", message_timestamp_after_max_ms=str(2**63 - 1))

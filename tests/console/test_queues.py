@@ -4,6 +4,7 @@ import re
 import subprocess
 import time
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, row, visit, watermarks
@@ -57,6 +58,7 @@ def test_records_by_state_and_blocked_dead_letters(page, new_cluster, tmp_path):
     expect(page.get_by_role("alert")).to_contain_text("group")
 
 
+@pytest.mark.long
 def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, new_cluster):
     cluster = new_cluster(3, **REPLICATED).start()
     broker = cluster.broker(1)
@@ -72,6 +74,7 @@ def test_the_counts_of_a_partition_without_a_leader_are_unknown(page, new_cluste
     expect(page.locator(".tile strong")).to_have_text([*"–––––"])
 
 
+@pytest.mark.long
 def test_a_queue_is_created_redriven_without_its_page_reset_and_deleted(page, new_cluster, tmp_path):
     cluster = new_cluster().start()
     [broker], form = cluster.brokers, page.get_by_role("dialog")

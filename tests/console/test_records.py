@@ -4,6 +4,7 @@ import http.client
 import json
 import re
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import click, first_record, numbers, offsets, request, visit
@@ -82,6 +83,7 @@ def test_seeking_paging_searching_and_sharing(page, cluster, broker):
     expect(page.get_by_role("region", name="Value")).to_contain_text("Needle 5100")
 
 
+@pytest.mark.long
 def test_a_search_shows_progress_and_can_be_cancelled_and_continued(page, cluster, broker):
     create_topic(cluster, "cancel")
     produce(cluster, "cancel", [{"value": "hay"}, {"value": "needle"}])

@@ -3,6 +3,7 @@
 import json
 import subprocess
 
+import pytest
 from confluent_kafka import Consumer
 from playwright.sync_api import expect
 
@@ -50,6 +51,7 @@ def test_a_read_without_an_end_reports_a_misspelled_field(cluster, tmp_path):
             process.kill()
 
 
+@pytest.mark.long
 def test_the_records_of_every_kind_of_group_are_decoded(page, new_cluster):
     cluster = new_cluster().start()
     create_topic(cluster, "t")

@@ -3,6 +3,7 @@
 import json
 import re
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import numbers, offsets, read_pages, request, visit
@@ -14,6 +15,7 @@ SHORT_TIERING_TIMERS = {"remote.log.manager.task.interval.ms": "200", "log.reten
                         "log.initial.task.delay.ms": "0", "remote.fetch.max.wait.ms": "1"}
 
 
+@pytest.mark.long
 def test_both_tiers_are_shown_and_read(page, new_cluster, tmp_path):
     store = FileStore(tmp_path / "store")
     cluster = new_cluster(**store.settings, **SHORT_TIERING_TIMERS).start()

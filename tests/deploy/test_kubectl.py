@@ -1,5 +1,4 @@
-"""The manifests through kubectl itself: `kubectl kustomize`, and create and apply as client dry runs. Building kubectl takes
-minutes, so that these are long tests; the other tests here use kustomize, which is the same library."""
+"""The manifests through kubectl itself: `kubectl kustomize`, and create and apply as client dry runs."""
 
 import json
 import os
@@ -12,9 +11,7 @@ import pytest
 import yaml
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "deploy/k8s"
-KUBECTL = os.environ.get("KUBECTL")
-
-pytestmark = pytest.mark.long
+KUBECTL = os.environ.get("KUBECTL", "kubectl")
 
 #: What an API server serves, by group and version: name, kind, and whether it belongs to a namespace.
 SERVED = {
@@ -39,11 +36,6 @@ def discovery() -> dict[str, dict]:
             {"name": name, "singularName": kind.lower(), "kind": kind, "namespaced": namespaced,
              "verbs": ["create", "get", "list", "patch"]} for name, kind, namespaced in kinds]}
     return documents
-
-
-@pytest.fixture(autouse=True)
-def requires_kubectl():
-    assert KUBECTL, "KUBECTL must name the program; `cargo xtask kubectl` builds it"
 
 
 class EmptyCluster(BaseHTTPRequestHandler):

@@ -6,6 +6,7 @@ import zlib
 import pytest
 
 from harness.kafka import KafkaCluster
+from harness.plugin import LONG_TIMEOUT_SECONDS
 from harness.processes import Cluster, running
 from pair import SETTINGS, Pair
 from scope import Scope
@@ -14,9 +15,19 @@ from scope import Scope
 def pytest_addoption(parser):
     parser.addoption("--seed", type=int, default=1, help="seeds the sequences and the choice of versions")
     parser.addoption("--all-versions", action="store_true", help="send every case in every version")
+    parser.addoption("--three-brokers", dest="with_long", action="store_true", help="the same as --with-long")
     parser.addoption("--sequences", type=int, default=2, help="random sequences; both clusters restart in between")
     parser.addoption("--request-memory-mib", type=int, default=16, help="the memory limit of test_limits.py")
     parser.addoption("--steps", type=int, default=150, help="requests of each workload in a sequence")
+
+
+def pytest_itemcollected(item):
+    """The options multiply a test's work, and so its timeout."""
+    option = item.config.getoption
+    if item.name == "test_random_sequences_with_restarts":
+        item.add_marker(pytest.mark.timeout(option("sequences") * (150 + 2 * option("steps"))))
+    elif option("all_versions"):
+        item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_SECONDS))
 
 
 @pytest.fixture(scope="session")

@@ -3,6 +3,8 @@
 import gzip
 import itertools
 
+import pytest
+
 from batches import batch
 from compare import outcome
 from endpoint import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP
@@ -29,6 +31,7 @@ CONFIG_CHANGES = {
 }
 
 
+@pytest.mark.long
 def test_configs_of_other_resources_than_topics(scope):
     for kind, changes in CONFIG_CHANGES.items():
         for change in changes:

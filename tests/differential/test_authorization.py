@@ -180,6 +180,7 @@ def test_every_advertised_api_has_its_permissions_listed(pair):
 SENT = [example for example in EXAMPLES if not example.startswith(("Sasl", "Fetch/incremental"))]
 
 
+@pytest.mark.long(except_ids=["Produce", "Fetch", "Metadata", "CreateTopics", "OffsetCommit", "JoinGroup"])
 @pytest.mark.parametrize("example", SENT)
 def test_denied_and_allowed(scope, users, choose_versions, example):
     pair, api = scope.pair, example.partition("/")[0]

@@ -49,6 +49,7 @@ def test_every_advertised_api_has_an_example(pair):
     assert set(pair.versions) == {example.partition("/")[0] for example in EXAMPLES}
 
 
+@pytest.mark.long(except_ids=["Produce", "Fetch", "Metadata", "ListOffsets", "JoinGroup", "OffsetCommit", "EndTxn"])
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_boundary_values(scope, choose_versions, example):
     pair, api = scope.pair, example.partition("/")[0]

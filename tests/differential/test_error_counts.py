@@ -33,6 +33,7 @@ def errors_in(value):
     return Counter(error for code in codes for error in errors(code)) + errors_in(list(value.values()))
 
 
+@pytest.mark.long
 def test_each_error_code_in_a_response_is_counted_once(broker):
     failing = set()
     for api, versions in broker.versions.items():

@@ -125,6 +125,7 @@ OMITTED = re.compile("|".join([
 ]))
 
 
+@pytest.mark.long(except_ids=["classic-stable", "consumer-stable"])
 @pytest.mark.parametrize("state", STATES)
 def test_requests_in_each_group_state(scope, choose_versions, state):
     pair = scope.pair

@@ -214,6 +214,7 @@ def test_every_advertised_api_has_a_case(broker):
     assert set(broker.versions) == {name.partition("/")[0] for name in CASES}
 
 
+@pytest.mark.long(except_ids=["Produce", "Fetch", "Metadata", "OffsetFetch"])
 @pytest.mark.parametrize("name", CASES)
 def test_each_array_is_served_or_refused_within_the_limit(broker, name, pytestconfig):
     api, scope = name.partition("/")[0], broker.scope()
@@ -247,6 +248,7 @@ def test_each_array_is_served_or_refused_within_the_limit(broker, name, pytestco
     broker.assert_serves()
 
 
+@pytest.mark.long(except_ids=["Produce", "Fetch", "Metadata"])
 @pytest.mark.parametrize("api", sorted({name.partition("/")[0] for name in EXAMPLES}))
 def test_a_refusal_is_a_kafka_error(broker, api, choose_versions):
     expected = {"INVALID_COMMIT_OFFSET_SIZE" if api.endswith("OffsetCommit") else "INVALID_REQUEST"}
@@ -300,6 +302,7 @@ def test_large_requests_on_many_connections_take_turns(broker):
     assert min(sizes) > broker.limit // 3
 
 
+@pytest.mark.long
 def test_unread_responses_hold_no_more_than_the_pool(broker):
     body = large_description(broker)
     with broker.growing_at_most(3 * broker.limit, "unread responses"):
@@ -337,6 +340,7 @@ def test_long_names_fill_the_fetch_session_cache_sooner(default_broker):
     default_broker.call("Fetch", 12, SessionId=first, SessionEpoch=-1)
 
 
+@pytest.mark.long
 def test_ordinary_large_requests_are_served_by_default(default_broker):
     """The topics are only validated and the partitions do not exist, but they count as entries all the same."""
     broker = default_broker

@@ -152,6 +152,7 @@ def compare_settings(validator, settings):
     return compare(case, validator.validate(broker={**BASE, **settings}), check(settings))
 
 
+@pytest.mark.long
 def test_broker_settings_at_their_bounds(validator):
     mismatches = []
     ignored = {}

@@ -105,6 +105,7 @@ def test_each_epoch_in_each_session_state(scope):
     assert_all_intended(scope.pair.mismatches)
 
 
+@pytest.mark.long
 def test_sessions(scope):
     for api in ("ShareFetch", "ShareAcknowledge"):
         with scope.case(f"closed by {api}"):
@@ -252,6 +253,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("state", GROUP_STATES)
 def test_requests_in_each_share_group_state(scope, choose_versions, state):
     pair = scope.pair

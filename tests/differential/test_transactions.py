@@ -48,6 +48,7 @@ REQUESTS = {
 }
 
 
+@pytest.mark.long(except_ids=["ongoing", "ongoing-v2"])
 @pytest.mark.parametrize("state", STATES)
 def test_requests_in_each_transaction_state(scope, choose_versions, state):
     pair = scope.pair

@@ -5,13 +5,10 @@ This file sorts last, so the restart also recovers whatever the other tests have
 
 from random import Random
 
-import pytest
-
 from intended import assert_all_intended, is_intended
 from workloads import WORKLOADS
 
 
-@pytest.mark.timeout(900)
 def test_random_sequences_with_restarts(scope, pytestconfig):
     pair, seed = scope.pair, pytestconfig.getoption("seed")
     workloads = {kind: kind(scope, Random(f"{seed} {kind.__name__}")) for kind in WORKLOADS}

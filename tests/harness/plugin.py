@@ -37,7 +37,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     config.stash[LEFT_OUT] = []
     selected, deselected = [], []
     for item in items:
-        is_long = item.get_closest_marker("long") is not None
+        is_long = any(case_id(item) not in mark.kwargs.get("except_ids", ()) for mark in item.iter_markers("long"))
         # A mark would take precedence over --timeout.
         has_timeout = item.get_closest_marker("timeout") is not None or config.getoption("timeout") is not None
         if (is_long or item.path.parent.name in SLOW_SUITES) and not has_timeout:
@@ -51,6 +51,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             selected.append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected
+
+
+def case_id(item: pytest.Item) -> str | None:
+    """The text in brackets after the name of a parametrized test."""
+    return item.callspec.id if hasattr(item, "callspec") else None
 
 
 def labels(item: pytest.Item) -> set[str]:

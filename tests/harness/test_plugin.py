@@ -69,6 +69,15 @@ def test_long_selects_the_marked_tests(run, options, expected):
     assert options == ["--with-long"] or f"{6 - len(expected)} deselected" in done.stdout
 
 
+@pytest.mark.parametrize("options, expected", [([], {"api[Fetch]"}), (["--long"], {"api[OffsetFetch]", "api[Vote]"})])
+def test_chosen_cases_of_a_long_test_stay_short(run, options, expected):
+    assert expected == passed(run("""
+        @pytest.mark.long(except_ids=["Fetch", "Vote"])
+        @pytest.mark.parametrize("name", ["Fetch", "OffsetFetch", pytest.param("Vote", marks=pytest.mark.long)])
+        def test_api(name): pass
+    """, *options))
+
+
 def test_marks_and_parameters_are_left_out_by_name(run):
     done = run(KINDS, without="cgroup_v1, xfs")
     assert passed(done) == {"short", "disk[ext4]"}

@@ -3,6 +3,7 @@
 import json
 import threading
 
+import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
 from mirroring import (
     TIMEOUT, commit, committed, create, producer, purge, read, run,
@@ -64,6 +65,7 @@ def test_a_forced_promotion_aborts_open_transactions_and_lists_what_may_be_missi
     doctor.wait_cleared(target)
 
 
+@pytest.mark.long
 def test_recreated_and_overtaken_partitions_stop_and_new_topics_follow(start):
     source, target = start(), start()
     for topic in ["recreated", "overtaken"]:

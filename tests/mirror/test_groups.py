@@ -13,6 +13,7 @@ from mirroring import PROMOTE, TIMEOUT, commit, committed, consumer, follow, pro
 from harness.secure import SecureCluster
 
 
+@pytest.mark.long
 def test_a_move_in_stages(start):
     source, target = start(), start()
     for topic in "ab":

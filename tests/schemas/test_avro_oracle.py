@@ -6,6 +6,8 @@ import subprocess
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from harness.kafka import QUICK_START_JVM
 from schemas.rest import referring
 from schemas.seeded import Choices, verdict
@@ -86,6 +88,7 @@ def without_parts(schema):
     return visit(schema), parts
 
 
+@pytest.mark.long
 def test_a_schema_is_found_by_its_inlined_form_and_with_forward_references(registry, long):
     cases = []
     for seed in range(500 if long else 60):

@@ -5,6 +5,8 @@ import json
 import re
 from contextlib import ExitStack, closing
 
+import pytest
+
 from harness.processes import wait_for
 from schemas.rest import Registry, record
 
@@ -25,6 +27,7 @@ def test_metadata_counts_with_its_size_in_memory(new_cluster):
     assert int(re.search(r"\nvltava_schema_registry_schema_bytes (\d+)", metrics)[1]) > 500_000
 
 
+@pytest.mark.long
 def test_only_eight_large_lists_wait_for_their_readers(new_cluster):
     registry = Registry(new_cluster().start().brokers[0])
     # Together they exceed the buffers of a socket.

@@ -7,6 +7,8 @@ import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from harness.processes import REPLICATED, free_ports, kill_together, wait_for
 from schemas.rest import Refused, Registry, record
 from schemas.tools import success
@@ -139,6 +141,7 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long)
     assert Registry(survivor).register("shared", record("R", "first")) == 1
 
 
+@pytest.mark.long
 def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(new_cluster):
     cluster, registries = start(new_cluster)
     persist(lambda: registries[0].register("s", record("R")))
@@ -161,6 +164,7 @@ def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(new_clus
     assert kinds == ["NOOP", "SCHEMA", "DELETE_SUBJECT"]
 
 
+@pytest.mark.long
 def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cluster):
     cluster, registries = start(new_cluster)
     persist(lambda: registries[0].register("s", record("R", "first")))
@@ -180,6 +184,7 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cl
                                             impatient.refusal("DELETE", "/subjects/s").message), PATIENCE)
 
 
+@pytest.mark.long
 def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(new_cluster):
     cluster = new_cluster(3, broker_session_timeout_ms="6000", **REPLICATED).start()
     success(cluster, "topics", "create", "t", "--partitions=1", "--replication-factor=3")

@@ -21,6 +21,7 @@ LARGE = 2**53 + 1
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
+@pytest.mark.long
 def test_avro_is_shown_exactly_and_searched_by_field(page, cluster, broker):
     create_topic(cluster, "paid")
     money = {"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}
@@ -43,6 +44,7 @@ def test_avro_is_shown_exactly_and_searched_by_field(page, cluster, broker):
     expect(page.locator("tr.record")).to_contain_text(values[1].hex(" "))
 
 
+@pytest.mark.long(except_ids=["avro"])
 @pytest.mark.parametrize("kind, schema, payload", [
     ("AVRO", record("Typed", total="long")["schema"], varint(LARGE)),
     ("PROTOBUF", 'syntax = "proto3"; message Typed { int64 total = 1; }', b"\0\x08" + uvarint(LARGE)),
@@ -84,6 +86,7 @@ def test_a_subject_shows_its_versions_and_their_differences(page, broker, regist
     expect(row(page, "shown-part")).to_have_text(["Part", "shown-part", "1"])
 
 
+@pytest.mark.long
 def test_a_long_schema_is_folded_and_a_missing_base_is_replaced(page, broker, registry):
     for count in (100, 101):
         registry.register("folded", record("Long", *(f"f{index}" for index in range(count))))
@@ -93,6 +96,7 @@ def test_a_long_schema_is_folded_and_a_missing_base_is_replaced(page, broker, re
     expect(page.locator("pre.diff")).not_to_contain_text('"f50"')
 
 
+@pytest.mark.long
 def test_a_value_with_an_unknown_id_causes_a_warning(page, cluster, broker):
     produce(cluster, "unknown-id", [{"value": framed(999_998)}])
     shown_values(page, broker, "unknown-id", 1)

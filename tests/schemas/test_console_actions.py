@@ -1,11 +1,13 @@
 """Changing schemas in the console, in Chromium."""
 
+import pytest
 from playwright.sync_api import expect
 
 from console.pages import actions, click, request, row, visit
 from schemas.rest import Registry, record
 
 
+@pytest.mark.long
 def test_a_schema_is_checked_before_it_is_registered(page, broker, registry, tmp_path):
     form = page.get_by_role("dialog")
     registry.register("entered-part", record("Piece"))
@@ -79,6 +81,7 @@ def test_only_the_previewed_versions_are_deleted(page, broker, registry):
     assert "removed" not in registry.get("/subjects?deleted=true")
 
 
+@pytest.mark.long
 def test_a_read_only_registry_and_its_topic_offer_no_changes(page, new_cluster):
     [broker], form = new_cluster().start().brokers, page.get_by_role("dialog")
     registry = Registry(broker)

@@ -219,6 +219,7 @@ def test_avro_decimals_have_the_precision_of_their_columns(cluster, broker, regi
     wait_for("the wider record", lambda: wider in decoded(cluster, "digits"), TIMEOUT, 0.3)
 
 
+@pytest.mark.long
 def test_a_source_takes_the_new_latest_version_only_after_its_ttl(cluster, broker, registry, database, worker):
     def insert(table, number):
         database.sql(f"INSERT INTO {table} VALUES ({number})")

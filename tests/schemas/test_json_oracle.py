@@ -4,6 +4,8 @@ import json
 import random
 from collections import Counter
 
+import pytest
+
 from jsonschema import Draft202012Validator, validators
 
 from schemas.seeded import Choices, verdict
@@ -55,6 +57,7 @@ def is_compatible(registry, subject, made):
     return {"COMPATIBLE": True, "INCOMPATIBLE": False}[verdict(registry, subject, "JSON", json.dumps(DRAFT | made))]
 
 
+@pytest.mark.long
 def test_validation_equals_pythons(registry, long):
     """A schema reads the records of a constant exactly if that value is valid."""
     counts, rng = Counter(), random.Random(1)

@@ -94,6 +94,7 @@ def served(registry, schema_id):
     return text, FileDescriptorProto.FromString(base64.b64decode(serialized))
 
 
+@pytest.mark.long
 def test_what_is_served_has_the_registered_descriptor_and_indexes(registry, tmp_path, long):
     shifted, seeds = 0, range(100 if long else 10)
     for seed in seeds:

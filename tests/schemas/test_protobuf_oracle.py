@@ -4,6 +4,8 @@ import base64
 import random
 from collections import Counter
 
+import pytest
+
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 from google.protobuf.unknown_fields import UnknownFieldSet
 from grpc_tools import protoc
@@ -93,6 +95,7 @@ def assert_same(written, read):
             assert values(read)[number] == value
 
 
+@pytest.mark.long
 def test_what_is_called_compatible_decodes(registry, tmp_path, long):
     counts = Counter()
     for seed in range(200 if long else 30):

@@ -78,6 +78,7 @@ def state(broker):
     return [run(broker, f"{kind} list") for kind in ("acls", "users", "quotas")]
 
 
+@pytest.mark.long
 def test_state_survives_restarts_snapshots_and_a_lost_disk(tmp_path, nodes):
     cluster = Cluster(tmp_path, 3, **AUTHORIZER, **{"vltava.metadata.snapshot.interval.entries": "10"}, **REPLICATED)
     nodes += cluster.nodes
@@ -134,6 +135,7 @@ def test_librdkafka_administers_acls(broker):
     assert admin.describe_acls(applying).result(60) == []
 
 
+@pytest.mark.long
 def test_requests_beyond_the_limits_are_refused_whole(broker):
     admin = AdminClient({"bootstrap.servers": broker.address})
     fields = (ResourcePatternType.LITERAL, "User:many", "*", AclOperation.READ, AclPermissionType.ALLOW)

@@ -110,6 +110,7 @@ def is_admitted(port, identity):
         return False
 
 
+@pytest.mark.long
 @pytest.mark.x509_v1
 def test_servers_and_their_host_names(tmp_path, nodes, authority, java):
     cases = {name: (authority.issue(name, subject, version=1), authority, host, matches)
@@ -186,6 +187,7 @@ def as_ber(der, depth):
     return ber
 
 
+@pytest.mark.long
 @pytest.mark.x509_v1
 def test_stores_that_java_reads(tmp_path, nodes, authority, java):
     source, stores = authority.issue("server").key_store("PKCS12"), {}

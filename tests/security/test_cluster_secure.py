@@ -7,6 +7,8 @@ import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from harness.kafka import QUICK_START_JVM
 from harness.processes import binary, free_ports, wait_for
 
@@ -45,6 +47,7 @@ def run(directory, line, stdin="", code=0):
     return done.stderr if code else done.stdout
 
 
+@pytest.mark.long
 def test_a_secure_cluster_admits_its_admin_only_and_keeps_its_secrets_over_a_restart(tmp_path):
     # Java reads the path in the properties file as Latin-1.
     home = tmp_path / "Žofie's files"

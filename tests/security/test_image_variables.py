@@ -68,6 +68,7 @@ def check(variables):
     return subprocess.run([binary(), "serve", "--check"], env=variables, capture_output=True, text=True)
 
 
+@pytest.mark.long
 def test_every_user_that_kafka_finds_logs_in(cluster, tmp_path):
     file = tmp_path / "jaas.conf"
     sections = "".join(f"{name.lower()}.KafkaServer {{\n{text}\n}};\n" for name, text in SECTIONS.items())
@@ -129,6 +130,7 @@ def test_the_check_warns_of_unsigned_tokens():
     assert done.returncode == 0 and "anyone can log in" in done.stderr, done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-512"])
 def test_bitnamis_users_log_in_to_a_cluster_whose_nodes_log_in_too(tmp_path, nodes, mechanism):
     cluster = Cluster(tmp_path, brokers=2, separate_controller=mechanism != "PLAIN")

@@ -35,6 +35,7 @@ def roll(cluster: Cluster, producer: history.RunningProducer, settings_of) -> No
         cluster.wait_in_sync(TOPIC)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("old", ["CONTROLLER", "PLAINTEXT"], ids=["controller-listener", "shared-port"])
 def test_a_plaintext_cluster_is_secured_by_rolling_restarts(tmp_path, nodes, authority, old):
     cluster = Cluster(tmp_path, 3, **REPLICATED)

@@ -60,6 +60,7 @@ def test_a_broker_serves_from_each_format(tmp_path, nodes, authority, check):
     assert "wrong-secret" not in broker.log_text() and PASSWORD not in broker.log_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["PKCS12", "JKS"])
 def test_wrong_and_missing_passwords_are_named(authority, check, tmp_path, kind):
     keys, trusted = authority.issue("alice").key_store(kind), authority.trust_store(kind)
@@ -76,6 +77,7 @@ def test_wrong_and_missing_passwords_are_named(authority, check, tmp_path, kind)
     assert re.search("corrupt|cannot be read as PKCS12", check(key_store(tmp_path / "cut", PASSWORD)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "key_password"), [("PKCS12", PASSWORD), ("JKS", KEY_PASSWORD)])
 def test_the_keytool_procedure_of_kafkas_documentation(authority, check, tmp_path, kind, key_password):
     store, request, signed = tmp_path / "client.keystore.jks", tmp_path / "request", tmp_path / "signed"

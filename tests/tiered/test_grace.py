@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from test_deletion import delete_records
 from test_restore import moved, ranges, restore, wait_saved
 from tiering import EARLIEST, Topic, assert_same, metric, offloaded, set_grace
@@ -39,6 +41,7 @@ def test_a_deleted_topic_returns_only_on_request_and_within_the_period(start, fi
     topic.assert_readable(155)
 
 
+@pytest.mark.long
 def test_merged_segments_are_read_and_restored_with_and_without_their_parts(start, files):
     cluster = start(files, vltava_remote_storage_deletion_grace_ms=HOUR, vltava_remote_storage_upload_interval_ms=0)
     topic, visible = Topic(cluster, local_retention_bytes=0, retention_ms=-1), {}

@@ -51,7 +51,8 @@ def killed(server):
         server.start()
 
 
-@pytest.mark.parametrize(("kills", "outage"), [(2, S3Server.hung), pytest.param(12, killed, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize(("kills", "outage"), [(2, S3Server.hung), (12, killed)])
 def test_history_survives_failures_and_the_loss_of_all_disks(start, s3, kills, outage):
     cluster = start(s3, 3, separate_controller=True, **REPLICATED)
     topic = Topic(cluster, unclean_leader_election_enable="true", min_insync_replicas=1)

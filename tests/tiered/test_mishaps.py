@@ -58,6 +58,7 @@ def test_an_unused_store_can_be_exchanged(start, files, tmp_path):
     assert offloaded(cluster.start()).objects(other)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("message", [pytest.param("does not hold", marks=pytest.mark.long), "is an outdated copy"])
 def test_the_first_broker_with_another_store_is_named_and_stops_no_deletion(start, files, tmp_path, message):
     cluster, other = start(files, 3, **REPLICATED), FileStore(tmp_path / "other")
@@ -165,6 +166,7 @@ def test_an_internal_topic_cannot_be_tiered(start, files):
         alter(cluster, "topic", "__transaction_state", cleanup_policy="delete", remote_storage_enable="true")
 
 
+@pytest.mark.long
 def test_a_rehearsed_restore_follows_the_retention_of_its_source(start, files):
     """Some partitions wait for their turn while the source deletes their first segment."""
     topic = Topic(start(files), partitions=12)

@@ -20,6 +20,7 @@ def offloaded(cluster, partitions, records):
     return topic
 
 
+@pytest.mark.long
 def test_waiting_for_space_in_the_cache_costs_no_requests(start, files):
     cluster = start(files, vltava_remote_storage_cache_bytes=16 * MIB,
                     remote_log_manager_fetch_max_bytes_per_second=10 * MIB)

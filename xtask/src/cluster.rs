@@ -24,7 +24,7 @@ pub struct LocalCluster {
 pub fn build_for_tests() -> anyhow::Result<PathBuf> {
     if std::env::var_os("VLTAVA_BINARY").is_none() {
         // Selecting a test gives the dependencies the features of `cargo test --workspace`, so the two share every crate.
-        run(cargo().args(["build", "--locked", "--workspace", "--bin", "vltava", "--test", "layers"]))?;
+        run(cargo().args(["build", "--locked", "--workspace", "--bin", "vltava", "--test", "vltava_checks"]))?;
     }
     binary("debug")
 }

@@ -13,8 +13,8 @@ use crate::stage::{self, Output, Stage};
 use crate::suites::{self, Phase, Suite};
 use crate::{headline, root, target};
 
-/// With any of these set, a suite tests another binary or leaves tests out, so its pass is not recorded.
-const NARROWING_VARIABLES: [&str; 2] = ["VLTAVA_BINARY", "TEST_WITHOUT"];
+/// Variables with these prefixes can select another binary, or fewer tests or seeds. A pass with one is not recorded.
+const NARROWING_VARIABLES: [&str; 3] = ["VLTAVA_", "PYTEST_ADDOPTS", "OLD_CLIENTS"];
 
 #[derive(clap::Args)]
 #[group(id = "long_run")]
@@ -47,8 +47,16 @@ impl Options {
         }
         let xtask = std::env::current_exe()?;
         let mut stages = Vec::new();
-        for suite in self.pending(&passes, (!self.again && !is_narrowed()).then_some(&current)) {
-            stages.push(run_and_record(&xtask, suite, None)?);
+        for suite in self.pending(&passes, (!self.again && narrowing_variable().is_none()).then_some(&current)) {
+            let mut stage = run_and_record(&xtask, suite, None)?;
+            let has_changed = revision()? != current;
+            if has_changed {
+                stage.fail("the checkout changed meanwhile, so the run ends here: start it again".to_owned());
+            }
+            stages.push(stage);
+            if has_changed {
+                break;
+            }
         }
         Passes::read(&Passes::path())?.print(&current);
         for suite in &self.without {
@@ -72,23 +80,29 @@ impl Options {
 
 /// Runs a suite with its output on the terminal. A long suite's pass is recorded if the whole suite ran on one revision.
 pub fn run_and_record(xtask: &Path, suite: &'static Suite, filter: Option<&str>) -> anyhow::Result<Stage> {
-    let before = revision().ok().filter(|_| suite.phase == Phase::Long && filter.is_none() && !is_narrowed());
+    let before = revision().ok().filter(|_| suite.phase == Phase::Long && filter.is_none());
     let stage = Stage::run(suite, &mut stage::command(xtask, suite, filter), Output::AtOnce);
-    if let Some(before) = before
-        && revision()? == before
-    {
-        Passes::append(&Passes::path(), suite, &before, stage.passed())?;
+    match (before, narrowing_variable()) {
+        (None, _) => {}
+        (Some(_), Some(variable)) => println!("not recorded: {variable} is set"),
+        (Some(before), None) if before != revision()? => println!("not recorded: the checkout changed"),
+        (Some(before), None) => Passes::append(&Passes::path(), suite, &before, stage.passed())?,
     }
     Ok(stage)
 }
 
-fn is_narrowed() -> bool {
-    NARROWING_VARIABLES.iter().any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
+fn narrowing_variable() -> Option<String> {
+    let mut names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    names.find(|name| NARROWING_VARIABLES.iter().any(|prefix| name.starts_with(prefix)))
 }
 
-/// The commit, followed by a digest of the uncommitted changes if there are any.
+/// The commit, followed by the tests that `TEST_WITHOUT` leaves out and a digest of the uncommitted changes, if any.
 fn revision() -> anyhow::Result<String> {
-    let commit = String::from_utf8(git(&["rev-parse", "--short=12", "HEAD"])?)?.trim().to_owned();
+    let mut commit = String::from_utf8(git(&["rev-parse", "--short=12", "HEAD"])?)?.trim().to_owned();
+    let left_out: String = std::env::var("TEST_WITHOUT").unwrap_or_default().split_whitespace().collect();
+    if !left_out.is_empty() {
+        commit = format!("{commit}-without-{left_out}");
+    }
     let diff = git(&["diff", "--binary", "--no-ext-diff", "HEAD"])?;
     let untracked = String::from_utf8(git(&["ls-files", "-z", "--others", "--exclude-standard"])?)?;
     if diff.is_empty() && untracked.is_empty() {

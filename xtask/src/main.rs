@@ -90,7 +90,7 @@ enum Task {
     },
     /// Send the same requests to Vltava and Apache Kafka, and compare the results.
     Differential {
-        /// Passed on to pytest: --seed, --sequences, --steps, --all-versions, --three-brokers.
+        /// Passed on to pytest: --seed, --sequences, --steps, --all-versions, --with-long.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -138,7 +138,7 @@ fn main() -> ExitCode {
         Task::Sim { scenario_seeds: Some(seeds), .. } => sim::scenario_seeds(seeds),
         Task::Sim { storage_seeds: Some(seeds), .. } => sim::storage_seeds(seeds),
         Task::Sim { arguments, .. } => run(sim::tests_command().args(arguments)),
-        Task::Chaos { arguments } => cluster::build_release().and_then(|binary| chaos::chaos(&binary, &arguments)),
+        Task::Chaos { arguments } => runners::chaos_on_release(&arguments),
         Task::Fuzz { targets, minutes } => fuzz::fuzz(&targets, minutes),
         Task::Differential { arguments } => {
             runners::differential(&Selection::default()).and_then(|mut tests| run(tests.args(arguments)))

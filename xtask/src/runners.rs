@@ -1,5 +1,6 @@
 //! What each suite installs, builds and runs.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,8 +12,9 @@ pub const SEEDS_OF_EACH_CHANGE: u64 = 20;
 const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
 
-/// Searches thousands of storage seeds, so it belongs to the long suites.
-const OMITTED_SYNCS_TEST: &str = "disabling_any_sync_is_detected";
+/// The simulator's tests of its own checks. They repeat a scenario with each rule disabled, so they form a long suite.
+const MUTATION_TESTS: [&str; 3] =
+    ["disabling_any_rule_is_detected", "disabling_any_sync_is_detected", "availability_runs_detect_disabled_rules"];
 
 /// Which of a suite's tests run.
 #[derive(Default)]
@@ -58,10 +60,7 @@ pub fn long_files() -> anyhow::Result<()> {
 }
 
 pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
-    run(sim::tests_command()
-        .args(["--no-fail-fast", "--", "--skip", OMITTED_SYNCS_TEST])
-        .args(&selection.filter)
-        .env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))?;
+    run(sim_tests().args(&selection.filter).env("VLTAVA_STORAGE_SEEDS", STORAGE_SEEDS_OF_EACH_CHANGE))?;
     if selection.filter.is_none() {
         LongRuns::short(0, SEEDS_OF_EACH_CHANGE).run()?;
         LongRuns::availability(0, AVAILABILITY_SEEDS_OF_EACH_CHANGE).run()?;
@@ -70,12 +69,12 @@ pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
 }
 
 pub fn long_sim_storage() -> anyhow::Result<()> {
-    run(sim::tests_command().arg("--").args(STORAGE_TESTS))
+    run(sim_tests().args(STORAGE_TESTS))
 }
 
 pub fn long_sim_features() -> anyhow::Result<()> {
-    run(sim::tests_command()
-        .args(["--", "mirror::", "share_groups::", "streams_groups::", "tiering::"])
+    run(sim_tests()
+        .args(["mirror::", "share_groups::", "streams_groups::", "tiering::"])
         .env("VLTAVA_MIRROR_SEEDS", "40")
         .env("VLTAVA_SHARE_SEEDS", "0..100")
         .env("VLTAVA_STREAMS_SEEDS", "0..100")
@@ -83,7 +82,18 @@ pub fn long_sim_features() -> anyhow::Result<()> {
 }
 
 pub fn long_sim_damage() -> anyhow::Result<()> {
-    run(sim::tests_command().arg("damage::").env("VLTAVA_DAMAGE", "matrix"))
+    run(sim_tests().arg("damage::").env("VLTAVA_DAMAGE", "matrix"))
+}
+
+pub fn long_sim_mutations() -> anyhow::Result<()> {
+    run(sim::tests_command().arg("--").args(MUTATION_TESTS))
+}
+
+/// The simulator's tests except for the mutation tests. Further arguments go to the test programs.
+fn sim_tests() -> Command {
+    let mut tests = sim::tests_command();
+    tests.args(["--no-fail-fast", "--"]).args(MUTATION_TESTS.into_iter().flat_map(|name| ["--skip", name]));
+    tests
 }
 
 pub fn cluster(selection: &Selection) -> anyhow::Result<()> {
@@ -96,10 +106,16 @@ pub fn power_cuts(selection: &Selection) -> anyhow::Result<()> {
 
 pub fn chaos(selection: &Selection) -> anyhow::Result<()> {
     run(&mut process_tests("chaos", selection)?)?;
-    if selection.filter.is_none() && !selection.is_long {
+    if selection.filter.is_none() {
         crate::chaos::chaos(&build_for_tests()?, &["--minutes", "1", "--seed", "1"])?;
     }
     Ok(())
+}
+
+pub fn chaos_on_release(arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
+    let binary = build_release()?;
+    run(process_tests_of("chaos", &binary, &Selection::default())?.arg("--with-long"))?;
+    crate::chaos::chaos(&binary, arguments)
 }
 
 pub fn cli(selection: &Selection) -> anyhow::Result<()> {
@@ -174,9 +190,9 @@ pub fn streams(selection: &Selection) -> anyhow::Result<()> {
     run(&mut streams_tests(selection)?)
 }
 
-pub fn long_streams(selection: &Selection) -> anyhow::Result<()> {
-    streams(selection)?;
-    run(streams_tests(selection)?.args(["--with-long", "--kafka", "--seed", "2"]))
+pub fn streams_on_kafka(selection: &Selection) -> anyhow::Result<()> {
+    let without_brokers = "--deselect=streams/test_examples.py::test_a_project_outside_the_checkout";
+    run(streams_tests(selection)?.args(["--with-long", "--kafka", "--seed", "2", without_brokers]))
 }
 
 fn streams_tests(selection: &Selection) -> anyhow::Result<Command> {

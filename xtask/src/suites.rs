@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
-use crate::cluster::{build_for_tests, build_release};
+use crate::cluster::build_for_tests;
 use crate::runners::{self, Selection};
 use crate::sim::LongRuns;
 use crate::stage::Timeouts;
-use crate::{chaos, compatibility, install, lints, run, sim, upgrade};
+use crate::{compatibility, install, lints, run, sim, upgrade};
 
 use Phase::{Brokers, Build, Long, OnRequest, RustTests};
 
@@ -95,7 +95,8 @@ const SUITES: &[Suite] = &[
     tests(Long, "long-connect", "More of Connect and change capture", runners::connect),
     tests(Long, "long-mirror", "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook", runners::mirror),
     tests(Long, "long-tiered", "Tiered storage, larger and beside Apache Kafka 4.4.0", runners::tiered),
-    tests(Long, "long-streams", "Streams on Apache Kafka, and as a git dependency", runners::long_streams),
+    tests(Long, "long-streams", "More of Streams, and the library as a git dependency", runners::streams),
+    tests(Long, "streams-on-kafka", "Streams on Apache Kafka", runners::streams_on_kafka),
     tests(Long, "long-streams-groups", "Streams groups under faults, and beside Kafka's tool", runners::streams_groups),
     tests(Long, "long-differential", "Every version, three brokers and twenty sequences", runners::long_differential),
     tests(Long, "kafka-python-2.0.2", "kafka-python 2.0.2", |selection| {
@@ -106,15 +107,16 @@ const SUITES: &[Suite] = &[
     tests(Long, "power-cuts", "Power cuts on ext4, XFS and btrfs. Needs root", runners::power_cuts),
     whole(Long, "long-patterns", "Patterns and host names beside Java", runners::long_patterns),
     whole(Long, "long-files", "File rotation, more seeds", runners::long_files),
-    whole(Long, "long-sim-storage", "Simulated storage: more seeds, and each sync left out", runners::long_sim_storage),
+    whole(Long, "long-sim-storage", "Simulated storage, more seeds", runners::long_sim_storage),
     whole(Long, "long-sim-features", "Simulated mirrors, groups and tiering, more seeds", runners::long_sim_features),
     whole(Long, "long-sim-damage", "Simulated damage to one broker's files", runners::long_sim_damage),
+    whole(Long, "long-sim-mutations", "The simulator detects each disabled rule and sync", runners::long_sim_mutations),
     whole(Long, "long-sim", "Simulated clusters, more seeds", || {
         LongRuns::short(runners::SEEDS_OF_EACH_CHANGE, 400).run()?;
         LongRuns::availability(0, 116).run()
     }),
     whole(Long, "long-chaos", "Fifteen minutes of faults from a random seed. Needs root", || {
-        chaos::chaos(&build_release()?, &["--minutes", "15", "--disk-mib", "1500"])
+        runners::chaos_on_release(&["--minutes", "15", "--disk-mib", "1500"])
     }),
     whole(Long, "rolling-upgrade", "From the last release and back, under load", || upgrade::roll(None)),
     whole(Long, "release", "The README's builds, and the suite `cluster` on a release build", runners::release),
@@ -191,7 +193,12 @@ mod tests {
             assert!(files.is_empty() || is_suite(&name), "no suite runs {}", folder.display());
             // The harness's own tests write files with the mark.
             let has_long_tests = name != "harness" && files.iter().any(|file| file.contains("mark.long"));
-            assert!(!has_long_tests || is_suite(&format!("long-{name}")), "no suite runs the long tests of {name}");
+            // pytest fails if it selects no test.
+            let has_long_suite = is_suite(&format!("long-{name}"));
+            assert!(
+                has_long_tests == has_long_suite || name == "chaos",
+                "{name} needs both long tests and a long suite, or neither"
+            );
         }
     }
 
