@@ -1,6 +1,6 @@
 """What ACLs cost a broker: requests per second and processor time per request, against a broker without an authorizer.
 
-    just bench-acls [--acls 10000] [--requests 100000] [--rounds 9]
+    just bench acls [--acls 10000] [--requests 100000] [--rounds 9]
 
 Requests carry one small record and are pipelined, so that the authorizer's share is as large as it can be. The two
 brokers take turns, and each figure is the median of its rounds. VLTAVA_BINARY names the broker.

@@ -2,7 +2,7 @@
 
 Needs Go:
 
-    just bench-balancer
+    just bench balancer
 """
 
 import argparse

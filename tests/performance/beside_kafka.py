@@ -2,7 +2,7 @@
 
     python3 tests/performance/beside_kafka.py BINARY CLASS_PATH_FILE [--rounds 5] [--directory DIR]
 
-`just beside-kafka` builds and fetches both. One node of each, alone on the machine, in turns: a fresh directory, the start
+`just bench beside-kafka` builds and fetches both. One node of each, alone on the machine, in turns: a fresh directory, the start
 until a record is acknowledged with acks=all, a thousand records, a rest, and a start again on the same data. Kafka runs in
 KRaft combined mode by its own main class, with the options of its own start script. Nothing here passes or fails; the table
 goes into the README.

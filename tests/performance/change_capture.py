@@ -1,6 +1,6 @@
 """Vltava's change capture beside Debezium's, on the same PostgreSQL server and the same Vltava cluster.
 
-    just bench-change-capture
+    just bench change-capture
 
 Each worker runs alone, with JsonConverter, with and without schemas. The changes are inserts, updates and deletes of
 orders, in transactions of 100. They are written beforehand, and each connector reads them from its own slot, so the

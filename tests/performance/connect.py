@@ -1,6 +1,6 @@
 """The file pipeline of Vltava's Connect worker beside Apache Kafka's, on the same Vltava cluster.
 
-    just bench-connect
+    just bench connect
 
 Each worker runs alone, with the tutorial's source, sink and JSON converter. After a warm-up, lines of 100 bytes are
 appended to the input. The rate counts from the first to the last of them in the output, which must equal the input.

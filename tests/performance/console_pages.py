@@ -1,6 +1,6 @@
 """How fast the console's pages load on a large cluster, and what an unused console costs.
 
-    just bench-console [--partitions 10000] [--groups 1000]
+    just bench console [--partitions 10000] [--groups 1000]
 
 A page's time runs in Chromium from the click to the first frame that shows its data. Exits with 1 if a page's median
 exceeds 300 ms or the unused console takes 5 MB.

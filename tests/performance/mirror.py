@@ -1,6 +1,6 @@
 """A mirror beside MirrorMaker 2, both copying the same compressed backlog from one Kafka broker to Vltava.
 
-    just bench-mirror
+    just bench mirror
 
 A rate is the source's stored bytes per second, from the first tenth of the records to the last record. MirrorMaker's
 source connector runs in one Connect worker, with a task for each core, large batches and the source's compression.

@@ -1,6 +1,6 @@
 """Share groups beside Apache Kafka, on the same machine in the same run.
 
-    just bench-queues [--parts throughput failover idle] [--systems kafka page-cache flush] [--brokers 1 3]
+    just bench queues [--parts throughput failover idle] [--systems kafka page-cache flush] [--brokers 1 3]
 
 Each system runs alone; three brokers have replication factor 3 and `min.insync.replicas=2`. Kafka acknowledges from the
 page cache, its default. Both get heartbeats every 500 ms and assign at once, so that groups form quickly.
@@ -183,7 +183,7 @@ def print_row(system: str, *cells: str) -> None:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="just bench-queues", description=__doc__,
+    parser = argparse.ArgumentParser(prog="just bench queues", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     for flag, default, meaning in [
         ("--seconds", 10, "length of each measurement"),

@@ -1,6 +1,6 @@
 """How closely a broker holds byte rate quotas against librdkafka clients that try to exceed them.
 
-    just bench-quotas
+    just bench quotas
 
 Rates are bytes of record values per second, measured after the initial burst is spent. The broker also counts the
 protocol's overhead, which is about 1 % for these records.

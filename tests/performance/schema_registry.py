@@ -1,6 +1,6 @@
 """The schema registry with 10,000 schemas, and what validating schema ids costs a broker.
 
-    just bench-schemas [--schemas 10000] [--seconds 0.5] [--rounds 25] [--durability flush]
+    just bench schemas [--schemas 10000] [--seconds 0.5] [--rounds 25] [--durability flush]
 
 The broker runs on one core, and this client on the others. Each rate is one sample. For validation the sides take
 turns, and the figure is the median of the rounds, with their quartiles. VLTAVA_BINARY names the broker.

@@ -2,7 +2,7 @@
 
 Needs root, Go, mkfs.ext4 and fsfreeze:
 
-    just bench-stalled-directory
+    just bench stalled-directory
 """
 
 import argparse

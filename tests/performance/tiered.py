@@ -1,6 +1,6 @@
 """Tiered storage on SeaweedFS, with the store, the brokers and the clients on this machine.
 
-    just bench-tiered
+    just bench tiered
 
 - catch-up: one connection fetches a partition that is only in the store, 1 MiB at a time, from a restarted broker. It
   takes turns with one connection that downloads the same objects whole. Both discard the bytes. The requests per GB

@@ -1,6 +1,6 @@
 """Throughput of one broker with TLS, beside its plaintext and beside Apache Kafka's TLS.
 
-    just bench-tls [--megabytes 512] [--rounds 3] [--warm-up-rounds 3]
+    just bench tls [--megabytes 512] [--rounds 3] [--warm-up-rounds 3]
 
 A round writes a new topic with librdkafka and reads it back; the median of the rounds after the warm-up counts. Both
 brokers acknowledge from the page cache. The client shares the machine and encrypts too, so the table also gives the

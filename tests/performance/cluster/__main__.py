@@ -2,25 +2,25 @@
 
 The full run measures for at most 26 minutes and needs Go, a C compiler, Maven, a JDK, perf and 40 GB of disk:
 
-    just bench-cluster
+    just bench cluster
 
 One load on one mode takes about 10 seconds. `--perf` keeps a profile of the brokers:
 
-    just bench-cluster --systems flush --brokers 3 --loads 100p --rounds 1 --perf
+    just bench cluster --systems flush --brokers 3 --loads 100p --rounds 1 --perf
 
 The counts, which depend less on the machine than timings do:
 
-    just bench-cluster --systems flush --loads syscalls writes allocations fresh threads
+    just bench cluster --systems flush --loads syscalls writes allocations fresh threads
 
 One broker on the disks that users rent, in alternating rounds. This needs root, and runs only if `--loads` names it.
 `disks` stands for the groups `cheap`, `real`, `volume`, `slow` and `background`:
 
-    just bench-cluster --loads disks --baseline /path/to/an/older/vltava
-    just bench-cluster --systems flush --loads cheap-16kib volume-16kib --rounds 1 --warm-pages 0
+    just bench cluster --loads disks --baseline /path/to/an/older/vltava
+    just bench cluster --systems flush --loads cheap-16kib volume-16kib --rounds 1 --warm-pages 0
 
 One report from several invocations, where a later file replaces the same load on the same system and size:
 
-    just bench-cluster --report /tmp/a/results.json /tmp/b/results.json --output /tmp/combined
+    just bench cluster --report /tmp/a/results.json /tmp/b/results.json --output /tmp/combined
 
 The same without `just`, with any binary; the plots need matplotlib:
 

@@ -6,7 +6,7 @@
   <artifactId>bench-cluster</artifactId>
   <version>1</version>
 
-  <!-- The Apache Kafka that `just bench-cluster` measures. -->
+  <!-- The Apache Kafka that `just bench cluster` measures. -->
   <dependencies>
     <dependency>
       <groupId>org.apache.kafka</groupId>

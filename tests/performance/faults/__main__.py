@@ -2,7 +2,7 @@
 
 Needs root, iproute2, /dev/net/tun, loop devices, mkfs.ext4 and OpenSSL:
 
-    just bench-faults --rows kill-leader cut-followers --systems vltava
+    just bench faults --rows kill-leader cut-followers --systems vltava
 """
 
 import argparse

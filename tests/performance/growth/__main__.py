@@ -1,6 +1,6 @@
 """A broker's CPU time and memory for each kind of object, at a usual number and at ten times it.
 
-    just bench-growth [KIND ...] [--scale 1.0]
+    just bench growth [KIND ...] [--scale 1.0]
 
 Prints a Markdown table, and fails if ten times the objects cost more than 15 times as much.
 tests/performance/README.md has the method. VLTAVA_BINARY names the broker.
@@ -74,7 +74,7 @@ def memory_directory() -> Path | None:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="just bench-growth", description=__doc__,
+    parser = argparse.ArgumentParser(prog="just bench growth", description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kinds", nargs="*", metavar="KIND", help=f"default: all of {', '.join(KINDS)}")
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies every usual number")

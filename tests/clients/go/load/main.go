@@ -1,4 +1,4 @@
-// Command load is the client of `just bench-cluster`; see tests/performance/cluster.
+// Command load is the client of `just bench cluster`; see tests/performance/cluster.
 //
 // It takes one argument, a JSON object with the fields of settings, and reports in lines of JSON on standard output.
 package main
