@@ -27,7 +27,7 @@ chaos *arguments:
 
 # Compare with Apache Kafka at length: every version, three brokers, twenty sequences.
 differential *arguments:
-    cargo xtask differential --all-versions --with-long --sequences 20 {{arguments}}
+    cargo xtask differential --all-versions --with-long --sequences 20 --steps 150 {{arguments}}
 
 # Check the libraries' public API against the last release.
 compatibility:

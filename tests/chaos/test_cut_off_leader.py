@@ -65,6 +65,7 @@ def check_sends_clients_away(broker, topic):
             wire.metadata(connection, [topic])
 
 
+@pytest.mark.long(except_ids=["True"])
 @pytest.mark.parametrize("is_controller", [False, True])
 def test_clients_reach_the_new_leader_and_coordinator_while_the_cut_lasts(tmp_path, is_controller):
     clients = {

@@ -19,6 +19,7 @@ def test_metadata_quorum(compare):
         compare(f"kafka-metadata-quorum {line}", code=1)
 
 
+@pytest.mark.long
 def test_broker_api_versions(compare):
     versions = compare("kafka-broker-api-versions", unordered=True, code=0)
     assert "\tProduce(0): 0 to 13 [usable: 13]," in versions

@@ -1,9 +1,11 @@
 """kafka-configs."""
 
+import pytest
 
 from conftest import run_ours
 
 
+@pytest.mark.long
 def test_configs_of_a_topic(compare):
     compare("kafka-topics --create --topic {me}-configs --replica-assignment 1:2:3 --config retention.ms=1000000", code=0)
     for entity in ("--topic {me}-configs", "--entity-type topics --entity-name {me}-configs"):

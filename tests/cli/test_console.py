@@ -67,6 +67,7 @@ def consume(run, side: str, topic: str, *options: str, count: int, ordered: bool
 ALL_FIELDS = [f"--formatter-property print.{field}=true" for field in ("partition", "offset", "headers", "key", "value", "epoch")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("producer", SIDES)
 def test_lines_with_keys_headers_and_nulls_arrive_the_same(run, topic, producer):
     lines = ["a:1,b:2\tk1\tv1", "a:NULL\tk2\tNULL", "NULL\tNULL\tv3", "c:3\tk1\t"]

@@ -165,6 +165,7 @@ def test_advertised_addresses_that_lead_nowhere_or_elsewhere(tmp_path):
     assert "not checked for broker 2, broker 3" in found[2]["problem"]
 
 
+@pytest.mark.long
 def test_certificates_and_permissions(tmp_path):
     cluster = SecureCluster(tmp_path, authorizer=True)
     store = key_store(cluster.broker(1))

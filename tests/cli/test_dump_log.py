@@ -71,6 +71,7 @@ def dump(tools: KafkaTools, files: list[Path], *options: str) -> str:
     return out
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("codec", CODECS)
 def test_segments_of_every_codec(kafka_tools, log_dir, codec):
     files = logs(log_dir / f"{codec}-0")

@@ -121,6 +121,7 @@ SCENARIOS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_reset(compare, group, scenario):
     options = SCENARIOS[scenario]

@@ -50,6 +50,7 @@ def moves(kafka_tools, tmp_path):
         cluster.destroy()
 
 
+@pytest.mark.long
 def test_replicas_move_between_directories(moves):
     moves.compare("kafka-topics --create --topic {me}-t --replica-assignment 1:2", code=0)
     producer = Producer({"bootstrap.servers": moves.cluster.bootstrap, "acks": "all"})

@@ -186,6 +186,7 @@ def test_ranges_in_any_order_send_each_record_once_at_their_rate(address):
     assert list(map(int, values(queue))) == [8, 9, 2, 3, 4, 5, 0, 1, 6, 7, 10, 11]
 
 
+@pytest.mark.long
 def test_interrupted_and_fenced_runs_send_each_record_once(address):
     queue, count = Queue(address, "many").create(), 30_000
     queue.produce([letter(queue, offset, str(offset)) for offset in range(count)], "dlq.many")

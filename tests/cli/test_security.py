@@ -91,6 +91,7 @@ def test_acls_without_an_authorizer(compare):
     assert "SecurityDisabledException" in compare("kafka-acls --list", code=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("entity", [
     "--user {me}-u", "--client {me}-c", "--user {me}-u --client {me}-c", "--user-defaults --client {me}-c",
     "--entity-type users --entity-name {me}-u --entity-type clients --entity-default",

@@ -95,6 +95,7 @@ def test_many_connections_that_announce_large_frames_hold_no_memory(broker):
         connection.close()
 
 
+@pytest.mark.long
 def test_hostile_lengths_in_every_request_type(broker):
     with wire.Connection(broker.port) as connection:
         ranges = wire.api_versions(connection)

@@ -64,6 +64,7 @@ def hosted(directory: Path, topic: str = TOPIC) -> set[int]:
     return {int(index) for path in directory.glob(f"{topic}-*") if (index := path.name[len(topic) + 1:]).isdigit()}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_cordoned", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_full_directory_is_relieved_to_another_broker_and_gets_no_new_partitions(on_small_disks, is_cordoned):
     cluster, disks = on_small_disks(3, "a")

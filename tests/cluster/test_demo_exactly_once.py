@@ -8,7 +8,7 @@ import pytest
 from harness.processes import binary
 
 
-@pytest.mark.long(except_ids=["options0-True"])
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "is_exact"), [([], True), (["--read-uncommitted"], False)])
 def test_the_exit_code_follows_the_balances(tmp_path, options, is_exact):
     done = subprocess.run([binary(), "demo", "exactly-once", "--rounds", "1", "--data-dir", tmp_path, *options],

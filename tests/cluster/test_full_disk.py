@@ -226,6 +226,7 @@ def elect_preferred(cluster) -> subprocess.CompletedProcess:
 
 
 # Followers may lag for an hour, so only the controller can take the full broker out of the ISRs.
+@pytest.mark.long
 @pytest.mark.parametrize("small_disks", [3_600_000], indirect=True)
 def test_a_full_broker_gives_up_its_leaderships_until_it_has_room(small_disks, report):
     cluster, disks = small_disks

@@ -111,6 +111,7 @@ def delete(cluster, name):
     admin.delete_topics([name])[name].result(60)
 
 
+@pytest.mark.long
 def test_a_broker_that_lost_the_only_replicas_is_ready_and_its_advice_works(cluster):
     broker = cluster.broker(2)
     for name in ("deleted", "elected"):

@@ -1,4 +1,4 @@
-"""SIGKILL, twenty times, under load."""
+"""SIGKILL, again and again, under load."""
 
 import random
 import time
@@ -17,7 +17,6 @@ PARTITIONS = 2
 #: Led by whoever leads the first partition; see harness.pulse.
 PULSE = "pulse"
 KINDS = ["leader", "controller", "both"]
-ROUNDS = 20
 
 
 def move_leader(cluster, topic: str, partition: int, leader) -> None:
@@ -43,8 +42,9 @@ def arrange(cluster, kind: str):
     return victim
 
 
+@pytest.mark.parametrize("rounds", [9, pytest.param(20, marks=pytest.mark.long)])
 @pytest.mark.parametrize("durability", ["flush"])
-def test_sigkill_of_leader_and_controller_loses_and_repeats_nothing(make_cluster, report, durability):
+def test_sigkill_of_leader_and_controller_loses_and_repeats_nothing(make_cluster, report, durability, rounds):
     cluster = make_cluster(vltava_durability=durability, **REPLICATED, **SHORT_REBALANCE_DELAY)
     create_topic(cluster, TOPIC, PARTITIONS)
     create_topic(cluster, PULSE)
@@ -56,7 +56,7 @@ def test_sigkill_of_leader_and_controller_loses_and_repeats_nothing(make_cluster
     pauses: dict[str, list[float]] = {kind: [] for kind in KINDS}
     seen_by_client: list[float] = []
     bystanders: list[float] = []
-    for number in range(ROUNDS):
+    for number in range(rounds):
         kind = KINDS[number % len(KINDS)]
         victim = arrange(cluster, kind)
         time.sleep(random.uniform(0.3, 1.0))

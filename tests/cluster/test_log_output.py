@@ -194,6 +194,7 @@ def test_a_local_cluster_rotates_its_logs(spawn, tmp_path):
     assert "shut down" in texts["broker-1.log.1"] + texts["broker-1.log"]
 
 
+@pytest.mark.long
 def test_a_local_cluster_survives_a_full_file_system(spawn, tmp_path):
     disk, port = SmallDisk(tmp_path / "disk", 64), base_port(9)
     brokers = [Broker(index + 1, tmp_path, {}, port + index, http_port=port + 6 + index) for index in range(3)]
@@ -225,8 +226,8 @@ def test_a_local_cluster_survives_a_full_file_system(spawn, tmp_path):
 
 def test_no_library_of_a_server_prints():
     """The macros panic on a closed output and block on an unread one. Clippy checks the binary's own crate."""
-    sources = [file for file in CRATES.glob("*/src/**/*.rs") if not re.search(r"/(cli|sim)/|/tests?[/.]|/demo/", str(
-        file.relative_to(CRATES.parent)))]
+    may_print = re.compile(r"/(cli|sim|testing)/|/tests?[/.]|/demo/")
+    sources = [file for file in CRATES.glob("*/src/**/*.rs") if not may_print.search(f"/{file.relative_to(CRATES)}")]
     assert len(sources) > 100
     printing = re.compile(r"\be?print(ln)?!\(")
     code = {file: re.sub(r"//.*", "", file.read_text().split("mod tests {")[0]) for file in sources}

@@ -38,6 +38,7 @@ def round_trip(cluster, value):
     consumer.close()
 
 
+@pytest.mark.long(except_ids=["killed"])
 @pytest.mark.parametrize("fault", ["killed", "cut"])
 def test_transactions_and_groups_work_without_the_quorum(tmp_path, fault):
     settings = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}

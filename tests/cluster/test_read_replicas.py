@@ -3,6 +3,7 @@
 import json
 import time
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.processes import REPLICATED
 from harness.topics import create_topic, deliver
@@ -45,6 +46,7 @@ def write_values(bootstrap: str, values: list[bytes]) -> None:
     deliver(producer, "near", ({"value": value, "partition": 0} for value in values))
 
 
+@pytest.mark.long
 def test_a_consumer_reads_in_its_rack_and_from_the_leader_when_that_is_gone(make_cluster):
     cluster = make_cluster(racks=RACKS, replica_selector_class=SELECTOR, **REPLICATED)
     create_topic(cluster, "near")

@@ -31,6 +31,7 @@ def committed(bootstrap: str, group: str, topic: str) -> dict[int, tuple[int, st
     return wait_for("the group's coordinator", answered, timeout=60)
 
 
+@pytest.mark.long(except_ids=["SIGKILL"])
 @pytest.mark.parametrize("how", ["SIGTERM", "SIGKILL"])
 def test_topics_configs_offsets_groups_and_records_survive_a_restart_of_everything(cluster, report, how):
     create_topic(cluster, "kept", partitions=3, retention_ms="123456789")

@@ -66,6 +66,7 @@ def test_voters_300_ms_apart_form_a_cluster_and_replace_their_leader(tmp_path: P
         wait_for("new partition leaders", lambda: not {old, -1} & set(leaders(cluster).values()))
 
 
+@pytest.mark.long
 def test_a_controller_that_is_cut_from_a_broker_hands_over_instead_of_fencing_it(tmp_path: Path) -> None:
     with linked_cluster(tmp_path, brokers=2, controllers=3, **SESSION,
                         default_replication_factor="2") as (cluster, links):

@@ -4,6 +4,7 @@ import json
 import subprocess
 import time
 
+import pytest
 from confluent_kafka import Producer
 
 from harness.processes import binary, wait_for
@@ -37,6 +38,7 @@ def execute(cluster, tmp_path, replicas: list[int], throttle: int, *arguments: s
     return done.stdout
 
 
+@pytest.mark.long
 def test_a_throttled_move_takes_its_time_and_a_lifted_throttle_counts_at_once(cluster, tmp_path, report):
     create_topic(cluster, TOPIC, replicas=2)
     write(cluster, 12_000)

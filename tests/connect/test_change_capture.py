@@ -79,6 +79,7 @@ def test_settings_that_would_change_records_are_refused(worker, database):
         assert status == 400 and advice in body["message"], body
 
 
+@pytest.mark.long
 def test_publishing_breaks_no_table(worker, cluster, source, name):
     source.sql(f'{TABLE} CREATE TABLE "no key" (a int); INSERT INTO "no key" VALUES (1)')
     reconfigure(worker, source, name, {"plugin.name": "decoderbufs", "max.queue.size": 1})

@@ -223,6 +223,7 @@ def route_outbox(name):
     }
 
 
+@pytest.mark.long
 def test_events_that_come_and_go_before_the_snapshot_resumes_are_kept(make_worker, cluster, database, name):
     """`outbox` has the router and keeps a row. `log` is empty at first, and the task stops before its deletes."""
     source, worker = database.create(name), start(make_worker, "enabled")

@@ -14,6 +14,7 @@ FULL = "ALTER TABLE t REPLICA IDENTITY FULL"
 SHIFT = "UPDATE t SET id = id + 1"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("exactly_once", ["enabled", pytest.param("disabled", marks=pytest.mark.long)])
 def test_rows_that_share_a_deferrable_key_are_kept(make_worker, cluster, database, exactly_once):
     """The connector keeps up at first, and then reads transactions that are older than the table's definition."""

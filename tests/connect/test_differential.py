@@ -98,6 +98,7 @@ def test_transforms_in_a_sink(workers, cluster):
     assert not different, "\n".join(map(str, different))
 
 
+@pytest.mark.long
 def test_converters_in_a_sink(workers, cluster):
     for number, (text, values) in enumerate(SINK_CONVERTERS.items()):
         send(cluster, f"converter{number}", [(value, {}) for value in values])
@@ -207,6 +208,7 @@ def test_rest_routes(workers, cluster):
     assert not different, "\n".join(str(each)[:900] for each in different)
 
 
+@pytest.mark.long
 def test_every_bundled_plugin_has_all_its_settings(workers):
     def plugins(worker):
         listed = worker.call("GET", "/connector-plugins?connectorsOnly=false")[1]

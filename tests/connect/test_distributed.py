@@ -171,6 +171,7 @@ def test_a_paused_workers_records_do_not_follow_its_successors(make_worker, clus
     assert exactly_once == "disabled" or written == ["1", "2", "3"]
 
 
+@pytest.mark.long
 def test_a_task_fences_every_offset_partition_before_it_reads_its_offsets(make_worker, cluster, tmp_path, name):
     """A former owner could otherwise commit past the records that its successor has begun to repeat."""
     (worker,) = start_group(make_worker, name, 1, STRINGS)
@@ -259,6 +260,7 @@ def test_a_paused_workers_sink_does_not_overwrite_its_successors_rows(make_worke
     assert database.sql(f"SELECT version FROM {name}") == "2"
 
 
+@pytest.mark.long
 def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, tmp_path, name):
     """The second config topic lacks the last claim, as after a restore, so the next one has the same epoch."""
     (worker,) = start_group(make_worker, name, 1, STRINGS)
@@ -282,6 +284,7 @@ def test_an_epoch_that_was_claimed_before_loses_no_record(make_worker, cluster, 
     assert "the task failed" in worker.log_text()
 
 
+@pytest.mark.long
 def test_connectors_that_this_worker_cannot_run_fail_alone_and_own_offset_topics_count(
     make_worker, cluster, tmp_path, name
 ):

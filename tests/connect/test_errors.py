@@ -92,6 +92,7 @@ def test_source_accounts_for_each_line(make_worker, cluster, tmp_path, name, exa
         assert values(cluster, f"{name}-strict", len(expected)) == expected
 
 
+@pytest.mark.long
 @MODES
 def test_limit_lowered_under_a_source(make_worker, cluster, admin, tmp_path, name, exactly_once):
     """The task trusts a size that was accepted before, so this refusal arrives among later records."""

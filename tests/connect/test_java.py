@@ -23,6 +23,7 @@ def contents(records):
     return [(record.key(), record.value(), record.headers()) for record in records]
 
 
+@pytest.mark.long
 def test_a_distributed_worker_runs_and_writes_the_same_bytes(make_worker, cluster, tmp_path):
     java = make_worker(
         {

@@ -143,6 +143,7 @@ def test_the_sample_files_copy_a_table(make_worker, database):
     expect_copy(database, "orders")
 
 
+@pytest.mark.long
 def test_rows_with_one_timestamp_are_read_once(make_worker, cluster, database, name):
     database.sql(f"""CREATE TABLE {name} (id int, changed timestamp);
         INSERT INTO {name} SELECT n, timestamp '2024-01-01' + n / 700 * interval '1 us'

@@ -69,6 +69,7 @@ def test_refusals_give_advice_that_works(make_worker, cluster, database, name):
     expect_rows(database, query, expected)
 
 
+@pytest.mark.long
 def test_a_running_sink_follows_altered_columns(make_worker, cluster, database, name):
     table = f"{name}_copy"
     database.sql(f"CREATE TABLE {table} (id int, n int, at date, price numeric(8, 3))")

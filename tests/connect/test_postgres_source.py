@@ -46,6 +46,7 @@ def open_transaction(database, statement):
     assert session.returncode == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", [BY_ID, BY_TIME], ids=["id", "time"])
 def test_a_late_commit_is_awaited(make_worker, cluster, database, name, mode):
     """The source reads a view as a role without privileges, and the slow writer writes to a partition behind it."""
@@ -92,6 +93,7 @@ def test_ids_wait_for_the_delay(make_worker, cluster, database, name):
     assert ids(cluster, name, 2) == [1, 2]
 
 
+@pytest.mark.long
 def test_coarse_timestamps_lose_no_row(make_worker, cluster, database, name):
     """One column rounds to seconds, and the application truncates the other."""
     database.sql(f"""CREATE TABLE {name}1 (id serial, at timestamp(0) NOT NULL DEFAULT now());

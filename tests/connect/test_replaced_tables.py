@@ -124,6 +124,7 @@ RUNS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("when", "names"), RUNS)
 def test_replaced_rows_are_read_and_others_are_not_repeated(make_worker, cluster, database, login, when, names):
     cases, connectors = {f"{name}_{when}": CASES[name] for name in names}, []

@@ -135,6 +135,7 @@ def test_clear_passwords_stay_out_of_the_page_and_long_numbers_stay_exact(new_cl
         server.shutdown()
 
 
+@pytest.mark.long
 def test_gaps_and_skipped_records_are_shown_as_text(page, new_cluster):
     message = "<b>offsets 3 to 9</b> were deleted"
     task = {"id": 0, "state": "RUNNING", "skipped_records": 1234, "gaps": 1,

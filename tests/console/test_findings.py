@@ -43,6 +43,7 @@ def wait_agreed(page, broker, *texts):
     wait_for(f"agreement on {texts}", agree, 90)
 
 
+@pytest.mark.long
 def test_a_full_disk(page, new_cluster, tmp_path):
     [broker] = new_cluster(vltava_disk_reserve_bytes=str(1 << 60)).brokers
     broker.start()

@@ -107,6 +107,7 @@ def test_a_marker_and_an_offset_past_the_end_are_no_lag(cluster, broker):
         wait_for_lag(broker, name, lag, described)
 
 
+@pytest.mark.long
 def test_the_assignment_of_a_connect_worker_is_not_read_as_partitions(page, cluster, broker):
     name, text, number = "kind-connect", wire.string, struct.Struct(">i").pack
     # Makes sure that the group's coordinator is loaded.

@@ -23,6 +23,7 @@ def run(broker, line):
     subprocess.run(command(broker, line), check=True, timeout=120, stdout=subprocess.DEVNULL)
 
 
+@pytest.mark.long
 def test_records_by_state_and_blocked_dead_letters(page, new_cluster, tmp_path):
     cluster = new_cluster(group_share_max_record_lock_duration_ms="600000").start()
     [broker] = cluster.brokers

@@ -51,6 +51,7 @@ def test_markup_stays_text_and_numbers_stay_exact_in_the_page_and_the_export(pag
     expect(keys.nth(1)).to_contain_text("3d 31 2b 31")
 
 
+@pytest.mark.long
 def test_seeking_paging_searching_and_sharing(page, cluster, broker):
     create_topic(cluster, "seek", retention_ms="-1")
     produce(cluster, "seek", ({"value": f"{'Needle' if index % 100 == 0 else 'hay'} {index}",
@@ -97,6 +98,7 @@ def test_a_search_shows_progress_and_can_be_cancelled_and_continued(page, cluste
     expect(page.get_by_text("1 found in 2 records")).to_be_visible()
 
 
+@pytest.mark.long
 def test_a_tail_shows_what_the_form_produces_and_misses_nothing_while_paused(page, cluster, broker):
     create_topic(cluster, "tail", 2)
     produce(cluster, "tail", [{"value": "before", "partition": 0}])

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from playwright.sync_api import expect
 
@@ -58,6 +59,7 @@ def test_a_topic_is_created_configured_grown_and_deleted(page, cluster, broker):
     assert not cluster.topic("life"), "looking at a topic does not create it"
 
 
+@pytest.mark.long
 def test_the_keyboard_is_enough_and_the_theme_is_kept(page, cluster, broker):
     def tab_to(name):
         for _ in range(40):

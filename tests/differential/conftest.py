@@ -18,7 +18,7 @@ def pytest_addoption(parser):
     parser.addoption("--three-brokers", dest="with_long", action="store_true", help="the same as --with-long")
     parser.addoption("--sequences", type=int, default=2, help="random sequences; both clusters restart in between")
     parser.addoption("--request-memory-mib", type=int, default=16, help="the memory limit of test_limits.py")
-    parser.addoption("--steps", type=int, default=150, help="requests of each workload in a sequence")
+    parser.addoption("--steps", type=int, default=60, help="requests of each workload in a sequence")
 
 
 def pytest_itemcollected(item):

@@ -44,6 +44,7 @@ def test_configs_of_other_resources_than_topics(scope):
     assert_all_intended(scope.pair.mismatches)
 
 
+@pytest.mark.long
 def test_log_levels(scope):
     resource = {"ResourceType": BROKER_LOGGER, "ResourceName": "1", "ConfigurationKeys": ["root"]}
 

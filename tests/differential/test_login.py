@@ -144,6 +144,7 @@ UNANSWERED_BY_KAFKA = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CONVERSATIONS)
 def test_conversation(sides, name):
     kafka, vltava = (side.run(CONVERSATIONS[name]) for side in sides)

@@ -170,6 +170,7 @@ def test_broker_settings_at_their_bounds(validator):
     assert_all_intended(mismatches)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("extreme", [min, max])
 def test_a_broker_serves_with_all_durations_and_sizes_at_a_bound(validator, tmp_path, extreme):
     settings = {}

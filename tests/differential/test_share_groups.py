@@ -46,6 +46,7 @@ RECORD_STATES = {
 }
 
 
+@pytest.mark.long
 def test_each_acknowledgement_in_each_record_state(scope):
     topic = filled(scope, 2, 2, 2, 2)
     for state, name in itertools.product(RECORD_STATES, TYPES):

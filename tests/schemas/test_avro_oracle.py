@@ -118,6 +118,7 @@ def test_a_schema_is_found_by_its_inlined_form_and_with_forward_references(regis
         assert registry.refusal("POST", f"/subjects/whole-{seed}", {"schema": json.dumps(changed)}).code == 40403
 
 
+@pytest.mark.long
 def test_verdicts_and_canonical_text_equal_javas(registry, long):
     pairs = []
     for seed in range(500 if long else 100):

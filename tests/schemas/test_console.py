@@ -44,7 +44,7 @@ def test_avro_is_shown_exactly_and_searched_by_field(page, cluster, broker):
     expect(page.locator("tr.record")).to_contain_text(values[1].hex(" "))
 
 
-@pytest.mark.long(except_ids=["avro"])
+@pytest.mark.long
 @pytest.mark.parametrize("kind, schema, payload", [
     ("AVRO", record("Typed", total="long")["schema"], varint(LARGE)),
     ("PROTOBUF", 'syntax = "proto3"; message Typed { int64 total = 1; }', b"\0\x08" + uvarint(LARGE)),

@@ -44,6 +44,7 @@ def test_a_schema_is_checked_before_it_is_registered(page, broker, registry, tmp
     assert registry.get("/subjects/entered/versions") == [1, 2]
 
 
+@pytest.mark.long
 def test_only_the_previewed_versions_are_deleted(page, broker, registry):
     form = page.get_by_role("dialog")
 

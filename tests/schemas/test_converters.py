@@ -69,6 +69,7 @@ def decoded(cluster, topic):
     return list(map(json.loads, lines))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", CLASSES)
 def test_a_table_travels_unchanged(cluster, broker, database, worker, request, kind):
     table = f"travel_{kind}"

@@ -90,6 +90,7 @@ def test_the_built_in_meta_schemas_judge_as_the_published_ones(registry, long):
     assert is_compatible(registry, "meta-holder", holder | {"title": "Same"})
 
 
+@pytest.mark.long
 def test_what_is_called_compatible_accepts_the_old_values(registry, long):
     counts, rng = Counter(), random.Random(2)
     samples = SCALARS + [value(rng) for _ in range(100)]

@@ -58,6 +58,7 @@ def separate(tmp_path):
         print(one.log.read_text())
 
 
+@pytest.mark.long
 def test_all_registries_share_one_order_through_a_failover(new_cluster, separate):
     cluster = new_cluster(3, **REPLICATED)
     early = [separate(cluster), separate(cluster)]

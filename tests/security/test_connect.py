@@ -1,11 +1,14 @@
 """The Connect worker against `vltava cluster --secure`."""
 
+import pytest
+
 from test_cluster_secure import secure_cluster
 
 from harness.connect import TIMEOUT, Worker
 from harness.processes import wait_for
 
 
+@pytest.mark.long
 def test_the_file_pipeline_uses_the_workers_tls_and_login(tmp_path):
     source, sink = tmp_path / "in", tmp_path / "out"
     source.write_text("foo\nbar\n")

@@ -78,6 +78,7 @@ def start(nodes, cluster: SecureCluster) -> SecureCluster:
     return cluster.start()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shared_port", [False, True], ids=["own-port", "shared-port"])
 @pytest.mark.parametrize("protocol", ["SSL", "SASL_PLAINTEXT", "SASL_SSL"])
 def test_each_service_refuses_a_client_that_is_no_node(tmp_path, nodes, protocol, shared_port):

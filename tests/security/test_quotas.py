@@ -150,6 +150,7 @@ def test_a_throttled_connection_does_not_delay_a_shutdown(broker, topic, limit, 
         assert limited.produce(topic, 10_000) == 600
 
 
+@pytest.mark.long
 def test_librdkafka_gets_every_record_no_faster_than_its_quotas(single, topic, limit):
     rate, values = 100_000, [b"%04d" % number + b"x" * 996 for number in range(400)]
     shortest = len(values) * 1000 / rate - BURST_SECONDS - 0.5

@@ -32,6 +32,7 @@ def test_an_example_runs_on_a_broker_with_default_settings(make_cluster):
     assert run_example("metrics", {"bootstrap.servers": make_cluster(1).bootstrap}) == DOCUMENTED["metrics"]
 
 
+@pytest.mark.long
 def test_an_exactly_once_example_runs_with_tls_and_sasl(tmp_path):
     with secure_cluster(tmp_path):
         lines = (tmp_path / "vltava-cluster/client.properties").read_text().splitlines()

@@ -3,6 +3,8 @@
 import struct
 import subprocess
 
+import pytest
+
 from harness.examples import ROOT
 from harness.kafka import java_command
 from harness.processes import binary, wait_for
@@ -20,6 +22,7 @@ def test_the_manual_shows_word_count_in_twenty_lines():
     assert len(source.splitlines()) <= 20
 
 
+@pytest.mark.long
 def test_word_count_stops_at_a_bad_record_sets_it_aside_and_reprocesses_after_a_reset(topics, start):
     assert f"the input topic {INPUT} does not exist" in start("word_count").failure()
     topics.create(INPUT, OUTPUT, "dead", partitions=1)

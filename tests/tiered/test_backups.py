@@ -75,6 +75,7 @@ def refusal(topic, line):
     return messages
 
 
+@pytest.mark.long
 def test_a_clone_stops_until_it_forks_from_the_running_original(start, store):
     original = offloaded(start(store))
     start_clone = back_up(original, start)
@@ -162,6 +163,7 @@ def test_a_recovered_quorum_deletes_no_upload_that_its_log_lacks(start, files):
     topic.assert_readable()
 
 
+@pytest.mark.long
 def test_an_original_adopts_its_directory_from_a_clone_that_ran_meanwhile(start, files):
     """The clone uploads other records at the next offsets, and then deletes the topic."""
     original = offloaded(start(files))
@@ -279,6 +281,7 @@ def test_a_broker_that_keeps_restarting_leaves_the_sweeps_to_a_peer(start, files
         wait_for("the sweep", is_swept, 60, 0.5)
 
 
+@pytest.mark.long
 def test_a_backup_uploads_its_local_records_again_and_names_the_rest(start, files):
     """The topic was deleted by mistake."""
     original = offloaded(start(files))

@@ -7,6 +7,7 @@ from harness import wire
 from harness.processes import wait_for
 
 
+@pytest.mark.long(except_ids=["KIP-405"])
 @pytest.mark.parametrize("skips_uploaded", ["false", "true"], ids=["KIP-405", "KIP-1023"])
 def test_a_wiped_replica_can_lead_with_all_history_and_producers(start, files, skips_uploaded):
     cluster = start(files, 2, separate_controller=True, follower_fetch_last_tiered_offset_enable=skips_uploaded,

@@ -62,6 +62,7 @@ def read_slowly(topic):
     return read_in_turn(topic, pause=4)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("partitions", "blocks", "cache_mib", "read"), [
     (12, 2, 16, read_one_at_a_time),
     pytest.param(20, 2, 16, read_slowly, marks=pytest.mark.long),

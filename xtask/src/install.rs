@@ -110,6 +110,15 @@ fn node_project(source: &str, name: &str) -> anyhow::Result<PathBuf> {
     let source = root().join(source);
     let directory = target().join("clients").join(name);
     std::fs::create_dir_all(&directory)?;
+    // Node would still run the copy of a deleted test.
+    for entry in std::fs::read_dir(&directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "js")
+            && !source.join(path.strip_prefix(&directory)?).exists()
+        {
+            std::fs::remove_file(path)?;
+        }
+    }
     for entry in std::fs::read_dir(&source)? {
         let entry = entry?;
         if entry.file_type()?.is_file() {

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::ensure;
 
 use crate::sim::sim_cargo;
-use crate::{cargo, install, root, run};
+use crate::{cargo, install, python_module, root, run};
 
 /// The environment in which cargo compiles the workspace's own crates with clippy, and fails on any warning. One pass then
 /// builds and lints, in about the time of the build alone.
@@ -42,7 +42,7 @@ pub fn workflows() -> anyhow::Result<()> {
 fn python() -> anyhow::Result<()> {
     let python = install::python("python-lints", install::PYTHON_LINTS)?;
     let tool = |name| {
-        let mut command = Command::new(python.with_file_name(name));
+        let mut command = python_module(python.clone(), name);
         command.current_dir(root());
         command
     };

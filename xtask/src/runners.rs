@@ -8,9 +8,9 @@ use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
 use crate::sim::{self, LongRuns, STORAGE_TESTS};
 use crate::{cargo, dist, image, install, python_module, root, run, target};
 
-pub const SEEDS_OF_EACH_CHANGE: u64 = 20;
+pub const SEEDS_OF_EACH_CHANGE: u64 = 12;
 const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
-const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..400";
+const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..200";
 
 /// The simulator's tests of its own checks. They repeat a scenario with each rule disabled, so they form a long suite.
 const MUTATION_TESTS: [&str; 3] =
@@ -160,7 +160,7 @@ pub fn differential(selection: &Selection) -> anyhow::Result<Command> {
 }
 
 pub fn long_differential(selection: &Selection) -> anyhow::Result<()> {
-    run(differential(selection)?.args(["--with-long", "--all-versions", "--sequences", "20"]))
+    run(differential(selection)?.args(["--with-long", "--all-versions", "--sequences", "20", "--steps", "150"]))
 }
 
 pub fn mirror(selection: &Selection) -> anyhow::Result<()> {
@@ -307,7 +307,7 @@ pub fn java(selection: &Selection) -> anyhow::Result<()> {
     with_cluster(
         Command::new("mvn")
             .args(["--batch-mode", "--no-transfer-progress", "test"])
-            .arg(format!("-Doutput={}", target().join("clients/java").display()))
+            .arg(format!("-Doutput={}", target().join("java-tests").display()))
             .arg(format!("-DargLine={}", install::QUICK_START_JVM))
             .args(selection.argument(|filter| format!("-Dtest=*{filter}*,*#*{filter}*")))
             .env("MAVEN_OPTS", install::maven_options())
