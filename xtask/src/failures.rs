@@ -23,10 +23,8 @@ pub fn any_passed(output: &str) -> bool {
     output.lines().any(|line| {
         let words: Vec<_> = line.split([' ', ',', ';']).filter(|word| !word.is_empty()).collect();
         match words[..] {
-            // Node's line for a file in which it ran nothing has the file's path.
-            ["ok", _, "-", name, ..] => !name.starts_with('/') && !line.contains("# SKIP"),
             ["---", "PASS:", ..] => true,
-            [_, "Tests", "run:", count, ..] => is_positive(count),
+            ["#", "pass", count] | [_, "Tests", "run:", count, ..] => is_positive(count),
             _ => words.windows(2).any(|pair| pair[1] == "passed" && is_positive(pair[0])),
         }
     })
@@ -100,13 +98,13 @@ mod tests {
     #[test]
     fn a_filter_that_selects_nothing_is_recognized() {
         let nothing = "test result: ok. 0 passed; 0 failed; 9 filtered out\ntesting: warning: no tests to run\nPASS
-            ok 1 - reads # SKIP test name does not match pattern\n[INFO] Tests run: 0, Failures: 0";
+            ok 1 - a suite whose tests were all skipped\n# pass 0\n[INFO] Tests run: 0, Failures: 0";
         assert!(!any_passed(nothing));
         for line in [
             "test result: ok. 2 passed; 0 failed",
             "=== 1 passed, 30 deselected in 2s ===",
             "--- PASS: TestRoundTrip (1s)",
-            "    ok 1 - reads",
+            "# pass 1",
             "[INFO] Tests run: 1, Failures: 0",
         ] {
             assert!(any_passed(&format!("{nothing}\n{line}")), "{line}");
