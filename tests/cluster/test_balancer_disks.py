@@ -119,7 +119,7 @@ def test_a_follower_that_has_stalled_on_a_full_disk_is_replaced(on_small_disks):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic(TOPIC, 1, replica_assignment=[[1, 2]])])[TOPIC].result(30)
     cluster.wait_in_sync(TOPIC)
-    fill_to(disks[2, "a"], 100)
+    disks[2, "a"].fill()
     written = fill(cluster, TOPIC, [64])
     wait_for("the repair", lambda: assignment(cluster, TOPIC) == {0: [1, 3]}, 60)
     cluster.wait_in_sync(TOPIC)
