@@ -523,18 +523,26 @@ def test_last_point_of_a_disabled_backup_is_named(start, files):
 
 
 @pytest.mark.long
-def test_records_that_cannot_be_committed_stop_no_point(start, files):
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_records_that_cannot_be_committed_stop_no_point(start, files, has_new_leader):
+    """A new leader cannot know which records above its high watermark were acknowledged, so it saves them all."""
     old = start(files, 3, **BACKUP, **REPLICATED)
     vltava(old, "topics", "create", "strict", "--partitions=1", "--replication-factor=3", "-c", "min.insync.replicas=3")
     vltava(old, "produce", "strict", "committed")
-    old.brokers[2].stop()
+    leader = old.leader("strict")
+    old.others(leader)[0].stop()
     wait_for("the smaller ISR", lambda: len(old.topic("strict")[0]["isr"]) == 2, 60)
     producer = Producer({"bootstrap.servers": old.bootstrap, "acks": 1})
     producer.produce("strict", b"uncommitted")
     assert producer.flush(30) == 0
     vltava(old, "produce", "others", "later")
+    if has_new_leader:
+        leader.stop()
+        leader.start()
+        wait_for("the restarted broker", lambda: leader.node_id in old.live_brokers(leader), 60)
     wait_point(files)
     lose(old)
     new = start(files)
     restore(new, "--replication-factor=1", "--config", "min.insync.replicas=1")
-    assert [values(new, topic) for topic in ("strict", "others")] == [["committed"], ["later"]]
+    strict = ["committed", "uncommitted"] if has_new_leader else ["committed"]
+    assert [values(new, topic) for topic in ("strict", "others")] == [strict, ["later"]]

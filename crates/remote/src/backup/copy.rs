@@ -38,7 +38,7 @@ impl Copier<'_> {
         self.extend(partition, &cut, cut.high_watermark, entry).await
     }
 
-    /// Makes the entry describe the cut, as far as its records are committed by the deadline.
+    /// Makes the entry describe the cut, except for records that are known to be uncommitted at the deadline.
     pub async fn save(
         self,
         partition: &Arc<Partition>,
@@ -55,6 +55,11 @@ impl Copier<'_> {
             let is_late = high_watermark < end && deadline < Instant::now();
             if now.leader_epoch != taken.leader_epoch || (is_late && now.last_stable_offset < high_watermark) {
                 return Err("its last records were not replicated".to_owned());
+            }
+            // A new leader's high watermark can lag its predecessor's, and does not advance below `min.insync.replicas`.
+            // Records of earlier epochs above it may have been acknowledged, so the whole cut is saved.
+            if is_late && epoch_before(taken, high_watermark.0 + 1) < taken.leader_epoch.0 {
+                break;
             }
             // No consumer has seen the rest, no producer with acks=all was answered, and no transaction spans this end.
             if is_late {
