@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
+use vltava_peer::client::NodeAddress;
 use vltava_peer::failures::Transfer;
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition};
 
@@ -25,12 +26,12 @@ impl<C> Default for Peers<C> {
 
 impl<C: Clone> Peers<C> {
     /// `None` if the broker is not registered.
-    pub fn client(&self, image: &ClusterImage, id: BrokerId, connect: impl FnOnce(&Endpoint) -> C) -> Option<C> {
+    pub fn client(&self, image: &ClusterImage, id: BrokerId, connect: impl FnOnce(&NodeAddress) -> C) -> Option<C> {
         let endpoint = &image.broker(id)?.peer;
         let mut clients = self.0.lock();
         if clients.get(&id).is_none_or(|(known, _)| known != endpoint) {
             clients.retain(|id, _| image.broker(*id).is_some());
-            clients.insert(id, (endpoint.clone(), connect(endpoint)));
+            clients.insert(id, (endpoint.clone(), connect(&NodeAddress::new(id, endpoint))));
         }
         Some(clients[&id].1.clone())
     }

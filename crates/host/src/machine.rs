@@ -73,6 +73,12 @@ impl Machine {
         self.state.is_paused.set(true);
     }
 
+    /// Whether the process is paused or its disk is slow.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.state.is_paused.get() || self.state.disk_delay_ms.get() > 0
+    }
+
     /// Resumes the process.
     pub fn resume(&self) {
         self.state.is_paused.set(false);

@@ -3,18 +3,21 @@
 pub mod buffers;
 #[cfg(not(vltava_sim))]
 mod dual_stack;
-#[cfg(not(vltava_sim))]
+#[cfg(vltava_sim)]
+pub mod names;
 mod resolver;
 pub mod slots;
 
 use std::future::Future;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use crate::fs::{File, FileExt as _};
 
+pub use resolver::{forget_addresses, look_up};
 #[cfg(not(vltava_sim))]
 pub use tokio::net::tcp::OwnedWriteHalf;
 #[cfg(not(vltava_sim))]
@@ -32,22 +35,40 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
 }
 
 /// Opens a connection to another node. `timeout` bounds the attempt on each of its addresses, not the name lookup.
-/// While DNS is slow, the previous answer is used.
+/// While DNS is slow, the previous answer is used, so the caller must check whom it has reached.
 pub async fn connect_to_node(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
-    #[cfg(not(vltava_sim))]
-    let addresses = resolver::resolve(host, port).await?;
-    #[cfg(vltava_sim)]
-    let addresses = [(host, port)];
+    connect_to_any(&resolver::look_up_or_reuse(host, port).await?, timeout).await
+}
+
+/// Tries each address in turn, for at most `timeout`. The error is that of the last one.
+pub async fn connect_to_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
     let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
-        #[allow(clippy::disallowed_methods, reason = "this is the seam")]
-        match tokio::time::timeout(timeout, TcpStream::connect(address)).await {
+        match tokio::time::timeout(timeout, connect_to_address(*address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
             Err(elapsed) => failure = elapsed.into(),
         }
     }
     Err(failure)
+}
+
+async fn connect_to_address(address: SocketAddr) -> io::Result<TcpStream> {
+    #[cfg(vltava_sim)]
+    let address = match names::route(address.ip()) {
+        Some(host) => SocketAddr::new(host, address.port()),
+        None => std::future::pending().await,
+    };
+    #[allow(clippy::disallowed_methods, reason = "this is the seam")]
+    TcpStream::connect(address).await
+}
+
+/// The address of a connection's other end.
+pub fn peer_address(stream: &TcpStream) -> io::Result<IpAddr> {
+    let address = stream.peer_addr()?.ip();
+    #[cfg(vltava_sim)]
+    let address = names::unroute(address);
+    Ok(address)
 }
 
 /// Listens for connections. As in Java, a wildcard address of either family accepts both, where the host has both.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
-use vltava_metadata::Endpoint;
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
 
@@ -24,12 +23,12 @@ pub fn add_routes(routes: Routes, handler: Handler) -> Routes {
 }
 
 #[derive(Clone)]
-pub struct BackupClient(messages::backup_client::BackupClient<tonic::transport::Channel>);
+pub struct BackupClient(messages::backup_client::BackupClient<NodeChannel>);
 
 impl BackupClient {
     #[must_use]
-    pub fn new(endpoint: &Endpoint) -> Self {
-        let client = messages::backup_client::BackupClient::new(connect(endpoint, Plane::Data));
+    pub fn new(to: &impl Destination) -> Self {
+        let client = messages::backup_client::BackupClient::new(NodeChannel::new(to, Plane::Data));
         Self(client.max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 

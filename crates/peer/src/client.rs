@@ -1,70 +1,28 @@
-//! Connections to other nodes.
+//! Calls and probes to other nodes.
 
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::task::{Context, Poll};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use http::Uri;
-use hyper_util::rt::TokioIo;
-use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 use tonic::transport::Channel;
-use tower::Service;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
 
+use crate::connector::Connector;
+pub use crate::node_channel::{Destination, NodeAddress, NodeChannel};
 pub use crate::transport::CONNECT_TIMEOUT;
-use crate::transport::{DATA_PREAMBLE, Transport};
-use crate::watchdog::{PING_TIMEOUT, Watched};
-use crate::{CONNECTION_WINDOW_BYTES, CallError, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
+use crate::{CallError, Plane};
 
 /// A deadline for a call that may have to connect first. TCP, TLS, SASL and the call take up to eight round trips, each of
 /// up to 300 ms.
 pub const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
-const MIN_BACKOFF: Duration = Duration::from_millis(10);
-
-/// A connection that has received nothing for this long sends a ping, and is closed if nothing arrives within
-/// [`KEEP_ALIVE_TIMEOUT`]. After a network partition a connection can stay dead without an error, while a new one would
-/// work. The sum does not exceed a broker session, so a live node is reached again before it counts as dead.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
-
-/// How long a data connection may receive nothing: a keep-alive interval, and a retransmission on a long route.
-const DATA_SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// A channel to another node. It connects when first used and reconnects when used after a failure; calls made
-/// meanwhile fail at once or wait for the attempt, within their deadline. Cheap to clone, and bound to the runtime that
-/// this is called on.
+/// A channel to whichever node has this endpoint. [`NodeChannel`] also checks whom it has reached.
 #[must_use]
 pub fn connect(endpoint: &Endpoint, plane: Plane) -> Channel {
-    connect_with_keep_alive(endpoint, plane, if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT })
-}
-
-/// A channel for requests of about `bytes`. It stays open while the peer answers pings, each of which waits behind the
-/// contents of the socket's send buffer.
-pub(crate) fn connect_for_transfer(endpoint: &Endpoint, bytes: u64) -> Channel {
-    const MAX_SEND_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
-    const MIN_BYTES_PER_MS: u64 = 64;
-    let drain_time = Duration::from_millis(bytes.min(MAX_SEND_BUFFER_BYTES) / MIN_BYTES_PER_MS);
-    connect_with_keep_alive(endpoint, Plane::Control, FIRST_CALL_TIMEOUT + drain_time)
-}
-
-fn connect_with_keep_alive(endpoint: &Endpoint, plane: Plane, keep_alive_timeout: Duration) -> Channel {
-    let connector = Connector { endpoint: Arc::new(endpoint.clone()), plane, failures: Arc::default() };
-    // The connector chooses the address. The URI only has to be well-formed.
-    tonic::transport::Endpoint::from_static("http://peer.vltava")
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(MAX_FRAME_BYTES)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(keep_alive_timeout)
-        .keep_alive_while_idle(true)
-        .connect_with_connector_lazy(connector)
+    Connector::new(endpoint, plane).channel()
 }
 
 /// What a probe of another node's process found.
@@ -78,13 +36,38 @@ pub enum Probe {
     Unknown,
 }
 
-/// Finds out whether a node's process is alive. Never reuses a DNS answer: a refusal from the node's former address
-/// would declare a live node dead.
+/// Finds out whether a process listens where the endpoint's name leads now. It never reuses a DNS answer.
 pub async fn probe(endpoint: &Endpoint) -> Probe {
-    match tokio::time::timeout(CONNECT_TIMEOUT, net::connect(&endpoint.host, endpoint.port)).await {
-        Ok(Ok(_)) => Probe::Listening,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => Probe::Refused,
-        Ok(Err(_)) | Err(_) => Probe::Unknown,
+    let probing =
+        async { probe_addresses(&net::look_up(&endpoint.host, endpoint.port).await.unwrap_or_default()).await };
+    timeout(CONNECT_TIMEOUT, probing).await.unwrap_or(Probe::Unknown)
+}
+
+/// Like [`probe`], for one process, which has last answered at `last_address`.
+///
+/// A DNS server may itself have a stale answer, and another machine may have that address by now. If the endpoint has a
+/// name, a refusal therefore counts only if the process's own address refuses too.
+pub async fn probe_process(endpoint: &Endpoint, last_address: Option<SocketAddr>) -> Probe {
+    let is_fixed = endpoint.host == "localhost" || endpoint.host.parse::<IpAddr>().is_ok();
+    let probing = async {
+        let addresses = net::look_up(&endpoint.host, endpoint.port).await.unwrap_or_default();
+        let found = probe_addresses(&addresses).await;
+        if found != Probe::Refused || is_fixed {
+            return found;
+        }
+        match last_address {
+            Some(last) if addresses.contains(&last) || probe_addresses(&[last]).await == Probe::Refused => found,
+            _ => Probe::Unknown,
+        }
+    };
+    timeout(CONNECT_TIMEOUT, probing).await.unwrap_or(Probe::Unknown)
+}
+
+async fn probe_addresses(addresses: &[SocketAddr]) -> Probe {
+    match net::connect_to_any(addresses, CONNECT_TIMEOUT).await {
+        Ok(_) => Probe::Listening,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Probe::Refused,
+        Err(_) => Probe::Unknown,
     }
 }
 
@@ -99,70 +82,50 @@ where
 {
     let mut request = tonic::Request::new(message);
     request.set_timeout(deadline);
-    match tokio::time::timeout(deadline, call(request)).await {
+    match timeout(deadline, call(request)).await {
         Ok(answer) => Ok(answer?.into_inner()),
         Err(_) => Err(CallError::Unreachable(format!("no answer within {deadline:?}"))),
     }
 }
 
-/// Opens TCP connections through `vltava_host`, so that they can be simulated.
-#[derive(Clone)]
-struct Connector {
-    endpoint: Arc<Endpoint>,
-    plane: Plane,
-    /// Attempts that failed since the last success.
-    failures: Arc<AtomicU32>,
-}
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Watched<Transport>>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Watched<Transport>>>> + Send>>;
+    use vltava_host::task;
+    use vltava_types::BrokerId;
 
-    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    use super::*;
+    use crate::clock;
+    use crate::server::{Acceptor, Routes, accept_peers, serve};
+
+    fn endpoint(host: &str, port: u16) -> Endpoint {
+        Endpoint { host: host.to_owned(), port, security_protocol: "PLAINTEXT".to_owned() }
     }
 
-    fn call(&mut self, _uri: Uri) -> Self::Future {
-        let connector = self.clone();
-        Box::pin(async move {
-            let failures = connector.failures.load(Ordering::Relaxed);
-            if failures > 0 {
-                tokio::time::sleep(backoff(failures).min(max_backoff(connector.plane))).await;
-            }
-            match connector.open().await {
-                Ok(stream) => {
-                    connector.failures.store(0, Ordering::Relaxed);
-                    Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT).with_drain_time()))
-                }
-                Err(error) => {
-                    connector.failures.store(failures.saturating_add(1), Ordering::Relaxed);
-                    Err(error)
-                }
-            }
-        })
+    #[tokio::test]
+    async fn only_the_intended_node_answers() {
+        let listener = net::bind("127.0.0.1", 0).await.unwrap();
+        let at = endpoint("127.0.0.1", listener.local_addr().unwrap().port());
+        let server = serve(Plane::Control, clock::add_routes(Routes::of_node(BrokerId(2))));
+        task::spawn(accept_peers(listener, Acceptor::new(Some(Arc::new(server)), None)));
+        let call = async |id| clock::read(&NodeAddress::new(BrokerId(id), &at), Duration::from_secs(20)).await.err();
+        assert_eq!(call(1).await, Some(CallError::Refused("this is node 2, not 1".to_owned())));
+        assert_eq!(call(2).await, None);
     }
-}
 
-impl Connector {
-    async fn open(&self) -> io::Result<Transport> {
-        let mut stream = security::connect(&self.endpoint, self.plane).await?;
-        if self.plane == Plane::Data {
-            stream.write_all(DATA_PREAMBLE).await?;
-        }
-        Ok(stream)
+    #[tokio::test]
+    async fn a_refusal_by_name_counts_only_if_the_process_is_gone_from_its_own_address() {
+        let alive = net::bind("127.0.0.1", 0).await.unwrap();
+        // A port that is taken, and does not listen.
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let (alive, closed) = (alive.local_addr().unwrap(), closed.local_addr().unwrap());
+        // Only the resolver understands this form of the address.
+        let named = endpoint("127.1", closed.port());
+        assert_eq!(probe_process(&named, None).await, Probe::Unknown);
+        assert_eq!(probe_process(&named, Some(alive)).await, Probe::Unknown);
+        assert_eq!(probe_process(&named, Some(closed)).await, Probe::Refused);
+        assert_eq!(probe_process(&endpoint("127.0.0.1", closed.port()), None).await, Probe::Refused);
     }
-}
-
-/// The longest backoff between connection attempts, which bounds how long a restarted node waits to be reached again.
-/// It is short on the control plane, because an election may be waiting.
-const fn max_backoff(plane: Plane) -> Duration {
-    match plane {
-        Plane::Control => Duration::from_millis(50),
-        Plane::Data => Duration::from_millis(250),
-    }
-}
-
-fn backoff(failures: u32) -> Duration {
-    MIN_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(10))
 }

@@ -3,10 +3,9 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use tonic::{Code, Request, Response, Status};
-use vltava_metadata::Endpoint;
 use vltava_types::TimestampMs;
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
@@ -29,8 +28,8 @@ pub struct ClockReading {
     pub is_cached: bool,
 }
 
-pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<ClockReading, CallError> {
-    let mut client = ClockClient::new(connect(endpoint, Plane::Control));
+pub async fn read(to: &impl Destination, deadline: Duration) -> Result<ClockReading, CallError> {
+    let mut client = ClockClient::new(NodeChannel::new(to, Plane::Control));
     let reading = |time, is_cached| ClockReading { time: TimestampMs(time), is_cached };
     let call = |request| async move {
         match client.read(request).await {

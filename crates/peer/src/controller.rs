@@ -10,11 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use vltava_host::task;
 
-use crate::client::unary;
+use crate::client::{NodeChannel, unary};
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES};
 
@@ -64,11 +63,11 @@ pub fn add_routes<H: ControllerHandler>(routes: Routes, handler: Arc<H>) -> Rout
 /// Another node that may be the active controller. Cheap to clone.
 #[derive(Clone)]
 pub struct ControllerClient {
-    client: messages::controller_client::ControllerClient<Channel>,
+    client: messages::controller_client::ControllerClient<NodeChannel>,
 }
 
 impl ControllerClient {
-    pub(crate) fn new(channel: Channel) -> Self {
+    pub(crate) fn new(channel: NodeChannel) -> Self {
         let client = messages::controller_client::ControllerClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -263,7 +262,6 @@ mod tests {
 
     use super::*;
     use crate::Plane;
-    use crate::client::connect;
     use crate::server::{Acceptor, accept_peers, serve};
 
     /// Rejects the first call as overloaded, and echoes the others.
@@ -300,7 +298,7 @@ mod tests {
 
     fn client_of(port: u16) -> ControllerClient {
         let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port, security_protocol: "PLAINTEXT".to_owned() };
-        ControllerClient::new(connect(&endpoint, Plane::Control))
+        ControllerClient::new(NodeChannel::new(&endpoint, Plane::Control))
     }
 
     /// Proxies a connection to `port`, and limits the responses to 400 KB/s.

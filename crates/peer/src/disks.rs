@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_types::{BrokerId, TopicPartition};
 
 use crate::CallError;
-use crate::client::unary;
+use crate::client::{NodeChannel, unary};
 use crate::fields::{read_partition, write_topic_id};
 use crate::positions::refuse;
 use crate::server::Routes;
@@ -49,7 +48,11 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn DisksHandler>) -> Routes {
 }
 
 /// Returns the flush time of the broker behind a data-plane channel.
-pub async fn compare(channel: Channel, request: DiskComparison, deadline: Duration) -> Result<Duration, CallError> {
+pub async fn compare(
+    channel: impl Into<NodeChannel>,
+    request: DiskComparison,
+    deadline: Duration,
+) -> Result<Duration, CallError> {
     let write = |id| messages::Partition { topic_id: write_topic_id(id), partition: id.partition.value() };
     let message = CompareRequest {
         cluster_id: request.cluster_id,
@@ -57,7 +60,7 @@ pub async fn compare(channel: Channel, request: DiskComparison, deadline: Durati
         recipient_id: request.recipient.value(),
         slow_replicas: request.slow_replicas.into_iter().take(MAX_REPLICAS).map(write).collect(),
     };
-    let mut client = DisksClient::new(channel);
+    let mut client = DisksClient::new(channel.into());
     let response = unary(deadline, message, |request| async move { client.compare(request).await }).await?;
     Ok(Duration::from_micros(response.flush_time_us))
 }

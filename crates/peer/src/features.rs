@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Code, Request, Response, Status};
-use vltava_metadata::Endpoint;
 use vltava_metadata::controller::ControllerError;
 use vltava_metadata::features::{FeatureUpdate, SupportedFeatures, UpdateFeatures};
 use vltava_types::ErrorCode;
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::raft::refuse;
 use crate::server::Routes;
 use crate::{CallError, Plane};
@@ -38,8 +37,12 @@ pub fn add_routes<H: FeaturesHandler>(routes: Routes, handler: Arc<H>) -> Routes
 }
 
 /// Asks a node which levels it supports.
-pub async fn supported(endpoint: &Endpoint, node_id: u64, deadline: Duration) -> Result<SupportedFeatures, CallError> {
-    let mut client = FeaturesClient::new(connect(endpoint, Plane::Control));
+pub async fn supported(
+    to: &impl Destination,
+    node_id: u64,
+    deadline: Duration,
+) -> Result<SupportedFeatures, CallError> {
+    let mut client = FeaturesClient::new(NodeChannel::new(to, Plane::Control));
     let call = |request| async move { if_implemented(client.supported(request).await) };
     let Some(response) = unary(deadline, SupportedRequest { node_id }, call).await? else {
         return Ok(SupportedFeatures::first_release());
@@ -50,7 +53,7 @@ pub async fn supported(endpoint: &Endpoint, node_id: u64, deadline: Duration) ->
 
 /// Sends an update to the active controller.
 pub async fn update(
-    endpoint: &Endpoint,
+    to: &impl Destination,
     cluster_id: String,
     request: UpdateFeatures,
     deadline: Duration,
@@ -58,7 +61,7 @@ pub async fn update(
     let write = |(name, FeatureUpdate { level, is_downgrade })| Level { name, level: level.into(), is_downgrade };
     let levels = request.updates.into_iter().map(write).collect();
     let message = UpdateRequest { cluster_id, levels, validate_only: request.validate_only };
-    let mut client = FeaturesClient::new(connect(endpoint, Plane::Control));
+    let mut client = FeaturesClient::new(NodeChannel::new(to, Plane::Control));
     let call = |request| async move { if_implemented(client.update(request).await) };
     let Some(response) = unary(deadline, message, call).await? else {
         let message = "The active controller does not support feature updates. Upgrade every node first.".to_owned();

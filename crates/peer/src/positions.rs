@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_types::{BrokerId, ErrorCode, Offset, PartitionIndex, TimestampMs, TopicId, TopicPartition, Uuid};
 
 use crate::CallError;
-use crate::client::unary;
+use crate::client::{NodeChannel, unary};
 #[allow(deprecated)]
 pub use crate::compat::{Question, Standing};
 use crate::server::Routes;
@@ -74,12 +73,12 @@ pub fn add_routes<H: PositionsHandler>(routes: Routes, handler: Arc<H>) -> Route
 
 /// Asks the broker behind a data-plane channel.
 pub async fn find(
-    channel: Channel,
+    channel: impl Into<NodeChannel>,
     request: PositionsRequest,
     deadline: Duration,
 ) -> Result<Vec<Result<LagInfo, ErrorCode>>, CallError> {
     let count = request.positions.len();
-    let mut client = messages::positions_client::PositionsClient::new(channel)
+    let mut client = messages::positions_client::PositionsClient::new(channel.into())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let response = unary(deadline, request.into(), |request| async move { client.find(request).await }).await?;

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
-use vltava_metadata::Endpoint;
 use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, TopicPartition};
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::fields::{read_partition, write_topic_id};
 use crate::positions::refuse;
 use crate::server::Routes;
@@ -60,12 +58,12 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn PromiseHandler>) -> Routes {
 }
 
 /// Has a connection of its own, so that its calls do not wait behind records.
-pub struct Client(PromisesClient<Channel>);
+pub struct Client(PromisesClient<NodeChannel>);
 
 impl Client {
     #[must_use]
-    pub fn new(endpoint: &Endpoint) -> Self {
-        Self(PromisesClient::new(connect(endpoint, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES))
+    pub fn new(to: &impl Destination) -> Self {
+        Self(PromisesClient::new(NodeChannel::new(to, Plane::Data)).max_decoding_message_size(MAX_MESSAGE_BYTES))
     }
 
     pub async fn ask(&self, request: PromiseRequest, deadline: Duration) -> Result<PromiseResponse, CallError> {

@@ -4,16 +4,18 @@
 //! is meant for this node, and what to do with it, is the handler's decision.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::stream;
-use tonic::transport::Channel;
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
-use vltava_metadata::Endpoint;
+use vltava_types::{BrokerId, IncarnationId};
 
-use crate::client::{connect, connect_for_transfer, unary};
+use crate::client::{Destination, NodeChannel, unary};
+use crate::connector::Connector;
 use crate::controller::ControllerClient;
 use crate::server::Routes;
 use crate::{CallError, MAX_MESSAGE_BYTES, Plane};
@@ -85,28 +87,43 @@ pub fn add_routes<H: RaftHandler>(routes: Routes, handler: Arc<H>) -> Routes {
 /// Another node of the quorum. Cheap to clone.
 #[derive(Clone)]
 pub struct RaftClient {
-    client: messages::raft_client::RaftClient<Channel>,
-    channel: Channel,
+    client: messages::raft_client::RaftClient<NodeChannel>,
+    channel: NodeChannel,
+    /// The incarnation id in the last answer to Describe, and the address that it came from.
+    last_seen: Arc<Mutex<Option<(Bytes, SocketAddr)>>>,
 }
 
 impl RaftClient {
     /// A client that connects when first used.
     #[must_use]
-    pub fn new(endpoint: &Endpoint) -> Self {
-        Self::over(connect(endpoint, Plane::Control))
+    pub fn new(to: &impl Destination) -> Self {
+        Self::over(NodeChannel::new(to, Plane::Control))
     }
 
     /// A client whose connection survives requests of about `bytes` on a slow link. It is slower to detect a dead one.
     #[must_use]
-    pub fn for_transfer(endpoint: &Endpoint, bytes: u64) -> Self {
-        Self::over(connect_for_transfer(endpoint, bytes))
+    pub fn for_transfer(to: &impl Destination, bytes: u64) -> Self {
+        Self::over(NodeChannel::with_connector(Connector::for_transfer(to.endpoint(), bytes), to.node_id()))
     }
 
-    fn over(channel: Channel) -> Self {
+    fn over(channel: NodeChannel) -> Self {
         let client = messages::raft_client::RaftClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        Self { client, channel }
+        Self { client, channel, last_seen: Arc::default() }
+    }
+
+    /// Whether the last answer came from another node than the intended one.
+    #[must_use]
+    pub fn is_misdirected(&self) -> bool {
+        self.channel.is_misdirected()
+    }
+
+    /// The address at which this process has answered [`RaftClient::describe`], unless another has answered since.
+    #[must_use]
+    pub fn address_of(&self, incarnation_id: IncarnationId) -> Option<SocketAddr> {
+        let (seen, address) = self.last_seen.lock().clone()?;
+        (seen[..] == incarnation_id.0.0).then_some(address)
     }
 
     /// A client of that node's controller service, over the same connection.
@@ -155,8 +172,13 @@ impl RaftClient {
 
     pub async fn describe(&self, deadline: Duration) -> Result<DescribeResponse, CallError> {
         let mut client = self.client.clone();
-        let request = messages::DescribeRequest {};
-        unary(deadline, request, |request| async move { client.describe(request).await }).await
+        let (request, generation) = (messages::DescribeRequest {}, self.channel.generation());
+        let description = unary(deadline, request, |request| async move { client.describe(request).await }).await?;
+        self.channel.check(i32::try_from(description.node_id).ok().map(BrokerId), generation)?;
+        // A copy, because a slice would keep the connection's whole buffer.
+        let incarnation_id = Bytes::copy_from_slice(&description.incarnation_id);
+        *self.last_seen.lock() = self.channel.address().map(|address| (incarnation_id, address));
+        Ok(description)
     }
 
     /// See [`RaftHandler::durable_commit`].

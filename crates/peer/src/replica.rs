@@ -19,7 +19,6 @@ use tokio::sync::mpsc;
 use tonic::body::Body;
 use tonic::codec::BufferSettings;
 use tonic::server::NamedService;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 use vltava_host::task;
@@ -29,6 +28,7 @@ use vltava_types::{
 };
 
 pub use self::flow::{FollowerFlow, FollowerMessage, LeaderFlow, LeaderMessage};
+use crate::client::NodeChannel;
 #[allow(deprecated)]
 pub use crate::compat::News;
 use crate::server::Routes;
@@ -154,24 +154,24 @@ fn add_service(routes: Routes, service: Service) -> Routes {
 
 /// Opens a stream to the leader behind a data-plane channel, without flow control beyond the hello's credit.
 pub async fn follow(
-    channel: Channel,
+    channel: impl Into<NodeChannel>,
     hello: Hello,
     deadline: Duration,
 ) -> Result<(mpsc::Sender<FollowerFrame>, LeaderFrames), CallError> {
-    open_with(channel, hello, deadline, |frame| (frame, None)).await
+    open_with(channel.into(), hello, deadline, |frame| (frame, None)).await
 }
 
 /// As [`follow`], for frames with flow control.
 pub async fn follow_with_flow(
-    channel: Channel,
+    channel: impl Into<NodeChannel>,
     hello: Hello,
     deadline: Duration,
 ) -> Result<(mpsc::Sender<FollowerMessage>, LeaderFrames), CallError> {
-    open_with(channel, hello, deadline, std::convert::identity).await
+    open_with(channel.into(), hello, deadline, std::convert::identity).await
 }
 
 async fn open_with<T: Send + 'static>(
-    channel: Channel,
+    channel: NodeChannel,
     hello: Hello,
     deadline: Duration,
     to_message: fn(T) -> FollowerMessage,

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tonic::{Code, Request, Response, Status};
-use vltava_metadata::Endpoint;
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::server::Routes;
 use crate::{CallError, Plane};
 
@@ -26,8 +25,8 @@ pub fn add_routes(routes: Routes, handler: Arc<dyn ReportsHandler>) -> Routes {
 }
 
 /// `None` for a release without the service.
-pub async fn read(endpoint: &Endpoint, deadline: Duration) -> Result<Option<Bytes>, CallError> {
-    let mut client = ReportsClient::new(connect(endpoint, Plane::Data));
+pub async fn read(to: &impl Destination, deadline: Duration) -> Result<Option<Bytes>, CallError> {
+    let mut client = ReportsClient::new(NodeChannel::new(to, Plane::Data));
     let call = |request| async move {
         match client.read(request).await {
             Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),

@@ -144,6 +144,10 @@ pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
 pub(crate) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
     pub(crate) fn is_due(&self) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);

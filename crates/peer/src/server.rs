@@ -24,8 +24,11 @@ use tower::Service;
 use tower::util::BoxCloneSyncService;
 use vltava_host::net::{TcpListener, TcpStream};
 use vltava_host::{data_threads, task};
+use vltava_types::BrokerId;
 
 use crate::gate::Gate;
+use crate::node_channel::{OTHER_NODE_HEADER, TARGET_HEADER, node_id_in, wrong_node};
+use crate::raft::messages::raft_server;
 pub use crate::transport::DATA_PREAMBLE;
 use crate::transport::{DetachedTransport, Transport};
 use crate::watchdog::{PING_TIMEOUT, Watched};
@@ -51,6 +54,7 @@ const MAX_PENDING_CONNECTIONS: usize = 128;
 #[derive(Clone, Default)]
 pub struct Routes {
     services: Vec<(&'static str, GrpcService)>,
+    node_id: Option<BrokerId>,
 }
 
 type GrpcService = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
@@ -60,6 +64,12 @@ impl Routes {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Like [`Routes::new`], but refuses the requests that are meant for another node.
+    #[must_use]
+    pub fn of_node(node_id: BrokerId) -> Self {
+        Self { node_id: Some(node_id), ..Self::default() }
     }
 
     /// Adds a generated service.
@@ -77,6 +87,17 @@ impl Routes {
         self.services.push((S::NAME, BoxCloneSyncService::new(service)));
         self
     }
+
+    fn dispatch(&mut self, request: http::Request<Body>) -> <Self as Service<http::Request<Body>>>::Future {
+        match self.services.iter_mut().find(|(service, _)| *service == service_name(&request)) {
+            Some((_, service)) => Box::pin(service.call(request)),
+            None => Box::pin(async { Ok(tonic::Status::unimplemented("no such service here").into_http()) }),
+        }
+    }
+}
+
+fn service_name(request: &http::Request<Body>) -> &str {
+    request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default()
 }
 
 impl Service<http::Request<Body>> for Routes {
@@ -90,11 +111,20 @@ impl Service<http::Request<Body>> for Routes {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let name = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
-        match self.services.iter_mut().find(|(service, _)| *service == name) {
-            Some((_, service)) => Box::pin(service.call(request)),
-            None => Box::pin(async { Ok(tonic::Status::unimplemented("no such service here").into_http()) }),
-        }
+        let ids = self.node_id.zip(node_id_in(request.headers(), &TARGET_HEADER));
+        let Some((own_id, target)) = ids.filter(|(own_id, target)| own_id != target) else {
+            return self.dispatch(request);
+        };
+        // Raft's handlers check the target themselves, and learn from it which id this node had on a lost disk.
+        let handled = (service_name(&request) == raft_server::SERVICE_NAME).then(|| self.dispatch(request));
+        Box::pin(async move {
+            let mut response = match handled {
+                Some(handled) => handled.await?,
+                None => wrong_node(own_id, target).into_http(),
+            };
+            response.headers_mut().insert(OTHER_NODE_HEADER, own_id.value().into());
+            Ok(response)
+        })
     }
 }
 

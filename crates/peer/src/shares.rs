@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
-use vltava_metadata::Endpoint;
 use vltava_types::share::{LeaderQuery, LeaderReport, StateWrite};
 use vltava_types::{ErrorCode, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::fields::{one_each, read_error_code, read_partition, write_error_code, write_topic_id};
 use crate::positions::refuse;
 use crate::server::Routes;
@@ -56,7 +54,7 @@ pub fn add_routes(routes: Routes, handler: HandlerSource) -> Routes {
 /// Calls one other broker. Connects when first used.
 #[derive(Debug)]
 pub struct SharesClient {
-    client: messages::shares_client::SharesClient<Channel>,
+    client: messages::shares_client::SharesClient<NodeChannel>,
     cluster_id: String,
     timeout: Duration,
     /// The loads in a row that have timed out.
@@ -65,8 +63,8 @@ pub struct SharesClient {
 
 impl SharesClient {
     #[must_use]
-    pub fn new(endpoint: &Endpoint, cluster_id: String, timeout: Duration) -> Self {
-        let client = messages::shares_client::SharesClient::new(connect(endpoint, Plane::Data));
+    pub fn new(to: &impl Destination, cluster_id: String, timeout: Duration) -> Self {
+        let client = messages::shares_client::SharesClient::new(NodeChannel::new(to, Plane::Data));
         Self {
             client: client.max_decoding_message_size(MAX_MESSAGE_BYTES),
             cluster_id,

@@ -4,12 +4,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
-use vltava_metadata::Endpoint;
 use vltava_types::{EndTxnMarker, ErrorCode, LeaderEpoch, ProducerIdAndEpoch, TopicPartition};
 
-use crate::client::{connect, unary};
+use crate::client::{Destination, NodeChannel, unary};
 use crate::positions::refuse;
 use crate::server::Routes;
 use crate::{CallError, Plane, fields};
@@ -60,14 +58,14 @@ pub fn add_routes<H: TransactionsHandler>(routes: Routes, handler: Arc<H>) -> Ro
 #[derive(Clone, Debug)]
 pub struct TransactionsClient {
     /// Separate connections: verifications wait for markers, so they must not use up the markers' HTTP/2 streams.
-    verifications: Channel,
-    markers: Channel,
+    verifications: NodeChannel,
+    markers: NodeChannel,
 }
 
 impl TransactionsClient {
     #[must_use]
-    pub fn new(endpoint: &Endpoint) -> Self {
-        Self { verifications: connect(endpoint, Plane::Data), markers: connect(endpoint, Plane::Data) }
+    pub fn new(to: &impl Destination) -> Self {
+        Self { verifications: NodeChannel::new(to, Plane::Data), markers: NodeChannel::new(to, Plane::Data) }
     }
 
     pub async fn verify(self, request: Verify, timeout: Duration) -> Result<Results, CallError> {

@@ -2,6 +2,7 @@
 
 use std::future::Future as _;
 use std::io::{self, IoSlice};
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 use vltava_host::net::buffers::SocketBuffers;
-use vltava_host::net::{Detached, TcpStream};
+use vltava_host::net::{self, Detached, TcpStream};
 
 /// How long connecting to one address may take.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,9 +60,17 @@ impl Transport {
     /// The kernel's buffers of this connection.
     #[must_use]
     pub fn buffers(&self) -> Option<SocketBuffers> {
+        self.socket().map(SocketBuffers::of)
+    }
+
+    pub(crate) fn peer_address(&self) -> Option<IpAddr> {
+        net::peer_address(self.socket()?).ok()
+    }
+
+    fn socket(&self) -> Option<&TcpStream> {
         match self {
-            Self::Plain(stream) => Some(SocketBuffers::of(stream)),
-            Self::Tls(tls) => tls.get_ref().0.stream.as_ref().map(SocketBuffers::of),
+            Self::Plain(stream) => Some(stream),
+            Self::Tls(tls) => tls.get_ref().0.stream.as_ref(),
         }
     }
 

@@ -11,7 +11,9 @@ use vltava_protocol::make;
 use vltava_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use vltava_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use vltava_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use vltava_protocol::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest, RequestResponsePair, WireId as _};
+use vltava_protocol::messages::{
+    FetchRequest, ListOffsetsRequest, ProduceRequest, RequestResponsePair, StrBytes, WireId as _,
+};
 use vltava_types::{BrokerId, ErrorCode, Offset};
 
 use crate::records::Encoded;
@@ -59,7 +61,7 @@ impl Log {
             self.call(leader, LIST_OFFSETS_VERSION, &make!(ListOffsetsRequest { replica_id: -1, topics })).await?;
         let found =
             response.topics.first().and_then(|topic| topic.partitions.first()).ok_or(ClientError::Incomplete)?;
-        ApiError::check(found.error_code, None)?;
+        self.check(found.error_code, None)?;
         Ok(Offset(found.offset))
     }
 
@@ -69,13 +71,13 @@ impl Log {
         let topics = vec![make!(FetchTopic { topic_id: leader.topic_id.to_wire(), partitions })];
         let request = make!(FetchRequest { replica_id: -1, max_bytes: FETCH_BYTES, session_epoch: -1, topics });
         let response = self.call(leader, FETCH_VERSION, &request).await?;
-        ApiError::check(response.error_code, None)?;
+        self.check(response.error_code, None)?;
         let data =
             response.responses.first().and_then(|topic| topic.partitions.first()).ok_or(ClientError::Incomplete)?;
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             return Ok(None);
         }
-        ApiError::check(data.error_code, None)?;
+        self.check(data.error_code, None)?;
         Ok(Some(Chunk { from, batches: data.records.clone().unwrap_or_default() }))
     }
 
@@ -96,8 +98,13 @@ impl Log {
         if outcome.error_code == ErrorCode::OffsetOutOfRange.code() {
             return Ok(Append::Conflict);
         }
-        ApiError::check(outcome.error_code, outcome.error_message.as_ref())?;
+        self.check(outcome.error_code, outcome.error_message.as_ref())?;
         Ok(Append::Committed)
+    }
+
+    /// An error ends the connection, because the leader's address may have passed to another broker.
+    fn check(&mut self, code: i16, message: Option<&StrBytes>) -> Result<(), ApiError> {
+        ApiError::check(code, message).inspect_err(|_| self.connection = None)
     }
 
     async fn call<R: RequestResponsePair>(

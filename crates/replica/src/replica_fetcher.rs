@@ -18,12 +18,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::Endpoint;
+use vltava_peer::client::{NodeAddress, NodeChannel};
 use vltava_peer::failures::{Transfer, TransferFailures};
 use vltava_peer::replica::{
     FollowerFlow, FollowerFrame, FollowerMessage, Hello, LeaderFrame, LeaderFrames, Subscribe, SubscriptionId, Update,
     UpdateKind, follow_with_flow,
 };
-use vltava_peer::{CallError, Plane, client};
+use vltava_peer::{CallError, Plane};
 use vltava_replication::catch_up::Grant;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
@@ -260,7 +261,8 @@ async fn run(
                 leader,
                 credit_bytes: context.credit_bytes(),
             };
-            let outcome = match follow_with_flow(client::connect(&peer, Plane::Data), hello, OPEN_TIMEOUT).await {
+            let channel = NodeChannel::new(&NodeAddress::new(leader, &peer), Plane::Data);
+            let outcome = match follow_with_flow(channel, hello, OPEN_TIMEOUT).await {
                 Ok((frames, updates)) => {
                     tracing::debug!(%leader, "opened a replica stream");
                     let number = streams.fetch_add(1, Ordering::Relaxed);

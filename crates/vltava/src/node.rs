@@ -134,7 +134,7 @@ impl Node {
         };
         let quorum = quorum.context("cannot start the metadata quorum member")?;
         let replicas = Arc::new(LateReplicas::default());
-        let routes = replica::add_routes(Routes::new(), Arc::clone(&replicas));
+        let routes = replica::add_routes(Routes::of_node(config.node_id), Arc::clone(&replicas));
         let routes = positions::add_routes(routes, Arc::clone(&replicas));
         let routes = promises::add_routes(routes, replicas.clone());
         let routes = disks::add_routes(routes, replicas.clone());

@@ -3,7 +3,7 @@
 use vltava_acl::{Operation, Resource};
 use vltava_admin_messages::reports::{REPORTS, Request};
 use vltava_admin_messages::rpc::Failure;
-use vltava_peer::client::FIRST_CALL_TIMEOUT;
+use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_protocol::messages::TaggedFields;
 use vltava_types::BrokerId;
 
@@ -21,7 +21,8 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
         Some(id) => {
             let endpoint = context.broker.controller.voters().endpoints.remove(&BrokerId(id));
             let endpoint = endpoint.ok_or_else(|| Failure::new(format!("node {id} is not a voter")))?;
-            let report = vltava_peer::reports::read(&endpoint, FIRST_CALL_TIMEOUT).await;
+            let report =
+                vltava_peer::reports::read(&NodeAddress::new(BrokerId(id), &endpoint), FIRST_CALL_TIMEOUT).await;
             report.map_err(|error| Failure::retriable(error.to_string()))?
         }
     };

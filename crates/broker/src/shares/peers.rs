@@ -27,6 +27,6 @@ pub(super) fn peer(broker: &Arc<Broker>, id: BrokerId) -> Option<Arc<dyn SharesH
     let client = broker
         .shares
         .peers
-        .client(&image, id, |endpoint| Arc::new(SharesClient::new(endpoint, image.cluster_id.clone(), CALL_TIMEOUT)));
+        .client(&image, id, |node| Arc::new(SharesClient::new(node, image.cluster_id.clone(), CALL_TIMEOUT)));
     Some(client?)
 }

@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use vltava_metadata::Endpoint;
+use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_types::BrokerId;
 
 use super::local_broker::LocalBroker;
@@ -18,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Also bounds the error of a reading.
-const TIMEOUT: Duration = vltava_peer::client::FIRST_CALL_TIMEOUT;
+const TIMEOUT: Duration = FIRST_CALL_TIMEOUT;
 
 /// The most nodes that a broker asks.
 const MAX_NODES: usize = 6;
@@ -117,7 +118,8 @@ impl ClockMonitor {
         self.publish();
         let mut answers = FuturesUnordered::new();
         for (id, endpoint) in nodes {
-            answers.push(async move { (*id, vltava_peer::clock::read(endpoint, TIMEOUT).await) });
+            answers
+                .push(async move { (*id, vltava_peer::clock::read(&NodeAddress::new(*id, endpoint), TIMEOUT).await) });
         }
         while let Some((id, answer)) = answers.next().await {
             let at_ms = self.clock.monotonic_ms();

@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use vltava_metadata::{ClusterImage, Endpoint};
+use vltava_peer::Plane;
+use vltava_peer::client::{NodeAddress, NodeChannel};
 use vltava_peer::disks::{self, DiskComparison};
-use vltava_peer::{Plane, client};
 use vltava_replication::{IsrProposal, required_without_slow_replica};
 use vltava_types::{BrokerId, TopicPartition, mutation};
 
@@ -193,7 +194,7 @@ impl DiskMonitor {
             let Some(endpoint) = image.broker(id).map(|broker| &broker.peer) else { continue };
             let request = DiskComparison::new(image.cluster_id.clone(), self.broker.id(), id, slow_replicas);
             let peer = known.remove(&id).filter(|peer| peer.endpoint == *endpoint);
-            let peer = peer.unwrap_or_else(|| Peer::start(endpoint, request.clone(), &self.calls));
+            let peer = peer.unwrap_or_else(|| Peer::start(id, endpoint, request.clone(), &self.calls));
             peer.request.send_replace(request);
             peers.insert(id, peer);
         }
@@ -214,10 +215,10 @@ impl Verdict {
 }
 
 impl Peer {
-    fn start(endpoint: &Endpoint, first: DiskComparison, tasks: &Tasks) -> Self {
+    fn start(id: BrokerId, endpoint: &Endpoint, first: DiskComparison, tasks: &Tasks) -> Self {
         let (request, mut requests) = watch::channel(first);
         let (answers, flush_time) = watch::channel(None);
-        let channel = client::connect(endpoint, Plane::Data);
+        let channel = NodeChannel::new(&NodeAddress::new(id, endpoint), Plane::Data);
         tasks.spawn(async move {
             while requests.changed().await.is_ok() {
                 let (request, sent) = (requests.borrow_and_update().clone(), Instant::now());

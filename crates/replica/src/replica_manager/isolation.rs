@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use vltava_metadata::{ClusterImage, Endpoint};
-use vltava_peer::client::{Probe, probe};
+use vltava_peer::client::{NodeAddress, Probe, probe};
+use vltava_peer::raft::RaftClient;
 use vltava_replication::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 use vltava_types::BrokerId;
 
@@ -47,6 +49,9 @@ pub(super) fn until_heartbeats_are_late(broker: &LocalBroker, context: &Partitio
     context.lease_remaining().saturating_sub(LEAD_TIME.min(slack * 2 / 3))
 }
 
+/// The nodes that are being probed. Their connections last, so that each round does not cost them a handshake.
+type Clients = BTreeMap<BrokerId, (Endpoint, RaftClient)>;
+
 pub(super) struct IsolationDetector {
     broker: Arc<LocalBroker>,
     context: Arc<PartitionContext>,
@@ -71,15 +76,19 @@ impl IsolationDetector {
 
     /// Probes whenever the heartbeats are late, until the detector is dropped.
     pub async fn run(detector: Weak<Self>) {
+        let mut clients = Clients::new();
         loop {
             let pause = match detector.upgrade() {
                 None => return,
                 Some(detector) => match until_heartbeats_are_late(&detector.broker, &detector.context) {
                     Duration::ZERO => {
-                        detector.probe_cluster().await;
+                        detector.probe_cluster(&mut clients).await;
                         PROBE_INTERVAL
                     }
-                    remaining => remaining.min(MAX_SLEEP),
+                    remaining => {
+                        clients.clear();
+                        remaining.min(MAX_SLEEP)
+                    }
                 },
             };
             tokio::time::sleep(pause).await;
@@ -120,11 +129,16 @@ impl IsolationDetector {
     }
 
     /// Probes the voters, and the brokers that give no promises.
-    async fn probe_cluster(&self) {
+    async fn probe_cluster(&self, clients: &mut Clients) {
         let voters = self.broker.controller.voters();
         let mut nodes = self.silent_brokers();
         nodes.extend(voters.endpoints);
-        let sightings = self.probe_nodes(nodes).await;
+        nodes.remove(&self.broker.id());
+        clients.retain(|id, (endpoint, _)| nodes.get(id) == Some(endpoint));
+        for (id, endpoint) in nodes {
+            clients.entry(id).or_insert_with(|| (endpoint.clone(), RaftClient::new(&NodeAddress::new(id, &endpoint))));
+        }
+        let sightings = self.probe_nodes(clients.clone()).await;
         let view = IsolatedBroker { broker_id: self.broker.id(), voter_sets: voters.sets, sightings };
         *self.context.cut_off.lock() = Some(Arc::new(view));
     }
@@ -145,17 +159,24 @@ impl IsolationDetector {
         silent.map(|broker| (broker.broker_id, broker.peer.clone())).collect()
     }
 
-    async fn probe_nodes(&self, nodes: BTreeMap<BrokerId, Endpoint>) -> BTreeMap<BrokerId, LivenessProbe> {
-        let others = nodes.into_iter().filter(|(id, _)| *id != self.broker.id());
-        let pending = others.map(|(id, endpoint)| async move {
+    async fn probe_nodes(&self, clients: Clients) -> BTreeMap<BrokerId, LivenessProbe> {
+        let pending = clients.into_iter().map(|(id, (endpoint, client))| async move {
             let at_ms = self.context.now_ms();
-            let outcome = match tokio::time::timeout(PROBE_TIMEOUT, probe(&endpoint)).await {
-                Ok(Probe::Listening) => Liveness::Reachable,
-                Ok(Probe::Refused) => Liveness::Refused,
-                Ok(Probe::Unknown) | Err(_) => Liveness::Unknown,
-            };
-            (id, LivenessProbe { sign: outcome, at_ms })
+            (id, LivenessProbe { sign: liveness(&endpoint, &client).await, at_ms })
         });
         stream::iter(pending).buffer_unordered(MAX_PROBES).collect().await
+    }
+}
+
+/// A process that accepts a connection counts as reachable even if it is too slow to answer, unless it is another node.
+async fn liveness(endpoint: &Endpoint, client: &RaftClient) -> Liveness {
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    match timeout_at(deadline, probe(endpoint)).await {
+        Ok(Probe::Listening) => {
+            let _ = client.describe(deadline.saturating_duration_since(Instant::now())).await;
+            if client.is_misdirected() { Liveness::Unknown } else { Liveness::Reachable }
+        }
+        Ok(Probe::Refused) => Liveness::Refused,
+        Ok(Probe::Unknown) | Err(_) => Liveness::Unknown,
     }
 }

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_metadata::ClusterImage;
+use vltava_peer::Plane;
+use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress, NodeChannel};
 use vltava_peer::failures::Transfer;
 use vltava_peer::positions::{self, LagInfo, MAX_POSITIONS, Position, PositionsHandler as _, PositionsRequest};
-use vltava_peer::{Plane, client};
 use vltava_types::BrokerId;
 
 use super::ReplicaManager;
 
 /// Each request opens a connection, and may carry tens of kilobytes each way.
-const REQUEST_TIMEOUT: Duration = client::FIRST_CALL_TIMEOUT.saturating_add(Duration::from_secs(2));
+const REQUEST_TIMEOUT: Duration = FIRST_CALL_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 impl ReplicaManager {
     /// The results by index in `wanted`. Omits the partitions whose leader is absent, changing or silent. Sends one
@@ -33,7 +34,8 @@ impl ReplicaManager {
                     self.find(request).await
                 } else {
                     let Some(other) = image.broker(leader) else { continue };
-                    positions::find(client::connect(&other.peer, Plane::Data), request, REQUEST_TIMEOUT).await
+                    let channel = NodeChannel::new(&NodeAddress::new(leader, &other.peer), Plane::Data);
+                    positions::find(channel, request, REQUEST_TIMEOUT).await
                 };
                 let found =
                     found.inspect_err(|error| self.transfer_failures().record(Transfer::Positions, leader, error));

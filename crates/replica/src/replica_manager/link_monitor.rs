@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_peer::client::NodeAddress;
 use vltava_replication::FOLLOWER_PROBE_TIMEOUT_MS;
 use vltava_types::BrokerId;
 
@@ -54,7 +55,7 @@ impl LinkMonitor {
         let context = Arc::clone(&self.context);
         self.probes.spawn(async move {
             let timeout = Duration::from_millis(FOLLOWER_PROBE_TIMEOUT_MS.unsigned_abs());
-            let answer = vltava_peer::clock::read(&registration.peer, timeout).await;
+            let answer = vltava_peer::clock::read(&NodeAddress::new(follower, &registration.peer), timeout).await;
             context.follower_links.on_probed(follower, answer.is_ok(), context.now_ms());
         });
     }

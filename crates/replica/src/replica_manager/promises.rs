@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::{ClusterImage, Endpoint};
+use vltava_peer::client::NodeAddress;
 use vltava_peer::promises::{Client, PromiseRequest, PromiseResponse};
 use vltava_replication::Leaderships;
 use vltava_types::{BrokerId, LeaderEpoch, TopicPartition, mutation};
@@ -63,7 +64,8 @@ pub(super) async fn renew(broker: Arc<LocalBroker>, context: Arc<PartitionContex
             // A fenced broker can be in an ELR.
             let others = image.brokers.values().filter(|other| other.is_broker && other.broker_id != broker.id());
             for other in others.filter(|other| may_ask && asked.insert(other.broker_id)) {
-                let connect = || (other.peer.clone(), Arc::new(Client::new(&other.peer)));
+                let connect =
+                    || (other.peer.clone(), Arc::new(Client::new(&NodeAddress::new(other.broker_id, &other.peer))));
                 let (_, client) = clients.entry(other.broker_id).or_insert_with(connect);
                 requests.push(ask(&context, Arc::clone(client), image.cluster_id.clone(), other.broker_id));
             }

@@ -1,0 +1,140 @@
+//! Opens the connections beneath a channel to another node.
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::Uri;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
+use tonic::transport::Channel;
+use tower::Service;
+use vltava_host::net;
+use vltava_metadata::Endpoint;
+
+use crate::client::FIRST_CALL_TIMEOUT;
+use crate::transport::{DATA_PREAMBLE, Transport};
+use crate::watchdog::{PING_TIMEOUT, Watched};
+use crate::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, Plane, STREAM_WINDOW_BYTES, security};
+
+/// The pause after the first failed attempt to connect; it doubles with each further one up to [`max_backoff`].
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+
+/// A connection that has received nothing for this long sends a ping, and is closed if nothing arrives within
+/// [`KEEP_ALIVE_TIMEOUT`]. After a network partition a connection can stay dead without an error, while a new one would
+/// work. The sum does not exceed a broker session, so a live node is reached again before it counts as dead.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1000);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
+
+/// How long a data connection may receive nothing: a keep-alive interval, and a retransmission on a long route.
+const DATA_SILENCE_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// The pause after a connection has reached another node. Each attempt costs that node a handshake.
+const WRONG_NODE_BACKOFF: Duration = Duration::from_millis(250);
+
+/// Opens TCP connections through `vltava_host`, so that they can be simulated. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub endpoint: Arc<Endpoint>,
+    plane: Plane,
+    keep_alive_timeout: Duration,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The pause before the next attempt.
+    backoff: Duration,
+    /// Where the latest connection leads.
+    address: Option<SocketAddr>,
+}
+
+impl Connector {
+    pub fn new(endpoint: &Endpoint, plane: Plane) -> Self {
+        let keep_alive_timeout = if plane == Plane::Data { PING_TIMEOUT } else { KEEP_ALIVE_TIMEOUT };
+        Self { endpoint: Arc::new(endpoint.clone()), plane, keep_alive_timeout, state: Arc::default() }
+    }
+
+    /// For requests of about `bytes`. A connection stays open while the peer answers pings, each of which waits behind
+    /// the contents of the socket's send buffer.
+    pub fn for_transfer(endpoint: &Endpoint, bytes: u64) -> Self {
+        const MAX_SEND_BUFFER_BYTES: u64 = 4 * 1024 * 1024;
+        const MIN_BYTES_PER_MS: u64 = 64;
+        let drain_time = Duration::from_millis(bytes.min(MAX_SEND_BUFFER_BYTES) / MIN_BYTES_PER_MS);
+        Self { keep_alive_timeout: FIRST_CALL_TIMEOUT + drain_time, ..Self::new(endpoint, Plane::Control) }
+    }
+
+    /// A channel that connects when first used, and reconnects when used after a failure. Calls made meanwhile fail at
+    /// once or wait for the attempt, within their deadline. It is bound to the runtime that this is called on.
+    pub fn channel(&self) -> Channel {
+        // The connector chooses the address. The URI only has to be well-formed.
+        tonic::transport::Endpoint::from_static("http://peer.vltava")
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(MAX_FRAME_BYTES)
+            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            .keep_alive_timeout(self.keep_alive_timeout)
+            .keep_alive_while_idle(true)
+            .connect_with_connector_lazy(self.clone())
+    }
+
+    /// Where the latest connection leads.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.state.lock().address
+    }
+
+    /// The latest connection has reached another node, so the next one needs a new lookup.
+    pub fn on_wrong_node(&self) {
+        net::forget_addresses(&self.endpoint.host);
+        *self.state.lock() = State { backoff: WRONG_NODE_BACKOFF, address: None };
+    }
+
+    async fn open(&self) -> io::Result<Transport> {
+        let mut stream = security::connect(&self.endpoint, self.plane).await?;
+        if self.plane == Plane::Data {
+            stream.write_all(DATA_PREAMBLE).await?;
+        }
+        Ok(stream)
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Watched<Transport>>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Watched<Transport>>>> + Send>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _uri: Uri) -> Self::Future {
+        let connector = self.clone();
+        Box::pin(async move {
+            let backoff = connector.state.lock().backoff;
+            if !backoff.is_zero() {
+                tokio::time::sleep(backoff).await;
+            }
+            let opened = connector.open().await;
+            let mut state = connector.state.lock();
+            state.backoff = (backoff * 2).clamp(MIN_BACKOFF, max_backoff(connector.plane));
+            let stream = opened?;
+            let address = stream.peer_address().map(|address| SocketAddr::new(address, connector.endpoint.port));
+            *state = State { backoff: Duration::ZERO, address };
+            Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT).with_drain_time()))
+        })
+    }
+}
+
+/// The longest backoff between connection attempts, which bounds how long a restarted node waits to be reached again.
+/// It is short on the control plane, because an election may be waiting.
+const fn max_backoff(plane: Plane) -> Duration {
+    match plane {
+        Plane::Control => Duration::from_millis(50),
+        Plane::Data => Duration::from_millis(250),
+    }
+}
