@@ -55,7 +55,7 @@ def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_clust
     cluster.others(controller)[0].kill()
 
     def warnings() -> int:
-        return controller.log_text().count("failed to send a heartbeat")
+        return controller.log_text().count("ReplicationCore recv RPCError")
 
     wait_for("the whole burst of warnings", lambda: warnings() >= 4)
     if levels:

@@ -28,6 +28,7 @@ use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
 use crate::balancing::{self, Previews};
+use crate::entry_size::{self, BATCH_BYTES, MAX_DECISION_BYTES, MAX_ENTRY_BYTES};
 use crate::features::{self, PendingUpdate};
 use crate::identity::Identity;
 use crate::lease;
@@ -44,10 +45,6 @@ pub(crate) const MAX_QUEUED_REQUESTS: usize = 1024;
 
 /// The maximum number of requests that are taken from the queue for one entry.
 const MAX_BATCH: usize = 256;
-
-/// An entry takes no further request once its records reach this size, because it must fit into a message to a
-/// follower.
-const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -292,7 +289,7 @@ impl ActiveController {
         {
             tracing::warn!(successor, "another voter reaches brokers that this node does not; handing over to it");
             self.raft.trigger().transfer_leader(successor).await.map_err(|_| Resignation::Stopped)?;
-            // Raft accepts no more entries and sends no more heartbeats, so the term ends even if the transfer fails.
+            // If the transfer fails, this node starts an election itself.
             let ended = self.role_state.wait_for(|role| role.term > term).await.map(drop);
             return Err(ended.map_or(Resignation::Stopped, |()| Resignation::Deposed));
         }
@@ -381,13 +378,15 @@ impl ActiveController {
         batch.sort_by_key(|waiting| !matches!(waiting.request, ControllerRequest::Heartbeat(_)));
         let mut scratch = image.clone();
         let mut records = Vec::new();
+        // The records of the last decision, if they need entries of their own.
+        let mut oversized = Vec::new();
         let mut bytes = 0;
         let mut answers = Vec::with_capacity(batch.len());
         // This many leading responses depend only on committed state.
         let mut independent = 0;
         let mut delayed_heartbeats = Vec::new();
         let mut waiting = batch.into_iter();
-        while bytes < MAX_ENTRY_BYTES
+        while bytes < BATCH_BYTES
             && let Some(Request { mut request, reply }) = waiting.next()
         {
             if reply.is_closed() {
@@ -400,15 +399,23 @@ impl ActiveController {
                 continue;
             }
             draw_topic_ids(&mut request);
-            let decision = self.controller.handle(&scratch, &request, now_ms);
+            let mut decision = self.controller.handle(&scratch, &request, now_ms);
+            let decision_bytes = codec::encode_records(&decision.records).len();
+            bytes += decision_bytes;
+            if decision_bytes > MAX_DECISION_BYTES {
+                let too_many = std::mem::take(&mut decision.records);
+                match entry_size::refusal(&decision.response) {
+                    Some(refusal) => decision.response = refusal,
+                    None => oversized = too_many,
+                }
+            }
             scratch.replay_all(&decision.records);
             if let Some(broker_id) = duplicate_broker(&request, &decision.response) {
                 self.probe(image, broker_id, true);
             }
-            bytes += codec::encode_records(&decision.records).len();
             records.extend(decision.records);
             answers.push((reply, decision.response));
-            if records.is_empty() {
+            if records.is_empty() && oversized.is_empty() {
                 independent = answers.len();
             } else if let ControllerRequest::Heartbeat(heartbeat) = request {
                 delayed_heartbeats.push(heartbeat);
@@ -420,7 +427,10 @@ impl ActiveController {
             task::spawn(lease::respond(self.raft.clone(), term, self.election_timeout, answers));
         }
         // The remaining responses wait for the entry, whose commit proves that this node still leads.
-        let outcome = self.propose_if_any(term, records).await;
+        let outcome = match self.propose_if_any(term, records).await {
+            Ok(()) => self.propose_if_any(term, oversized).await,
+            failed => failed,
+        };
         let now_ms = self.now_ms();
         for heartbeat in &delayed_heartbeats {
             // Its broker was waiting for the response, and was not silent.
@@ -463,8 +473,7 @@ impl ActiveController {
     /// Checks in the background whether a broker's process is alive. The epoch is read before the probe, so that a
     /// result cannot apply to a process that has restarted since.
     ///
-    /// A broker that is not suspect is first asked over the existing connection, because a stale DNS answer may lead a
-    /// new one to a host that refuses it.
+    /// A broker that is not suspect is first asked over the existing connection, which needs no lookup or handshake.
     fn probe(&self, image: &ClusterImage, broker_id: BrokerId, is_suspect: bool) {
         let Some(broker) = image.broker(broker_id).filter(|broker| !broker.fenced).cloned() else {
             return;
@@ -474,14 +483,14 @@ impl ActiveController {
         if broker.incarnation_id == self.identity.incarnation_id {
             return;
         }
-        let connected = self.identity.peers.known(node_id).filter(|_| !is_suspect);
+        let identity = Arc::clone(&self.identity);
         task::spawn(async move {
-            if let Some(client) = connected
-                && incarnation_of(node_id, &client, PROBE_TIMEOUT).await == Some(broker.incarnation_id)
+            if let Some(client) = identity.peers.known(node_id).filter(|_| !is_suspect)
+                && incarnation_of(&client, PROBE_TIMEOUT).await == Some(broker.incarnation_id)
             {
                 return;
             }
-            if is_dead(&broker.peer, node_id, Some(broker.incarnation_id), PROBE_TIMEOUT).await {
+            if is_dead(&identity.peers, &broker.peer, node_id, Some(broker.incarnation_id), PROBE_TIMEOUT).await {
                 // If the queue is full, expiry of the session fences the broker a little later.
                 let _ = events.try_send(Event::BrokerDown(broker_id, broker.broker_epoch));
             }
@@ -497,20 +506,20 @@ impl ActiveController {
 
     /// Commits and applies records, and returns an image that contains them. After an error they may still commit.
     async fn propose(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
-        let set = RecordSet { term, records: Bytes::from(codec::encode_records(&records)) };
         let (proposed_at, unclean) = (Instant::now(), unclean_elections(&self.images.borrow(), &records));
-        loop {
-            match self.write(term, set.clone(), &records).await? {
-                WriteOutcome::Applied => {
-                    self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
-                    return Ok(self.images.borrow().clone());
-                }
-                WriteOutcome::Refused => {
-                    self.discount_own_absence(self.now_ms());
-                    sleep(REFUSED_BACKOFF).await;
-                }
+        let mut entries = vec![codec::encode_records(&records)];
+        if entries[0].len() > MAX_ENTRY_BYTES {
+            entries = entry_size::split(&records, BATCH_BYTES).iter().map(|part| codec::encode_records(part)).collect();
+        }
+        for entry in entries {
+            let set = RecordSet { term, records: Bytes::from(entry) };
+            while let WriteOutcome::Refused = self.write(term, set.clone(), &records).await? {
+                self.discount_own_absence(self.now_ms());
+                sleep(REFUSED_BACKOFF).await;
             }
         }
+        self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
+        Ok(self.images.borrow().clone())
     }
 
     /// Writes one entry. Waits until it is applied, Raft refuses to append it, or this node loses its leadership.
@@ -643,7 +652,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use futures::FutureExt as _;
     use tokio::sync::{mpsc, oneshot, watch};
     use tokio::time::{Instant, advance, sleep, timeout};
     use vltava_host::task;
@@ -657,7 +665,7 @@ mod tests {
 
     use super::{ActiveController, Event, LeaderContact, Leadership, Request, Work, next_work, ticks};
     use crate::metrics::publish_role_state;
-    use crate::testing::start_raft;
+    use crate::testing::{hang_disk, start_raft, with_one_disk_thread};
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -703,11 +711,8 @@ mod tests {
 
     #[test]
     fn a_heartbeat_does_not_wait_until_an_entry_is_on_disk() {
-        // The runtime has one blocking thread for disk I/O, which the test occupies below.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
-        runtime.expect("a runtime").block_on(async {
-            let directory = tempfile::tempdir().expect("a temporary directory");
-            let (identity, raft, _log_store, images) = start_raft(directory.path(), openraft::Config::default()).await;
+        with_one_disk_thread(async |directory| {
+            let (identity, raft, _log_store, images) = start_raft(directory, openraft::Config::default()).await;
             identity.log_store.bind("cluster", None).await.expect("stored");
             raft.initialize(BTreeMap::from([(1, identity.member())])).await.expect("a quorum of one");
             let (role_state_sender, role_state) = watch::channel(crate::metrics::role_state(&raft));
@@ -754,9 +759,7 @@ mod tests {
                 sleep(ms(10)).await;
             }
 
-            let (free, freed) = std::sync::mpsc::channel::<()>();
-            let mut disk = Box::pin(task::blocking(move || freed.recv()));
-            assert!((&mut disk).now_or_never().is_none(), "the disk is busy");
+            let hung = hang_disk();
             let retention = ConfigOperation::Set { name: "log.retention.ms".to_owned(), value: "7".to_owned() };
             let mut altered = ask(&ControllerRequest::AlterConfigs(AlterConfigs {
                 resources: vec![(ConfigResource::ClusterDefault, vec![retention])],
@@ -767,7 +770,7 @@ mod tests {
                 timeout(ms(20_000), ask(&heartbeat)).await.expect("the heartbeat does not wait for the disk");
             assert!(answered.expect("an answer").is_some());
             assert!(altered.try_recv().is_err(), "the entry cannot be on disk");
-            drop(free);
+            drop(hung);
             assert!(altered.await.expect("an answer").is_some());
 
             // The repetition has no records, and rests on those of the first request.

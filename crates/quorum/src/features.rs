@@ -17,6 +17,7 @@ use vltava_peer::features::{self, FeaturesHandler};
 
 use crate::active_controller::Event;
 use crate::identity::Identity;
+use crate::peers::address;
 use crate::types::broker_id;
 
 /// How long a node may take to report its ranges.
@@ -48,13 +49,14 @@ impl FeatureService {
         if leader_id == self.identity.node_id {
             return self.update(cluster_id, request).await.ok();
         }
-        features::update(&self.identity.endpoint_of(leader_id)?, cluster_id, request, timeout).await.ok()
+        let leader = address(leader_id, &self.identity.endpoint_of(leader_id)?);
+        features::update(&leader, cluster_id, request, timeout).await.ok()
     }
 
     /// Refuses a joining node that reports no support for a finalized level. A node that cannot be asked is admitted:
     /// if it is too old, it stops when it replays the level.
     pub async fn check_joining(&self, node_id: u64, endpoint: &Endpoint) -> Result<(), CallError> {
-        let Ok(supported) = features::supported(endpoint, node_id, REPORT_TIMEOUT).await else { return Ok(()) };
+        let Some(supported) = supported_by(node_id, endpoint).await else { return Ok(()) };
         supported.check_all(&self.images.borrow().features).map_err(|unsupported| {
             CallError::Refused(format!("node {node_id} is too old for this cluster ({unsupported}); upgrade it"))
         })
@@ -107,10 +109,12 @@ async fn collect_ranges(identity: &Identity) -> NodeFeatures {
     }
     ids.remove(&identity.node_id);
     let endpoints = ids.into_iter().filter_map(|id| Some((id, identity.endpoint_of(id)?)));
-    let ask = |(id, endpoint): (u64, Endpoint)| async move {
-        (broker_id(id), features::supported(&endpoint, id, REPORT_TIMEOUT).await.ok())
-    };
+    let ask = |(id, endpoint): (u64, Endpoint)| async move { (broker_id(id), supported_by(id, &endpoint).await) };
     let mut nodes: NodeFeatures = join_all(endpoints.map(ask)).await.into_iter().collect();
     nodes.insert(broker_id(identity.node_id), Some(SupportedFeatures::current()));
     nodes
+}
+
+async fn supported_by(node_id: u64, endpoint: &Endpoint) -> Option<SupportedFeatures> {
+    features::supported(&address(node_id, endpoint), node_id, REPORT_TIMEOUT).await.ok()
 }

@@ -51,13 +51,16 @@ const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 /// How often a member checks that it is still a member.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long connections to the configured addresses are kept. They accept any node, so one that was opened by a stale
+/// lookup would otherwise stay with the wrong one.
+const REDIAL_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A member without leader contact for this long asks to join again. Elections take less time.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 /// Forms or joins the quorum, then keeps this node's entry in the membership up to date. Never returns.
 pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc<LeaderContact>) {
-    let configured = identity.voters.iter().filter(|(id, _)| **id != identity.node_id).map(|(_, endpoint)| endpoint);
-    let configured: Vec<_> = configured.chain(identity.other_bootstrap_servers()).map(dial).collect();
+    let (mut configured, mut dialed_at) = (dial_configured(&identity), Instant::now());
     let mut reported: Option<(JoinRefusal, Instant)> = None;
     loop {
         if is_recorded(&identity, &metrics::current(&raft)) {
@@ -65,6 +68,9 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
             if has_leader(&raft, &leader_contact) {
                 continue;
             }
+        }
+        if dialed_at.elapsed() >= REDIAL_INTERVAL {
+            (configured, dialed_at) = (dial_configured(&identity), Instant::now());
         }
         let answers = describe([configured.clone(), other_voters(&identity, &configured)].concat()).await;
         announce_new_address(&identity, &raft, &answers).await;
@@ -102,6 +108,11 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
         }
         sleep(ATTEMPT_INTERVAL).await;
     }
+}
+
+fn dial_configured(identity: &Identity) -> Vec<(Endpoint, RaftClient)> {
+    let voters = identity.voters.iter().filter(|(id, _)| **id != identity.node_id).map(|(_, endpoint)| endpoint);
+    voters.chain(identity.other_bootstrap_servers()).map(dial).collect()
 }
 
 async fn form(identity: &Identity, raft: &Raft, voters: BTreeMap<u64, Member>, with_id: bool) -> Result<(), String> {
@@ -210,12 +221,12 @@ mod tests {
             AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }
         };
 
-        raft.append_entries(request(None, vec![entry], None)).await.expect("stored");
+        raft.append_entries(request(None, vec![entry], None)).await.expect("raft runs").expect("stored");
         let is_known = |metrics: &RaftMetrics| metrics.membership_config.get_node(&1).is_some();
         let metrics = raft.wait(TIMEOUT).metrics(is_known, "stored").await.expect("the node uses the new membership");
         assert!(!is_recorded(&identity, &metrics));
 
-        raft.append_entries(request(Some(stored), vec![], Some(stored))).await.expect("committed");
+        raft.append_entries(request(Some(stored), vec![], Some(stored))).await.expect("raft runs").expect("committed");
         let is_member = |metrics: &RaftMetrics| is_recorded(&identity, metrics);
         raft.wait(TIMEOUT).metrics(is_member, "committed").await.expect("the node is a member");
         raft.shutdown().await.expect("raft shuts down");

@@ -17,8 +17,8 @@ pub fn raft_message(kind: u8, bytes: Bytes) {
                 }
             }
         }
-        1 => _ = decode(bytes).map(wire::appended_from_wire),
-        2 => _ = decode(bytes).map(wire::vote_request_from_wire),
+        1 => _ = decode(bytes).map(|response| wire::appended_from_wire(response, None, None)),
+        2 => _ = decode(bytes).map(|request| wire::vote_request_from_wire(request, None)),
         3 => _ = decode(bytes).map(wire::voted_from_wire),
         4 => _ = decode(bytes).map(wire::transfer_from_wire),
         _ => {
@@ -39,7 +39,7 @@ pub fn log_entry(bytes: Bytes) {
 /// The contents of a snapshot file; returns the records of the image in it.
 #[must_use]
 pub fn snapshot(contents: Bytes) -> Option<Bytes> {
-    snapshot::parse(contents).ok().map(|snapshot| snapshot.snapshot)
+    snapshot::parse(contents).ok().map(|snapshot| snapshot.records)
 }
 
 /// Parses `quorum-state`, with and without the CRC check, because a fuzzer cannot guess a CRC.

@@ -24,7 +24,6 @@ use vltava_types::{BrokerId, DirectoryId, IncarnationId};
 use crate::active_controller::{ActiveController, LeaderContact, Leadership, MAX_QUEUED_REQUESTS, Request};
 use crate::activity::Activity;
 use crate::admission::Admission;
-use crate::appends::Appends;
 use crate::damage;
 use crate::election_delay::ElectionDelay;
 use crate::features::FeatureService;
@@ -37,7 +36,7 @@ use crate::network::Network;
 use crate::peers;
 use crate::pre_vote::PreVoteLock;
 use crate::recovery::duplicate;
-use crate::retained::{self, MAX_RETAINED_BYTES};
+use crate::retained::{self, LogSize};
 use crate::role_state::RoleState;
 use crate::service::Service;
 use crate::session::{self, MAX_QUEUED_HEARTBEATS, SessionCall};
@@ -54,6 +53,10 @@ const THREADS: usize = 2;
 
 /// The number of Raft heartbeats per election timeout.
 const HEARTBEATS_PER_TIMEOUT: u64 = 5;
+
+/// Bounds the memory of the messages that wait while Raft writes a vote to a hung disk. Further ones wait in their calls,
+/// and end with them.
+const MAX_QUEUED_RAFT_MESSAGES: u64 = 64;
 
 /// The pause before a request is sent to the controller again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -566,10 +569,9 @@ async fn start(
         leader_contact: Arc::clone(&leader_contact),
         pre_vote_lock,
         election_delay,
-        appends: Appends::default(),
         features: Arc::clone(&features),
     });
-    let routes = controller::add_routes(raft::add_routes(Routes::new(), service.clone()), service);
+    let routes = controller::add_routes(raft::add_routes(Routes::of_node(config.node_id), service.clone()), service);
     let routes = vltava_peer::features::add_routes(routes, Arc::clone(&features));
     let control_plane = Arc::new(server::serve(Plane::Control, vltava_peer::clock::add_routes(routes)));
     let active_controller = ActiveController {
@@ -597,7 +599,8 @@ async fn start(
     tasks.spawn(critical("role state", metrics::publish_role_state(raft.clone(), role_state_sender, leader_sender)));
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));
     tasks.spawn(critical("step down", step_down::run(raft.clone(), role_state.clone(), config.election_timeout)));
-    tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, MAX_RETAINED_BYTES)));
+    let limit = LogSize::limit(config.snapshot_every);
+    tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, limit)));
     tasks.spawn(critical("formation", forming));
     Ok(Parts { identity, raft, control_plane, images, role_state, leader, requests, session, features, stop_reason })
 }
@@ -650,7 +653,8 @@ fn raft_config(config: &QuorumConfig) -> Result<openraft::Config, StartError> {
         allow_log_reversion: Some(true),
         // Enabled once this node's own log records it as a voter.
         enable_elect: false,
-        backoff: "50ms".to_owned(),
+        backoff: Some("50ms".to_owned()),
+        api_channel_size: Some(MAX_QUEUED_RAFT_MESSAGES),
         ..openraft::Config::default()
     };
     raft_config.validate().map_err(|error| StartError::Consensus(error.to_string()))

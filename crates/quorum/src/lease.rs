@@ -45,3 +45,54 @@ pub(crate) async fn respond(
         let _ = reply.send(committed.map(|_| response));
     }
 }
+
+/// What the lease needs from a follower.
+#[cfg(test)]
+mod tests {
+    use openraft::raft::{AppendEntriesRequest, VoteRequest};
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::testing::{hang_disk, start_raft, with_one_disk_thread};
+    use crate::types::{Entry, Payload, Vote, log_id};
+
+    async fn is_acknowledged(raft: &Raft, previous: Option<u64>, index: Option<u64>, wait_ms: u64) -> bool {
+        let entry = index.map(|index| Entry { log_id: log_id(1, index), payload: Payload::Blank });
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(1, 2),
+            prev_log_id: previous.map(|index| log_id(1, index)),
+            entries: entry.into_iter().collect(),
+            leader_commit: None,
+        };
+        matches!(timeout(Duration::from_millis(wait_ms), raft.append_entries(request)).await, Ok(Ok(Ok(_))))
+    }
+
+    #[test]
+    fn a_busy_disk_delays_only_the_acknowledgement_of_unflushed_entries() {
+        with_one_disk_thread(async |directory| {
+            let (_identity, raft, ..) = start_raft(directory, openraft::Config::default()).await;
+            assert!(is_acknowledged(&raft, None, Some(0), 20_000).await);
+            let hung = hang_disk();
+            assert!(!is_acknowledged(&raft, Some(0), Some(1), 100).await);
+            assert!(!is_acknowledged(&raft, Some(1), None, 100).await);
+            assert!(is_acknowledged(&raft, Some(0), None, 20_000).await);
+            drop(hung);
+            assert!(is_acknowledged(&raft, Some(1), None, 20_000).await);
+            raft.shutdown().await.expect("raft shuts down");
+        });
+    }
+
+    #[test]
+    fn a_restarted_follower_grants_no_vote_during_the_lease() {
+        with_one_disk_thread(async |directory| {
+            let config = openraft::Config { election_timeout_max: 600_000, ..openraft::Config::default() };
+            let (_identity, raft, ..) = start_raft(directory, config.clone()).await;
+            assert!(is_acknowledged(&raft, None, Some(0), 20_000).await);
+            raft.shutdown().await.expect("raft shuts down");
+            let (_identity, raft, ..) = start_raft(directory, config).await;
+            let response = raft.vote(VoteRequest::new(Vote::new(2, 3), Some(log_id(1, 0)))).await;
+            assert!(!response.expect("raft runs").vote_granted);
+            raft.shutdown().await.expect("raft shuts down");
+        });
+    }
+}

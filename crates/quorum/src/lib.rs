@@ -25,12 +25,12 @@
 mod active_controller;
 mod activity;
 mod admission;
-mod appends;
 mod balancing;
 mod damage;
 mod discovery;
 mod election_delay;
 mod encoding;
+mod entry_size;
 mod features;
 mod formation;
 #[cfg(feature = "fuzzing")]

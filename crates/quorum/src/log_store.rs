@@ -8,7 +8,10 @@
 //! The writer appends all queued entries, flushes once, and only then reports them as flushed (group commit). It
 //! flushes pending entries before a vote, a truncation or a purge.
 //!
-//! All unpurged entries are also kept in memory. Snapshots bound their number, and [`crate::retained`] their size.
+//! Raft's main loop sends no heartbeat while it waits for a call to this store. Only a vote and a truncation therefore
+//! wait for the disk, and an append once the disk lags by [`MAX_UNWRITTEN_BYTES`].
+//!
+//! All unpurged entries are also kept in memory, within the limits of [`crate::retained`].
 //!
 //! # Crash safety
 //!
@@ -17,7 +20,8 @@
 //! - **Append.** Recovery checks every batch and truncates a torn tail, which was never acknowledged.
 //! - **Vote and truncation.** The call returns only after the change is on disk. A vote is on disk before any entry of
 //!   its term, so recovery can check the last entry's term, which no CRC covers, against it.
-//! - **Purge.** The state file records it before any segment is deleted, and the next start completes it.
+//! - **Purge.** The state file records it before any segment is deleted, and the next start completes it. If a crash
+//!   comes first, the log keeps entries that the snapshot covers, and Raft purges them again.
 //! - **Commit index.** It is written up to a second late, and never beyond the end of the log. A log that ends before
 //!   it has lost committed entries, and does not open ([`crate::damage`]).
 //! - **Creation.** The log is created before the state file. A directory without a state file is created again if it
@@ -36,7 +40,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant, sleep, timeout};
 use vltava_host::{clock, fs, task};
 use vltava_protocol::batch::{self, BatchBuilder};
@@ -47,6 +51,7 @@ use crate::election_delay::VoteWrite;
 use crate::encoding::{decode_payload, encode_payload};
 use crate::history::{EntryDigest, FormationId, LogSummary};
 use crate::reserve::{ALLOCATE_INTERVAL, FULL_DISK_BACKOFF, Reserve, is_full};
+use crate::retained::LogSize;
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, term_of};
 use crate::witness::Witnessed;
@@ -60,8 +65,12 @@ const METADATA_TOPIC_ID: TopicId = TopicId(Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
 /// Small segments, because only whole ones can be removed after a snapshot.
 const SEGMENT_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The capacity of the writer's queue. Raft waits when it is full.
-const MAX_QUEUED_WRITES: usize = 1024;
+/// The size of the appends in the writer's queue above which Raft waits. No other write needs a bound, because each follows
+/// an append or has a caller that waits for it.
+const MAX_UNWRITTEN_BYTES: u32 = 16 * 1024 * 1024;
+
+/// What an append counts besides its entries: its own place in the queue, and that of the next commit index.
+const APPEND_OVERHEAD_BYTES: usize = 2 * size_of::<Write>();
 
 /// The approximate size limit of the entries in one AppendEntries request. A request that fails is resent in full.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1024 * 1024;
@@ -73,7 +82,10 @@ const COMMITTED_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct LogStore {
     shared: Arc<Mutex<Shared>>,
-    writes: mpsc::Sender<Write>,
+    writes: mpsc::UnboundedSender<Write>,
+    unwritten_bytes: Arc<Semaphore>,
+    /// The last entry that no follower may keep from being purged.
+    evicted: watch::Sender<Option<u64>>,
     reserve: Arc<Reserve>,
     durable_commit: Arc<Mutex<Option<LogId>>>,
     has_partition_data: bool,
@@ -132,9 +144,11 @@ impl LogStore {
         let shared = Arc::new(Mutex::new(Shared::new(entries, disk.state.clone())));
         #[cfg(vltava_sim)]
         crate::observer::register(&shared);
-        let (writes, queue) = mpsc::channel(MAX_QUEUED_WRITES);
+        let (writes, queue) = mpsc::unbounded_channel();
         task::spawn(task::critical("metadata log", write_in_order(disk, queue)));
-        Ok(Self { shared, writes, reserve, durable_commit, has_partition_data: false })
+        let (unwritten_bytes, evicted) =
+            (Arc::new(Semaphore::new(MAX_UNWRITTEN_BYTES as usize)), watch::Sender::default());
+        Ok(Self { shared, writes, unwritten_bytes, evicted, reserve, durable_commit, has_partition_data: false })
     }
 
     /// A node with partition logs has been in a cluster, so it is not pristine even if this log is empty.
@@ -205,18 +219,29 @@ impl LogStore {
         digest.matches(shared.entries.get(&digest.log_id.index), shared.state.purged)
     }
 
-    /// If the entries in memory exceed `max` bytes, the last index to purge so that at most `kept` bytes remain.
-    pub fn oversized(&self, max: usize, kept: usize) -> Option<u64> {
+    /// If the entries in memory exceed the limit, the last index to purge.
+    pub fn oversized(&self, limit: LogSize) -> Option<u64> {
         let shared = self.shared.lock();
-        if shared.bytes <= max {
+        if !(LogSize { entries: shared.entries.len(), bytes: shared.bytes }).exceeds(limit) {
             return None;
         }
-        let mut newer = 0;
+        let mut newer = LogSize::default();
         let too_old = |entry: &&Entry| {
-            newer += size_of_entry(entry);
-            newer > kept
+            newer = LogSize { entries: newer.entries + 1, bytes: newer.bytes + size_of_entry(entry) };
+            newer.exceeds(limit.kept())
         };
         shared.entries.values().rev().find(too_old).map(|entry| entry.log_id.index)
+    }
+
+    /// Ends the transfers of entries up to `last`, whose purge has been requested.
+    pub fn evict(&self, last: u64) {
+        self.evicted.send_modify(|evicted| *evicted = Some(last).max(*evicted));
+    }
+
+    /// Waits until the entry at `index` must no longer be sent.
+    pub fn evicted(&self, index: u64) -> impl Future<Output = ()> + use<> {
+        let mut evicted = self.evicted.subscribe();
+        async move { drop(evicted.wait_for(|last| Some(index) <= *last).await) }
     }
 
     /// Stores each of the two ids unless this directory has one already. An empty cluster id stores none. The write is
@@ -228,7 +253,6 @@ impl LogStore {
         if is_bound(&self.shared.lock().state) {
             return Ok(());
         }
-        let slot = self.writes.reserve().await.map_err(|_| writer_closed())?;
         let (done, durable) = oneshot::channel();
         {
             let state = &mut self.shared.lock().state;
@@ -236,7 +260,11 @@ impl LogStore {
                 cluster_id.clone_into(&mut state.cluster_id);
             }
             state.formation_id = state.formation_id.or(formation_id);
-            slot.send(Write::Cluster { cluster_id: state.cluster_id.clone(), formation_id: state.formation_id, done });
+            self.queue(Write::Cluster {
+                cluster_id: state.cluster_id.clone(),
+                formation_id: state.formation_id,
+                done,
+            })?;
         }
         durable.await.map_err(|_| writer_closed())?
     }
@@ -247,12 +275,12 @@ impl LogStore {
     }
 
     /// Stores what the other voters are known to hold, within a second.
-    pub async fn save_witnessed(&self, witnessed: Witnessed) -> io::Result<()> {
+    pub fn save_witnessed(&self, witnessed: Witnessed) -> io::Result<()> {
         self.shared.lock().state.witnessed.clone_from(&witnessed);
-        self.writes.send(Write::Witnessed { witnessed }).await.map_err(|_| writer_closed())
+        self.queue(Write::Witnessed { witnessed })
     }
 
-    /// Makes the lazily written parts of the state file durable now.
+    /// Waits for the queued writes, and makes the lazily written parts of the state file durable.
     pub async fn save_state(&self) -> io::Result<()> {
         self.write(|done| Write::State { done }).await
     }
@@ -260,8 +288,12 @@ impl LogStore {
     /// Queues a write and waits until it is durable.
     async fn write(&self, write: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Write) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
-        self.writes.send(write(done)).await.map_err(|_| writer_closed())?;
+        self.queue(write(done))?;
         durable.await.map_err(|_| writer_closed())?
+    }
+
+    fn queue(&self, write: Write) -> io::Result<()> {
+        self.writes.send(write).map_err(|_| writer_closed())
     }
 }
 
@@ -317,7 +349,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.lock().state.committed = committed;
-        self.writes.send(Write::Committed { committed }).await.map_err(|_| writer_closed())
+        self.queue(Write::Committed { committed })
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -343,8 +375,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             flushed.io_completed(Ok(()));
             return Ok(());
         };
-        let append = Write::Append { first_index, batches, flushed };
-        self.writes.send(append).await.map_err(|_| writer_closed())
+        let bytes = u32::try_from(batches.len() + APPEND_OVERHEAD_BYTES).unwrap_or(u32::MAX).min(MAX_UNWRITTEN_BYTES);
+        let _place = Arc::clone(&self.unwritten_bytes).acquire_many_owned(bytes).await.map_err(|_| writer_closed())?;
+        self.queue(Write::Append { first_index, batches, flushed, _place })
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
@@ -359,15 +392,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             shared.purge(log_id.index);
             shared.state.purged = Some(log_id);
         }
-        self.write(|done| Write::Purge { log_id, done }).await
+        self.queue(Write::Purge { log_id })
     }
 }
 
 /// A queued write. `done` or `flushed` is notified once it is durable.
 enum Write {
-    Append { first_index: u64, batches: Vec<u8>, flushed: IOFlushed<TypeConfig> },
+    Append { first_index: u64, batches: Vec<u8>, flushed: IOFlushed<TypeConfig>, _place: OwnedSemaphorePermit },
     Truncate { end: u64, done: oneshot::Sender<io::Result<()>> },
-    Purge { log_id: LogId, done: oneshot::Sender<io::Result<()>> },
+    Purge { log_id: LogId },
     Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
     Committed { committed: Option<LogId> },
     Witnessed { witnessed: Witnessed },
@@ -381,18 +414,18 @@ impl Write {
             Self::Append { flushed, .. } => flushed.io_completed(result),
             // The receiver is gone if Raft has stopped.
             Self::Truncate { done, .. }
-            | Self::Purge { done, .. }
             | Self::Vote { done, .. }
             | Self::State { done }
             | Self::Cluster { done, .. } => drop(done.send(result)),
-            Self::Committed { .. } | Self::Witnessed { .. } => {}
+            // The next write reports a failure.
+            Self::Purge { .. } | Self::Committed { .. } | Self::Witnessed { .. } => {}
         }
     }
 }
 
 /// The writer task. It performs the queued writes in order, with as few flushes as that order allows. On a full disk it
 /// waits for free space.
-async fn write_in_order(mut disk: Disk, mut queue: mpsc::Receiver<Write>) {
+async fn write_in_order(mut disk: Disk, mut queue: mpsc::UnboundedReceiver<Write>) {
     let mut received = Vec::new();
     let mut writes = VecDeque::new();
     loop {
@@ -402,10 +435,10 @@ async fn write_in_order(mut disk: Disk, mut queue: mpsc::Receiver<Write>) {
             }
             sleep(FULL_DISK_BACKOFF).await;
         } else if let Some(wait) = disk.idle_timeout() {
-            if let Ok(0) = timeout(wait, queue.recv_many(&mut received, MAX_QUEUED_WRITES)).await {
+            if let Ok(0) = timeout(wait, queue.recv_many(&mut received, usize::MAX)).await {
                 return;
             }
-        } else if queue.recv_many(&mut received, MAX_QUEUED_WRITES).await == 0 {
+        } else if queue.recv_many(&mut received, usize::MAX).await == 0 {
             return;
         }
         writes.extend(received.drain(..));
@@ -618,8 +651,9 @@ impl Disk {
                 self.has_unwritten_witnessed = true;
                 Ok(())
             }
-            Write::State { .. } if self.is_state_behind() => self.attempt(Self::write_state),
-            Write::State { .. } => Ok(()),
+            Write::State { .. } => {
+                self.attempt(|disk| if disk.is_state_behind() { disk.write_state() } else { Ok(()) })
+            }
             Write::Cluster { cluster_id, formation_id, .. } => self.attempt(|disk| {
                 disk.state.cluster_id.clone_from(cluster_id);
                 disk.state.formation_id = *formation_id;
@@ -822,15 +856,16 @@ fn writer_closed() -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use openraft::async_runtime::oneshot::Oneshot as _;
     use openraft::testing::log::{StoreBuilder, Suite};
     use openraft::{RaftTypeConfig, StorageError};
     use tempfile::TempDir;
-    use tokio::sync::watch;
     use vltava_metadata::ClusterImage;
 
     use super::*;
     use crate::state_machine::StateMachine;
+    use crate::testing::{hang_disk, with_one_disk_thread};
     use crate::types::{Payload, RecordSet};
 
     /// OpenRaft's own tests of the storage contract, each in a directory of its own.
@@ -859,6 +894,10 @@ mod tests {
 
     async fn open(directory: &Path) -> LogStore {
         LogStore::open(directory, 1, 0).await.expect("the log opens")
+    }
+
+    async fn close(store: LogStore) {
+        store.save_state().await.expect("all queued writes are done");
     }
 
     /// Appends and waits until it is durable.
@@ -929,17 +968,39 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut store = open(directory.path()).await;
         append(&mut store, (0..10).map(|index| sized(index, 10_000))).await.expect("appended");
-        assert_eq!(store.oversized(110_000, 25_000), None);
-        assert_eq!(store.oversized(100_000, 25_000), Some(7));
-        assert_eq!(store.oversized(100_000, 0), Some(9));
+        let oversized = |store: &LogStore, entries, bytes| store.oversized(LogSize { entries, bytes });
+        assert_eq!(oversized(&store, 10, 110_000), None);
+        assert_eq!(oversized(&store, 9, 1_000_000), Some(7));
+        assert_eq!(oversized(&store, 100, 100_000), Some(7));
+        assert_eq!(oversized(&store, 100, 10_000), Some(9));
         store.truncate_after(Some(log_id(1, 8))).await.expect("truncated");
-        assert_eq!(store.oversized(100_000, 25_000), None);
-        assert_eq!(store.oversized(90_000, 25_000), Some(6));
+        assert_eq!(oversized(&store, 100, 100_000), None);
+        assert_eq!(oversized(&store, 100, 90_000), Some(6));
         store.purge(log_id(1, 6)).await.expect("purged");
-        assert_eq!(store.oversized(90_000, 25_000), None);
-        assert_eq!(store.oversized(20_000, 15_000), Some(7));
-        drop(store);
-        assert_eq!(open(directory.path()).await.oversized(20_000, 15_000), Some(7));
+        assert_eq!(oversized(&store, 100, 21_000), None);
+        assert_eq!(oversized(&store, 100, 20_000), Some(8));
+        close(store).await;
+        assert_eq!(oversized(&open(directory.path()).await, 100, 20_000), Some(8));
+    }
+
+    #[test]
+    fn a_hung_disk_stops_raft_only_at_the_limit_on_unwritten_entries() {
+        with_one_disk_thread(async |directory| {
+            let mut store = open(directory).await;
+            append(&mut store, (0..10).map(|index| entry(1, index))).await.expect("appended");
+            let hung = hang_disk();
+            let queue = |store: &mut LogStore, entry| store.append([entry], IOFlushed::noop()).now_or_never().is_some();
+            for index in 10..5000 {
+                assert!(queue(&mut store, entry(1, index)));
+                assert!(store.save_committed(Some(log_id(1, index))).now_or_never().is_some());
+            }
+            assert!(store.purge(log_id(1, 4990)).now_or_never().is_some());
+            let queued = (5000..5100).take_while(|index| queue(&mut store, sized(*index, 1024 * 1024))).count();
+            assert!((12..16).contains(&queued), "{queued} MiB");
+            drop(hung);
+            close(store).await;
+            assert_eq!(open(directory).await.state().purged, Some(log_id(1, 4990)));
+        });
     }
 
     #[tokio::test]
@@ -1005,7 +1066,7 @@ mod tests {
         let mut store = open(directory.path()).await;
         append(&mut store, (0..10).map(|index| entry(1, index))).await.expect("appended");
         store.purge(log_id(1, 6)).await.expect("purged");
-        drop(store);
+        close(store).await;
         let mut store = open(directory.path()).await;
         assert_eq!(indexes(&mut store).await, [(1, 7), (1, 8), (1, 9)]);
         drop(store);

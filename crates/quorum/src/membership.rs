@@ -28,6 +28,7 @@ use vltava_types::BrokerId;
 use crate::history::{LogSummary, REMEDY};
 use crate::identity::{Identity, directory_from_wire};
 use crate::metrics::current;
+use crate::peers::address;
 use crate::state_machine::Raft;
 use crate::types::{Member, RaftMetrics, broker_id};
 
@@ -197,7 +198,7 @@ async fn admit_member(raft: &Raft, node_id: u64, member: Member) -> Result<(), S
         }
         Change::Replace => {
             let recorded = recorded.expect("only a recorded member is replaced");
-            if is_alive(&recorded).await {
+            if is_alive(node_id, &recorded).await {
                 return Err(format!("another process runs as node {node_id}"));
             }
             tracing::warn!(node_id, directory_id = %member.directory_id, "a node came back with another directory");
@@ -233,8 +234,8 @@ async fn remove(raft: &Raft, metrics: &RaftMetrics, node_id: u64) -> Result<(), 
 
 /// Whether the recorded member's process is still running. If so, the joining node is a second process with the same
 /// node id, and must not displace it.
-async fn is_alive(recorded: &Member) -> bool {
-    match RaftClient::new(&recorded.endpoint).describe(FIRST_CALL_TIMEOUT).await {
+async fn is_alive(node_id: u64, recorded: &Member) -> bool {
+    match RaftClient::new(&address(node_id, &recorded.endpoint)).describe(FIRST_CALL_TIMEOUT).await {
         Ok(description) => directory_from_wire(&description.directory_id) == Some(recorded.directory_id),
         Err(_) => false,
     }
@@ -248,7 +249,7 @@ async fn remove_unregistered(
 ) {
     let metrics = current(raft);
     for (node_id, member) in unregistered(&identity.intended_voters(), &metrics, image, asked_at) {
-        if is_alive(&member).await {
+        if is_alive(node_id, &member).await {
             continue;
         }
         match remove(raft, &metrics, node_id).await {
@@ -272,7 +273,7 @@ fn unregistered(
     let membership = metrics.membership_config.membership();
     let is_unregistered = |id: &u64| !voters.contains(id) && image.broker(broker_id(*id)).is_none();
     let is_silent = |id: &u64| !asked_at.contains_key(id) && !has_responded(metrics, *id, REMOVAL_INTERVAL);
-    let silent = membership.learner_ids().filter(is_silent);
+    let silent = membership.non_write_voter_ids().filter(is_silent);
     silent.filter(is_unregistered).filter_map(|id| Some((id, membership.get_node(&id)?.clone()))).collect()
 }
 
@@ -380,7 +381,7 @@ fn due_change(intended: &Intended, metrics: &RaftMetrics, is_live: impl Fn(u64) 
     }
     let (Intended::Configured(voters) | Intended::Recorded(voters)) = intended;
     let is_ready = |id: &u64| voters.contains(id) && has_caught_up(metrics, *id) && is_live(*id);
-    if let Some(learner) = membership.learner_ids().find(is_ready) {
+    if let Some(learner) = membership.non_write_voter_ids().find(is_ready) {
         return Some(VoterChange::Promote(learner));
     }
     let Intended::Recorded(voters) = intended else { return None };

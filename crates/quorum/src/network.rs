@@ -12,15 +12,16 @@ use bytes::Bytes;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_metadata::Endpoint;
 use vltava_peer::CallError;
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
-use vltava_peer::raft::{RaftClient, SnapshotHeader};
+use vltava_peer::raft::{self, RaftClient, SnapshotHeader};
+use vltava_types::mutation;
 
 use crate::active_controller::LeaderContact;
 use crate::election_delay::ElectionDelay;
@@ -28,12 +29,14 @@ use crate::encoding::encode_snapshot_meta;
 use crate::identity::Identity;
 use crate::log_store::MAX_REQUEST_BYTES;
 use crate::membership::has_responded;
+use crate::peers::address;
 use crate::pre_vote::{Candidacy, PreVoteLock};
+use crate::state_machine::SnapshotData;
 use crate::types::{LogId, Member, Snapshot, TypeConfig, Vote};
 use crate::{wire, witness};
 
 /// The response to an append or a vote waits for several syncs. Keep-alives detect a dead connection much sooner.
-pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(30);
+const CALL_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A longer append uses a connection of its own, so that heartbeats and pings do not wait behind it.
 const MAX_SHARED_BYTES: u64 = 64 * 1024;
@@ -64,6 +67,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             member: member.clone(),
             transfer_client: None,
+            encoded_snapshot: None,
         }
     }
 }
@@ -78,6 +82,8 @@ pub(crate) struct PeerConnection {
     member: Member,
     /// Kept while large appends follow each other.
     transfer_client: Option<RaftClient>,
+    /// Kept while attempts to send it fail.
+    encoded_snapshot: Option<(Option<LogId>, Bytes)>,
 }
 
 impl PeerConnection {
@@ -89,8 +95,50 @@ impl PeerConnection {
         self.identity.peers.client(self.target, &self.endpoint())
     }
 
-    fn envelope(&self) -> vltava_peer::raft::Envelope {
+    fn envelope(&self) -> raft::Envelope {
         self.identity.envelope(self.target, self.member.directory_id)
+    }
+
+    /// Whether the node answers heartbeats.
+    fn is_running(&self) -> bool {
+        self.identity.metrics().is_some_and(|metrics| has_responded(&metrics, self.target, FIRST_CALL_TIMEOUT))
+    }
+
+    async fn send_entries(
+        &mut self,
+        request: raft::AppendEntriesRequest,
+    ) -> Result<raft::AppendEntriesResponse, CallError> {
+        let bytes: u64 = request.entries.iter().map(|entry| entry.payload.len() as u64).sum();
+        if bytes <= MAX_SHARED_BYTES {
+            self.transfer_client = None;
+            return self.client().append_entries(request, CALL_DEADLINE).await;
+        }
+        let node = address(self.target, &self.endpoint());
+        let connect = || RaftClient::for_transfer(&node, bytes.max(MAX_REQUEST_BYTES as u64));
+        let client = self.transfer_client.take().unwrap_or_else(connect);
+        let response = client.append_entries(request, TRANSFER_DEADLINE).await;
+        self.transfer_client = response.is_ok().then_some(client);
+        response
+    }
+
+    async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
+        let Snapshot { meta, snapshot } = snapshot;
+        let records = match self.encoded_snapshot.take() {
+            Some((last_log_id, records)) if last_log_id == meta.last_log_id => records,
+            _ => snapshot.encode().await,
+        };
+        let header = SnapshotHeader {
+            envelope: Some(self.envelope()),
+            vote: Some(wire::vote_to_wire(&vote)),
+            meta: encode_snapshot_meta(&meta),
+            length: records.len() as u64,
+        };
+        // A snapshot uses its own connection, so that heartbeats do not wait behind it.
+        let client = RaftClient::for_transfer(&address(self.target, &self.endpoint()), header.length);
+        let response = client.install_snapshot(header, records.clone(), TRANSFER_DEADLINE).await;
+        self.record_transfer("snapshots", response.as_ref().err());
+        self.encoded_snapshot = response.is_err().then_some((meta.last_log_id, records));
+        wire::vote_from_wire(response?.vote)
     }
 
     /// Reports transfers that keep failing although the node answers heartbeats.
@@ -124,30 +172,32 @@ impl PeerConnection {
 }
 
 impl RaftNetworkV2<TypeConfig> for PeerConnection {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let previous = request.prev_log_id;
+        let [first, last] = [request.entries.first(), request.entries.last()].map(|it| it.map(|entry| entry.log_id));
         let request = wire::append_to_wire(self.envelope(), &request);
-        let bytes: u64 = request.entries.iter().map(|entry| entry.payload.len() as u64).sum();
-        let response = if bytes <= MAX_SHARED_BYTES {
-            self.transfer_client = None;
-            self.client().append_entries(request, CALL_DEADLINE).await
-        } else {
-            let endpoint = self.endpoint();
-            let connect = || RaftClient::for_transfer(&endpoint, bytes.max(MAX_REQUEST_BYTES as u64));
-            let client = self.transfer_client.take().unwrap_or_else(connect);
-            let response = client.append_entries(request, TRANSFER_DEADLINE).await;
-            self.transfer_client = response.is_ok().then_some(client);
-            response
+        let response = match first {
+            None => self.send_entries(request).await,
+            Some(first) => {
+                let evicted = self.identity.log_store.evicted(first.index);
+                let response = tokio::select! {
+                    biased;
+                    () = evicted, if !mutation::is_off("log-eviction") => {
+                        return Err(unreachable("the node lags too far behind, and will get a snapshot"));
+                    }
+                    response = self.send_entries(request) => response,
+                };
+                self.record_transfer("entries", response.as_ref().err());
+                response
+            }
         };
-        if bytes > 0 {
-            self.record_transfer("entries", response.as_ref().err());
-        }
-        wire::appended_from_wire(response.map_err(unreachable)?).map_err(unreachable)
+        wire::appended_from_wire(response.map_err(unreachable)?, previous, last.or(previous)).map_err(unreachable)
     }
 
     async fn vote(
@@ -193,23 +243,16 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let header = SnapshotHeader {
-            envelope: Some(self.envelope()),
-            vote: Some(wire::vote_to_wire(&vote)),
-            meta: encode_snapshot_meta(&snapshot.meta),
-            length: snapshot.snapshot.len() as u64,
-        };
-        // A snapshot uses its own connection, so that heartbeats do not wait behind it.
-        let client = RaftClient::for_transfer(&self.endpoint(), header.length);
+        // Raft tries twenty times a second for as long as the node is down, so an attempt must cost nothing then.
+        if !self.is_running() {
+            self.encoded_snapshot = None;
+            self.record_transfer("snapshots", None);
+            return Err(unreachable("the node does not answer heartbeats").into());
+        }
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            response = client.install_snapshot(header, snapshot.snapshot, TRANSFER_DEADLINE) => {
-                self.record_transfer("snapshots", response.as_ref().err());
-                let response = response.map_err(unreachable).map_err(StreamingError::from)?;
-                let vote = wire::vote_from_wire(response.vote).map_err(unreachable).map_err(StreamingError::from)?;
-                Ok(SnapshotResponse::new(vote))
-            }
+            vote = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(vote.map_err(unreachable)?)),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Lets the simulator inspect every open metadata log, including those of nodes that have not finished starting.
 
 use std::cell::RefCell;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -8,7 +9,7 @@ use vltava_types::{DirectoryId, Uuid};
 
 use crate::history::EntryDigest;
 use crate::log_store::Shared;
-use crate::types::term_of;
+use crate::types::{broker_id, term_of};
 
 thread_local! {
     static LOGS: RefCell<Vec<Weak<Mutex<Shared>>>> = const { RefCell::new(Vec::new()) };
@@ -43,6 +44,17 @@ pub fn forget_all() {
 #[must_use]
 pub fn logs() -> Vec<ObservedLog> {
     LOGS.with_borrow(|logs| logs.iter().filter_map(Weak::upgrade).map(|log| observe(&log.lock())).collect())
+}
+
+/// The node and the indexes of the entries of each of those logs, unless it is empty.
+#[must_use]
+pub fn retained() -> Vec<(i32, RangeInclusive<u64>)> {
+    let indexes = |log: Arc<Mutex<Shared>>| {
+        let log = log.lock();
+        let (first, last) = (log.entries.first_key_value()?.0, log.entries.last_key_value()?.0);
+        Some((broker_id(log.state.node_id).value(), *first..=*last))
+    };
+    LOGS.with_borrow(|logs| logs.iter().filter_map(Weak::upgrade).filter_map(indexes).collect())
 }
 
 fn observe(log: &Shared) -> ObservedLog {

@@ -7,7 +7,7 @@
 //!
 //! Both the settings and the membership may hold a stale address. If a member does not respond, this node tries every
 //! address that either of them names or that the member has announced. It recognizes the member by node id and
-//! directory id.
+//! directory id. A client of a member accepts no other node's answer ([`vltava_peer::client::NodeChannel`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,15 +17,16 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use vltava_host::net;
 use vltava_metadata::Endpoint;
-use vltava_peer::client::FIRST_CALL_TIMEOUT;
+use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_peer::raft::{DescribeResponse, RaftClient};
 use vltava_types::DirectoryId;
 
 use crate::discovery::Answer;
 use crate::identity::{Identity, directory_from_wire};
 use crate::recovery::successor;
-use crate::types::{Member, StoredMembership};
+use crate::types::{Member, StoredMembership, broker_id};
 
 /// How often each connection is used at least, so that a broken one is replaced.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,7 @@ impl Peers {
         match clients.get(&node_id) {
             Some((known, client)) if known == endpoint => client.clone(),
             _ => {
-                let client = RaftClient::new(endpoint);
+                let client = RaftClient::new(&address(node_id, endpoint));
                 clients.insert(node_id, (endpoint.clone(), client.clone()));
                 client
             }
@@ -96,7 +97,11 @@ pub(crate) async fn describe(clients: impl IntoIterator<Item = (Endpoint, RaftCl
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Pairs an address with a new, unshared client.
+pub(crate) fn address(node_id: u64, endpoint: &Endpoint) -> NodeAddress {
+    NodeAddress::new(broker_id(node_id), endpoint)
+}
+
+/// Pairs an address with a new, unshared client of whichever node has it.
 pub(crate) fn dial(endpoint: &Endpoint) -> (Endpoint, RaftClient) {
     (endpoint.clone(), RaftClient::new(endpoint))
 }
@@ -107,13 +112,10 @@ async fn connect(identity: &Identity, membership: &StoredMembership) -> Vec<Answ
     let may_be_needed = |node_id| node_id != identity.node_id && (is_voter(identity.node_id) || is_voter(node_id));
     let mut missing: BTreeMap<u64, &Member> =
         membership.nodes().map(|(id, member)| (*id, member)).filter(|(id, _)| may_be_needed(*id)).collect();
-    let usual: Vec<_> = missing.keys().filter_map(|id| Some((*id, identity.endpoint_of(*id)?))).collect();
-    let clients: Vec<_> = usual.iter().map(|(id, at)| (at.clone(), identity.peers.client(*id, at))).collect();
-    let mut answers = describe(clients).await;
-    let is_usual = |answer: &Answer, id: u64| usual.iter().any(|(other, at)| *other == id && *at == answer.endpoint);
-    missing.retain(|id, member| {
-        !answers.iter().any(|answer| is_member(&answer.description, *id, member) && is_usual(answer, *id))
-    });
+    let usual = missing.keys().filter_map(|id| Some((*id, identity.endpoint_of(*id)?)));
+    let usual: Vec<_> = usual.map(|(id, at)| (at.clone(), identity.peers.client(id, &at))).collect();
+    let mut answers = describe(usual.clone()).await;
+    missing.retain(|id, member| !answers.iter().any(|answer| is_member(&answer.description, *id, member)));
     if missing.is_empty() {
         return answers;
     }
@@ -121,7 +123,7 @@ async fn connect(identity: &Identity, membership: &StoredMembership) -> Vec<Answ
     let recorded = missing.iter().flat_map(|(id, member)| announced.get(id).into_iter().chain([&member.endpoint]));
     let mut others: BTreeSet<&Endpoint> =
         identity.voters.values().chain(identity.other_bootstrap_servers()).chain(recorded).collect();
-    others.retain(|other| usual.iter().all(|(_, tried)| tried != *other));
+    others.retain(|other| usual.iter().all(|(tried, client)| tried != *other || client.is_misdirected()));
     let clients: Vec<_> = others.into_iter().map(dial).collect();
     answers.extend(describe(clients).await);
     for (node_id, member) in missing {
@@ -130,13 +132,24 @@ async fn connect(identity: &Identity, membership: &StoredMembership) -> Vec<Answ
         let found = answers.iter().find(|answer| {
             is_member(&answer.description, node_id, member) && answer.endpoint.security_protocol == *protocol
         });
-        if let Some(Answer { endpoint, .. }) = found {
+        if let Some(Answer { endpoint, .. }) = found
+            && leads_to(endpoint, node_id, member).await
+        {
             tracing::info!(node_id, host = endpoint.host, port = endpoint.port, "found a node at another address");
             let found = Member { directory_id: member.directory_id, endpoint: endpoint.clone() };
             identity.peers.found.lock().insert(node_id, found);
         }
     }
     answers
+}
+
+/// Whether the endpoint's name leads to the member now. The first answer may have come from the name's former address.
+async fn leads_to(endpoint: &Endpoint, node_id: u64, member: &Member) -> bool {
+    if net::look_up(&endpoint.host, endpoint.port).await.is_err() {
+        return false;
+    }
+    let description = RaftClient::new(&address(node_id, endpoint)).describe(FIRST_CALL_TIMEOUT).await;
+    description.is_ok_and(|description| is_member(&description, node_id, member))
 }
 
 fn is_member(description: &DescribeResponse, node_id: u64, member: &Member) -> bool {

@@ -86,7 +86,8 @@ impl RaftStorage {
             SnapshotMeta { last_log_id: Some(log_id(term, index)), last_membership: StoredMembership::default() };
         let records = self.machine.get_snapshot_builder().await.build_snapshot().await?.snapshot;
         self.machine.install_snapshot(&meta, records).await?;
-        self.log.purge(log_id(term, index)).await
+        self.log.purge(log_id(term, index)).await?;
+        self.log.save_state().await
     }
 }
 

@@ -52,9 +52,9 @@ impl Reserve {
         released
     }
 
-    /// Whether the reserve should be allocated when there is space.
+    /// Whether the reserve should be allocated when there is space. Never waits for a thread that waits for the disk.
     pub fn is_wanted(&self) -> bool {
-        self.bytes > 0 && !self.state.lock().is_held
+        self.bytes > 0 && self.state.try_lock().is_none_or(|state| !state.is_held)
     }
 
     /// Allocates the file if it is missing and there is enough free space. Tries at most once per

@@ -1,7 +1,8 @@
-//! Bounds the memory used by log entries.
+//! Bounds the log entries that a node retains, all of which are in memory.
 //!
-//! All unpurged entries are in memory. Raft's snapshot policy bounds only their number, and one entry may hold a few
-//! bytes or the creation of ten thousand partitions. This module bounds their total size.
+//! Raft's snapshot policy is not enough for two reasons. It counts entries, and one entry may hold a few bytes or the
+//! creation of ten thousand partitions. And a leader postpones each purge while a follower still reads those entries,
+//! which a slow or hung follower does forever. Above the limits, such a follower gets a snapshot instead.
 
 use std::time::Duration;
 
@@ -11,46 +12,68 @@ use crate::log_store::LogStore;
 use crate::metrics;
 use crate::state_machine::Raft;
 
-/// Above this total size, applied entries are purged.
-pub(crate) const MAX_RETAINED_BYTES: usize = 64 * 1024 * 1024;
+const MAX_BYTES: usize = 64 * 1024 * 1024;
 
-/// A purge keeps the limit divided by this, so that slightly lagging followers need no snapshot.
+/// The limit on entries, in snapshot intervals. The snapshot policy alone keeps little more than one.
+const MAX_SNAPSHOT_INTERVALS: usize = 3;
+
+/// A purge keeps the limits divided by this, so that slightly lagging followers need no snapshot.
 const KEPT_DIVISOR: usize = 4;
 
 /// The interval between checks. A snapshot and a purge each take some milliseconds.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// What has to happen next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    None,
-    Snapshot,
-    /// Purge the entries up to and including this index.
-    Purge(u64),
+/// The size of a log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LogSize {
+    pub entries: usize,
+    pub bytes: usize,
 }
 
-/// `oversized` is the last index to purge, if the limit is exceeded. `applied` and `snapshot` are the last indexes in
-/// the state machine and in its snapshot.
-fn decide(oversized: Option<u64>, applied: Option<u64>, snapshot: Option<u64>) -> Step {
-    let Some(oversized) = oversized else { return Step::None };
-    if snapshot >= Some(oversized) {
-        return Step::Purge(oversized);
+impl LogSize {
+    /// Above this size, applied entries are purged.
+    pub fn limit(snapshot_every: u64) -> Self {
+        let interval = usize::try_from(snapshot_every).unwrap_or(usize::MAX);
+        Self { entries: interval.saturating_mul(MAX_SNAPSHOT_INTERVALS), bytes: MAX_BYTES }
     }
-    if applied > snapshot { Step::Snapshot } else { Step::None }
+
+    pub const fn exceeds(self, limit: Self) -> bool {
+        self.entries > limit.entries || self.bytes > limit.bytes
+    }
+
+    /// What a purge keeps under this limit.
+    pub const fn kept(self) -> Self {
+        Self { entries: self.entries / KEPT_DIVISOR, bytes: self.bytes / KEPT_DIVISOR }
+    }
+}
+
+/// What has to happen next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Step {
+    /// Purge the entries up to and including this index.
+    purge: Option<u64>,
+    takes_snapshot: bool,
+}
+
+/// `oversized` is the last index to purge. `applied` and `snapshot` are the last indexes in the state machine and in its
+/// snapshot. Under steady writes, no snapshot is ever as recent as `oversized`, so the purge does not wait for one.
+fn decide(oversized: u64, applied: Option<u64>, snapshot: Option<u64>) -> Step {
+    Step { purge: snapshot.min(Some(oversized)), takes_snapshot: snapshot < applied.min(Some(oversized)) }
 }
 
 /// Runs until Raft stops.
-pub(crate) async fn run(raft: Raft, log_store: LogStore, max_bytes: usize) {
+pub(crate) async fn run(raft: Raft, log_store: LogStore, limit: LogSize) {
     loop {
         sleep(INTERVAL).await;
+        let Some(oversized) = log_store.oversized(limit) else { continue };
         let metrics = metrics::current(&raft);
         let [applied, snapshot] = [metrics.last_applied, metrics.snapshot].map(|log_id| log_id.map(|id| id.index));
-        let done = match decide(log_store.oversized(max_bytes, max_bytes / KEPT_DIVISOR), applied, snapshot) {
-            Step::None => Ok(()),
-            Step::Snapshot => raft.trigger().snapshot().await,
-            Step::Purge(upto) => raft.trigger().purge_log(upto).await,
-        };
-        if done.is_err() {
+        let Step { purge, takes_snapshot } = decide(oversized, applied, snapshot);
+        if let Some(last) = purge {
+            let Ok(()) = raft.trigger().purge_log(last).await else { return };
+            log_store.evict(last);
+        }
+        if takes_snapshot && raft.trigger().snapshot().await.is_err() {
             return;
         }
     }
@@ -83,7 +106,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn large_entries_are_purged_before_the_snapshot_policy_triggers() {
-        const MAX: usize = 50_000;
+        const LIMIT: LogSize = LogSize { entries: 1000, bytes: 50_000 };
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (raft, log_store) = start(directory.path()).await;
         let records = Bytes::from(codec::encode_records(&vec![MetadataRecord::NoOp; 5_000]));
@@ -92,10 +115,10 @@ mod tests {
         for _ in 0..20 {
             raft.client_write(RecordSet { term, records: records.clone() }).await.expect("written");
         }
-        assert!(log_store.oversized(MAX, 0).is_some());
-        let bounding = tokio::spawn(run(raft.clone(), log_store.clone(), MAX));
+        assert!(log_store.oversized(LIMIT).is_some());
+        let bounding = tokio::spawn(run(raft.clone(), log_store.clone(), LIMIT));
         let bounded = async {
-            while log_store.oversized(MAX, 0).is_some() {
+            while log_store.oversized(LIMIT).is_some() {
                 sleep(Duration::from_millis(20)).await;
             }
         };
@@ -105,13 +128,13 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_purged_only_after_a_snapshot_covers_them() {
-        assert_eq!(decide(None, Some(9), Some(5)), Step::None);
-        assert_eq!(decide(Some(7), Some(9), None), Step::Snapshot);
-        assert_eq!(decide(Some(7), Some(9), Some(5)), Step::Snapshot);
-        assert_eq!(decide(Some(7), Some(9), Some(7)), Step::Purge(7));
+    fn entries_are_purged_as_far_as_a_snapshot_covers_them() {
+        let step = |purge, takes_snapshot| Step { purge, takes_snapshot };
+        assert_eq!(decide(7, Some(9), None), step(None, true));
+        assert_eq!(decide(7, Some(9), Some(5)), step(Some(5), true));
+        assert_eq!(decide(7, Some(9), Some(8)), step(Some(7), false));
         // No entry has been applied since the last snapshot.
-        assert_eq!(decide(Some(7), Some(5), Some(5)), Step::None);
-        assert_eq!(decide(Some(7), None, None), Step::None);
+        assert_eq!(decide(7, Some(5), Some(5)), step(Some(5), false));
+        assert_eq!(decide(7, None, None), step(None, false));
     }
 }

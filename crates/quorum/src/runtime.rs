@@ -1,8 +1,5 @@
 //! OpenRaft's async runtime: Tokio's, except that Raft's tasks are critical tasks, whose panic ends the process.
 //!
-//! OpenRaft limits a heartbeat to one heartbeat interval, and a vote to half an election timeout. Either can be less than
-//! a round trip. This runtime lengthens those timeouts, so that the deadlines of [`crate::network`] apply.
-//!
 //! In the simulator, its randomness comes from the seed. OpenRaft draws its election timeouts from it.
 
 use std::future::Future;
@@ -11,8 +8,6 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 use vltava_host::task;
-
-use crate::network::CALL_DEADLINE;
 
 #[cfg(vltava_sim)]
 use simulated::HostRandom as Random;
@@ -53,7 +48,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(CALL_DEADLINE), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::errors::Fatal;
-use openraft::raft::AppendEntriesResponse as RaftAppendEntriesResponse;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use vltava_host::task;
 use vltava_metadata::{Endpoint, codec};
 use vltava_peer::CallError;
 use vltava_peer::controller::{ControllerCall, ControllerHandler, ControllerReply};
@@ -20,7 +21,6 @@ use vltava_types::BrokerId;
 
 use crate::active_controller::{Event, LeaderContact, Request};
 use crate::admission::Admission;
-use crate::appends::Appends;
 use crate::election_delay::ElectionDelay;
 use crate::encoding::decode_snapshot_meta;
 use crate::features::FeatureService;
@@ -30,8 +30,8 @@ use crate::membership::Join;
 use crate::metrics;
 use crate::pre_vote::{Candidacy, PreVoteLock};
 use crate::recovery::successor;
-use crate::state_machine::Raft;
-use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig};
+use crate::state_machine::{Raft, SnapshotData};
+use crate::types::{Member, Snapshot, SnapshotMeta, TypeConfig, term_of};
 use crate::{reachability, status, wire};
 
 /// The handlers of the control plane.
@@ -45,7 +45,6 @@ pub(crate) struct Service {
     pub leader_contact: Arc<LeaderContact>,
     pub pre_vote_lock: Arc<Mutex<PreVoteLock>>,
     pub election_delay: Arc<Mutex<ElectionDelay>>,
-    pub appends: Appends,
     pub features: Arc<FeatureService>,
 }
 
@@ -56,8 +55,8 @@ impl RaftHandler for Service {
         let request = wire::append_from_wire(request)?;
         self.admission.admit_entries(envelope, &request).await?;
         let vote = request.vote;
-        let response = self.appends.append(&self.raft, request).await.map_err(failed)?;
-        if !matches!(response, RaftAppendEntriesResponse::HigherVote(_)) {
+        let response = self.raft.append_entries(request).await.map_err(failed)?;
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.leader_contact.record_contact(envelope.sender_id);
             self.election_delay.lock().on_leader_contact(vote, Instant::now());
             self.identity.voter_logs.lock().on_leader_contact(Instant::now());
@@ -68,7 +67,8 @@ impl RaftHandler for Service {
     async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, CallError> {
         self.admission.admit(request.envelope.as_ref()).await?;
         self.check_candidate(request.envelope.as_ref())?;
-        let response = self.raft.vote(wire::vote_request_from_wire(request)?).await.map_err(failed)?;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        let response = self.raft.vote(wire::vote_request_from_wire(request, Some(own))?).await.map_err(failed)?;
         let (leader_id, silence) = self.leader_contact.silence();
         let leader_silence_ms = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
         Ok(VoteResponse { leader_id, leader_silence_ms, ..wire::voted_to_wire(&response) })
@@ -77,7 +77,7 @@ impl RaftHandler for Service {
     async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, CallError> {
         self.identity.check(request.envelope.as_ref())?;
         self.check_candidate(request.envelope.as_ref())?;
-        let request = wire::vote_request_from_wire(request)?;
+        let request = wire::vote_request_from_wire(request, None)?;
         let candidacy = Candidacy::of(&request);
         let mut response = self.raft.pre_vote(request).await.map_err(failed)?;
         let vote_write = self.identity.log_store.last_vote_write();
@@ -101,7 +101,10 @@ impl RaftHandler for Service {
     async fn install_snapshot(&self, header: SnapshotHeader, snapshot: Bytes) -> Result<SnapshotResponse, CallError> {
         self.admission.admit(header.envelope.as_ref()).await?;
         let meta = snapshot_meta(&header)?;
-        codec::decode_records(&snapshot).map_err(|error| CallError::Refused(error.to_string()))?;
+        let records = snapshot.clone();
+        let decoded = task::blocking(move || codec::decode_records(&records).map(drop)).await;
+        decoded.map_err(|error| CallError::Refused(error.to_string()))?;
+        let snapshot = SnapshotData::Received(snapshot);
         let vote = wire::vote_from_wire(header.vote)?;
         let response = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(stopped)?;
         Ok(SnapshotResponse { vote: Some(wire::vote_to_wire(&response.vote)) })
@@ -223,7 +226,8 @@ impl ControllerHandler for Service {
 /// OpenRaft asserts that a snapshot is consistent, so it is checked first.
 fn snapshot_meta(header: &SnapshotHeader) -> Result<SnapshotMeta, CallError> {
     let meta = decode_snapshot_meta(header.meta.clone()).map_err(|error| CallError::Refused(error.to_string()))?;
-    if meta.last_log_id.is_none() || meta.last_membership.log_id() > &meta.last_log_id {
+    let term = wire::vote_from_wire(header.vote)?.leader_id.term;
+    if meta.last_log_id.is_none_or(|last| term < term_of(&last)) || meta.last_membership.log_id() > &meta.last_log_id {
         return Err(wire::malformed("a snapshot with inconsistent metadata"));
     }
     Ok(meta)

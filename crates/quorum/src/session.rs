@@ -80,7 +80,7 @@ pub(crate) async fn run(
         if let SessionEnd::Lost(incarnation_id) = end
             && found_dead != Some(vote)
             && (incarnation_id.is_some() || is_recorded_address(&identity, leader_id, &endpoint))
-            && is_dead(&endpoint, leader_id, incarnation_id, PROBE_TIMEOUT).await
+            && is_dead(&identity.peers, &endpoint, leader_id, incarnation_id, PROBE_TIMEOUT).await
         {
             found_dead = Some(vote);
             // The probe took about one round trip.
@@ -133,8 +133,10 @@ async fn run_session(
     requests.try_send((0, identity.controller_call(Bytes::new()))).expect("the queue is new and empty");
     let controller = client.controller();
     let opening = controller.session(outgoing, OPEN_DEADLINE);
-    let (opened, incarnation_id) = tokio::join!(opening, incarnation_of(leader_id, &client, OPEN_DEADLINE));
+    let (opened, incarnation_id) = tokio::join!(opening, incarnation_of(&client, OPEN_DEADLINE));
     let mut session: Session = match opened {
+        // A node of an earlier release opens a session that is meant for another.
+        Ok(_) if client.is_misdirected() => return SessionEnd::Lost(None),
         Ok(session) => session,
         Err(error) => {
             tracing::debug!(leader_id, %error, "no session with the leader");

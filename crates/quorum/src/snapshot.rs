@@ -11,14 +11,19 @@ use parking_lot::Mutex;
 use vltava_host::fs;
 
 use crate::encoding::{decode_snapshot_meta, encode_snapshot_meta};
-use crate::types::{Snapshot, SnapshotMeta, term_of};
+use crate::types::{SnapshotMeta, term_of};
 
 const MAGIC: &[u8; 4] = b"VLTS";
 const VERSION: u8 = 1;
 const EXTENSION: &str = "checkpoint";
 
-/// The snapshots of one directory. Raft builds a snapshot in the background, and may meanwhile install a leader's
-/// snapshot or read the newest one.
+/// The contents of a snapshot file.
+pub(crate) struct StoredSnapshot {
+    pub meta: SnapshotMeta,
+    pub records: Bytes,
+}
+
+/// The snapshots of one directory. Raft builds a snapshot in the background, and may meanwhile install a leader's.
 pub(crate) struct Snapshots {
     directory: PathBuf,
     /// Held while files are written, removed or read. Not held while a write waits for free space.
@@ -57,7 +62,7 @@ impl Snapshots {
 
     /// The newest intact snapshot. A snapshot is the only copy of the log that it replaces, so a corrupt newest one is
     /// an error, unless an older one and the log after it still exist.
-    pub fn read_newest(&self) -> io::Result<Option<Snapshot>> {
+    pub fn read_newest(&self) -> io::Result<Option<StoredSnapshot>> {
         let _files = self.files.lock();
         let mut first_error = None;
         for path in list(&self.directory)?.into_iter().rev() {
@@ -73,11 +78,11 @@ impl Snapshots {
     }
 }
 
-fn read(path: &Path) -> io::Result<Snapshot> {
+fn read(path: &Path) -> io::Result<StoredSnapshot> {
     parse(Bytes::from(fs::read(path)?))
 }
 
-pub(crate) fn parse(mut contents: Bytes) -> io::Result<Snapshot> {
+pub(crate) fn parse(mut contents: Bytes) -> io::Result<StoredSnapshot> {
     let corrupt = || io::Error::new(io::ErrorKind::InvalidData, "not a snapshot");
     if contents.len() < MAGIC.len() + 1 + 4 + 4 {
         return Err(corrupt());
@@ -94,7 +99,7 @@ pub(crate) fn parse(mut contents: Bytes) -> io::Result<Snapshot> {
         return Err(corrupt());
     }
     let meta = decode_snapshot_meta(contents.split_to(meta_length))?;
-    Ok(Snapshot { meta, snapshot: contents })
+    Ok(StoredSnapshot { meta, records: contents })
 }
 
 /// All snapshot files, oldest first.
@@ -136,6 +141,6 @@ mod tests {
         fs::write(path(directory.path(), &newer), b"corrupt").expect("written");
         snapshots.write(&older, b"older").expect("written");
         let newest = snapshots.read_newest().expect("readable").expect("a snapshot");
-        assert_eq!((newest.meta, &newest.snapshot[..]), (older, &b"older"[..]));
+        assert_eq!((newest.meta, &newest.records[..]), (older, &b"older"[..]));
     }
 }

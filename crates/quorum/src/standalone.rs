@@ -97,10 +97,11 @@ pub(crate) async fn confirm_voters(
         return Err(SeparateCluster::NotAVoter);
     }
     let others = identity.voters.iter().filter(|(id, _)| **id != identity.node_id);
-    let others: Vec<_> = others.map(|(_, endpoint)| dial(endpoint)).collect();
+    let others: Vec<_> = others.map(|(_, endpoint)| endpoint).collect();
     let mut polls = 0u32;
     loop {
-        let with_leader = describe(others.clone())
+        let clients: Vec<_> = others.iter().copied().map(dial).collect();
+        let with_leader = describe(clients)
             .await
             .into_iter()
             .map(|answer| answer.description)

@@ -1,6 +1,9 @@
 //! The cluster image as Raft's state machine.
 //!
 //! The image is kept in memory. After a restart it is rebuilt from the newest snapshot and the log after it.
+//!
+//! The image of the newest snapshot is kept too, and shares most of its memory with the current one. A follower's snapshot
+//! is encoded from it, so a running node never reads a snapshot file. OpenRaft would take a failed read as fatal.
 
 use std::io;
 use std::path::Path;
@@ -10,6 +13,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use vltava_host::task;
 use vltava_metadata::features::SupportedFeatures;
@@ -19,15 +23,32 @@ use vltava_types::MetadataOffset;
 use crate::history;
 use crate::log_store::{LOG_DIRECTORY, LogStore};
 use crate::reserve::Reserve;
-use crate::snapshot::Snapshots;
+use crate::snapshot::{Snapshots, StoredSnapshot};
 use crate::types::{Applied, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of};
 
 /// A Raft node with this state machine.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
+/// The contents of a snapshot.
+#[derive(Clone)]
+pub(crate) enum SnapshotData {
+    Own(Arc<ClusterImage>),
+    /// The encoded records of a leader's snapshot.
+    Received(Bytes),
+}
+
+impl SnapshotData {
+    pub async fn encode(self) -> Bytes {
+        match self {
+            Self::Own(image) => task::blocking(move || codec::encode_records(&image.to_records()).into()).await,
+            Self::Received(records) => records,
+        }
+    }
+}
+
 /// Applies committed entries and publishes the resulting images.
 pub(crate) struct StateMachine {
-    snapshots: Arc<Snapshots>,
+    snapshots: SnapshotStore,
     last_applied: Option<LogId>,
     membership: StoredMembership,
     image: ClusterImage,
@@ -42,30 +63,24 @@ impl StateMachine {
         images: watch::Sender<Arc<ClusterImage>>,
         log_store: LogStore,
     ) -> io::Result<Self> {
-        let snapshots = Arc::new(Snapshots::new(metadata_log_dir.join(LOG_DIRECTORY)));
+        let files = Arc::new(Snapshots::new(metadata_log_dir.join(LOG_DIRECTORY)));
+        let reserve = Arc::clone(log_store.reserve());
+        let snapshots = SnapshotStore { files: Arc::clone(&files), reserve, newest: Arc::default() };
         let (membership, image) = (StoredMembership::default(), ClusterImage::default());
         let mut machine = Self { snapshots, last_applied: None, membership, image, images, log_store };
-        if let Some(snapshot) = machine.read_snapshot().await? {
-            machine.restore(&snapshot.meta, &snapshot.snapshot)?;
+        if let Some(StoredSnapshot { meta, records }) = task::blocking(move || files.read_newest()).await? {
+            let image = decode_image(&meta, records).await?;
+            machine.snapshots.on_stored(&meta, Arc::clone(&image));
+            machine.restore(&meta, &image);
         }
         Ok(machine)
     }
 
-    async fn read_snapshot(&self) -> io::Result<Option<Snapshot>> {
-        let snapshots = Arc::clone(&self.snapshots);
-        task::blocking(move || snapshots.read_newest()).await
-    }
-
-    fn restore(&mut self, meta: &SnapshotMeta, snapshot: &[u8]) -> io::Result<()> {
-        let records = decode_supported(snapshot)?;
-        let mut image = ClusterImage::default();
-        image.replay_all(&records);
-        stamp(&mut image, meta.last_log_id.as_ref());
-        self.image = image;
+    fn restore(&mut self, meta: &SnapshotMeta, image: &ClusterImage) {
+        self.image = image.clone();
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.publish();
-        Ok(())
     }
 
     fn publish(&self) {
@@ -78,7 +93,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -124,44 +139,78 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder {
-            snapshots: Arc::clone(&self.snapshots),
+            snapshots: self.snapshots.clone(),
             meta: SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() },
-            image: self.image.clone(),
-            reserve: Arc::clone(self.log_store.reserve()),
+            image: Arc::new(self.image.clone()),
         }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        let records = snapshot.encode().await;
         // Decode first, so that an unreadable snapshot never replaces a readable one.
-        decode_supported(&snapshot)?;
-        let (snapshots, meta_to_write, records) = (Arc::clone(&self.snapshots), meta.clone(), snapshot.clone());
-        self.log_store.reserve().retry_until_space(move || snapshots.write(&meta_to_write, &records)).await?;
-        self.restore(meta, &snapshot)
+        let image = decode_image(meta, records.clone()).await?;
+        self.snapshots.write(meta, Arc::clone(&image), records).await?;
+        self.restore(meta, &image);
+        Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        self.read_snapshot().await
+        Ok(self.snapshots.newest.lock().clone())
+    }
+}
+
+/// The snapshot files, and the image in the newest one. Clones share them.
+#[derive(Clone)]
+struct SnapshotStore {
+    files: Arc<Snapshots>,
+    reserve: Arc<Reserve>,
+    newest: Arc<Mutex<Option<Snapshot>>>,
+}
+
+impl SnapshotStore {
+    /// Waits while the disk is full or no file can be opened.
+    async fn write(&self, meta: &SnapshotMeta, image: Arc<ClusterImage>, records: Bytes) -> io::Result<()> {
+        let (files, written) = (Arc::clone(&self.files), meta.clone());
+        self.reserve.retry_until_space(move || files.write(&written, &records)).await?;
+        self.on_stored(meta, image);
+        Ok(())
+    }
+
+    fn on_stored(&self, meta: &SnapshotMeta, image: Arc<ClusterImage>) {
+        let mut newest = self.newest.lock();
+        if newest.as_ref().is_none_or(|newest| newest.meta.last_log_id <= meta.last_log_id) {
+            *newest = Some(Snapshot { meta: meta.clone(), snapshot: SnapshotData::Own(image) });
+        }
     }
 }
 
 /// A view of the image, to be written while newer entries are applied.
 pub(crate) struct SnapshotBuilder {
-    snapshots: Arc<Snapshots>,
+    snapshots: SnapshotStore,
     meta: SnapshotMeta,
-    image: ClusterImage,
-    reserve: Arc<Reserve>,
+    image: Arc<ClusterImage>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = Bytes;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (snapshots, meta, image) = (Arc::clone(&self.snapshots), self.meta.clone(), self.image.clone());
-        let records = task::blocking(move || Bytes::from(codec::encode_records(&image.to_records()))).await;
-        let snapshot = Snapshot { meta: meta.clone(), snapshot: records.clone() };
-        self.reserve.retry_until_space(move || snapshots.write(&meta, &records)).await?;
-        Ok(snapshot)
+        let snapshot = SnapshotData::Own(Arc::clone(&self.image));
+        self.snapshots.write(&self.meta, Arc::clone(&self.image), snapshot.clone().encode().await).await?;
+        Ok(Snapshot { meta: self.meta.clone(), snapshot })
     }
+}
+
+/// Runs on another thread, because a large image takes seconds.
+async fn decode_image(meta: &SnapshotMeta, records: Bytes) -> io::Result<Arc<ClusterImage>> {
+    let last_log_id = meta.last_log_id;
+    task::blocking(move || {
+        let mut image = ClusterImage::default();
+        image.replay_all(&decode_supported(&records)?);
+        stamp(&mut image, last_log_id.as_ref());
+        Ok(Arc::new(image))
+    })
+    .await
 }
 
 /// Sets the image's offset and term.
@@ -219,7 +268,7 @@ mod tests {
             let (last_log_id, last_membership) = (Some(log_id(1, index)), StoredMembership::default());
             SnapshotMeta { last_log_id, last_membership }
         };
-        let records = Bytes::from(codec::encode_records(&[]));
+        let records = SnapshotData::Received(codec::encode_records(&[]).into());
         machine.install_snapshot(&meta(3), records.clone()).await.expect("installed");
         let mut slow = machine.get_snapshot_builder().await;
         machine.install_snapshot(&meta(7), records).await.expect("installed");
@@ -227,5 +276,9 @@ mod tests {
         assert_eq!(open().await.last_applied, Some(log_id(1, 7)));
         let newest = machine.get_current_snapshot().await.expect("readable").expect("a snapshot");
         assert_eq!(newest.meta, meta(7));
+
+        // As at the open-file limit, no snapshot file can be read.
+        directory.close().expect("removed");
+        assert_eq!(machine.get_current_snapshot().await.expect("in memory").expect("a snapshot").meta, meta(7));
     }
 }

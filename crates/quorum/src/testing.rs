@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use vltava_host::task;
 use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_types::IncarnationId;
 
@@ -43,4 +45,18 @@ pub(crate) async fn start_raft(directory: &Path, config: openraft::Config) -> (A
     let raft = Raft::new(1, Arc::new(config), network, log_store.clone(), state_machine).await.expect("raft starts");
     identity.set_raft(raft.clone());
     (identity, raft, log_store, images)
+}
+
+/// Runs a test in a temporary directory, on a runtime that has one thread for disk I/O.
+pub(crate) fn with_one_disk_thread(test: impl AsyncFnOnce(&Path)) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
+    runtime.expect("a runtime").block_on(test(directory.path()));
+}
+
+/// Occupies that thread until the result is dropped.
+pub(crate) fn hang_disk() -> mpsc::Sender<()> {
+    let (free, freed) = mpsc::channel();
+    assert!(task::blocking(move || freed.recv()).now_or_never().is_none(), "the disk is busy");
+    free
 }

@@ -8,6 +8,7 @@ use vltava_metadata::Endpoint;
 use vltava_types::{BrokerId, DirectoryId};
 
 use crate::runtime::Runtime;
+use crate::state_machine::SnapshotData;
 
 openraft::declare_raft_types!(
     /// Our instance of Raft. At most one leader per term (`leader_id_std`), so that the term is the controller epoch.
@@ -24,11 +25,11 @@ pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeade
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
-pub(crate) type Payload = openraft::EntryPayload<RecordSet, u64, Member>;
+pub(crate) type Payload = openraft::EntryPayload<RecordSet, Membership>;
 pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Member>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Member, Bytes>;
-pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Member>;
+pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
+pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Vote = openraft::impls::Vote<leader_id_std::LeaderId<u64, u64>>;
 
 /// A node of the quorum as its membership records it.

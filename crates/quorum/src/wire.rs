@@ -1,6 +1,8 @@
 //! Converts between OpenRaft's messages and their wire format.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use vltava_peer::CallError;
 use vltava_peer::raft as wire;
 
@@ -88,28 +90,30 @@ pub(crate) fn append_from_wire(
     })
 }
 
-pub(crate) fn appended_to_wire(response: &AppendEntriesResponse<TypeConfig>) -> wire::AppendEntriesResponse {
-    let outcome = match response {
-        AppendEntriesResponse::Success => wire::Outcome::Success(wire::Success {}),
-        AppendEntriesResponse::PartialSuccess(log_id) => {
-            wire::Outcome::PartialSuccess(wire::PartialSuccess { log_id: log_id.as_ref().map(log_id_to_wire) })
-        }
-        AppendEntriesResponse::Conflict => wire::Outcome::Conflict(wire::Conflict {}),
-        AppendEntriesResponse::HigherVote(vote) => wire::Outcome::HigherVote(vote_to_wire(vote)),
+/// A follower accepts all entries of a request or none.
+pub(crate) fn appended_to_wire(result: &AppendResult<TypeConfig>) -> wire::AppendEntriesResponse {
+    let outcome = match result {
+        Ok(_) => wire::Outcome::Success(wire::Success {}),
+        Err(AppendError::Conflict { .. }) => wire::Outcome::Conflict(wire::Conflict {}),
+        Err(AppendError::HigherVote(vote)) => wire::Outcome::HigherVote(vote_to_wire(vote)),
     };
     wire::AppendEntriesResponse { outcome: Some(outcome) }
 }
 
+/// The result of a request whose entries follow `previous` and end at `last`.
 pub(crate) fn appended_from_wire(
     response: wire::AppendEntriesResponse,
-) -> Result<AppendEntriesResponse<TypeConfig>, CallError> {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<TypeConfig>, CallError> {
     Ok(match response.outcome.ok_or_else(|| malformed("an answer without an outcome"))? {
-        wire::Outcome::Success(_) => AppendEntriesResponse::Success,
-        wire::Outcome::PartialSuccess(partial) => {
-            AppendEntriesResponse::PartialSuccess(log_id_from_wire(partial.log_id.as_ref())?)
+        wire::Outcome::Success(_) => Ok(last),
+        wire::Outcome::PartialSuccess(_) => return Err(malformed("a partial success, which no release sends")),
+        wire::Outcome::Conflict(_) => {
+            let log_id = previous.ok_or_else(|| malformed("a conflict at the start of the log"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
         }
-        wire::Outcome::Conflict(_) => AppendEntriesResponse::Conflict,
-        wire::Outcome::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(Some(vote))?),
+        wire::Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 
@@ -118,15 +122,19 @@ pub(crate) fn vote_request_to_wire(envelope: wire::Envelope, request: &VoteReque
         envelope: Some(envelope),
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_from_wire(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, CallError> {
-    let last_log_id = log_id_from_wire(request.last_log_id.as_ref())?;
-    let mut vote = VoteRequest::new(vote_from_wire(request.vote)?, last_log_id);
-    vote.leadership_transfer = request.leadership_transfer;
-    Ok(vote)
+/// `own` is this node's vote. A leadership transfer overrides the lease only of the leader that has asked for it. The wire
+/// does not name that leader, but it is the only one of the term before the candidate's.
+pub(crate) fn vote_request_from_wire(
+    request: wire::VoteRequest,
+    own: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>, CallError> {
+    let (vote, last_log_id) = (vote_from_wire(request.vote)?, log_id_from_wire(request.last_log_id.as_ref())?);
+    let has_asked = |own: &Vote| request.leadership_transfer && own.leader_id.term + 1 == vote.leader_id.term;
+    Ok(VoteRequest { vote, last_log_id, leadership_transfer_from: own.filter(has_asked) })
 }
 
 pub(crate) fn voted_to_wire(response: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
@@ -165,4 +173,21 @@ pub(crate) fn transfer_from_wire(
 
 pub(crate) fn malformed(what: &str) -> CallError {
     CallError::Refused(format!("malformed message: {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
+        let overrides = |own_term, leadership_transfer| {
+            let vote = Some(vote_to_wire(&Vote::new(5, 2)));
+            let request = wire::VoteRequest { vote, leadership_transfer, ..Default::default() };
+            let request = vote_request_from_wire(request, Some(Vote::new_committed(own_term, 1)));
+            request.expect("well-formed").leadership_transfer_from.is_some()
+        };
+        assert_eq!([3, 4, 5].map(|term| overrides(term, true)), [false, true, false]);
+        assert!(!overrides(4, false));
+    }
 }

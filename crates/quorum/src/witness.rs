@@ -178,7 +178,7 @@ pub(crate) async fn update(identity: &Identity) -> bool {
     let witnessed: Witnessed = found.into_iter().flatten().collect();
     if witnessed != state.witnessed {
         // If the writer has failed, Raft stops the node.
-        let _ = identity.log_store.save_witnessed(witnessed).await;
+        let _ = identity.log_store.save_witnessed(witnessed);
     }
     is_current
 }

@@ -59,7 +59,7 @@ impl SurvivingLog {
         let mut log = Self::default();
         match Snapshots::new(directory.to_owned()).read_newest() {
             Ok(Some(snapshot)) => {
-                log.image.replay_all(&decode_supported(&snapshot.snapshot)?);
+                log.image.replay_all(&decode_supported(&snapshot.records)?);
                 log.set_membership(snapshot.meta.last_membership.membership());
                 log.last = snapshot.meta.last_log_id;
                 stamp(&mut log.image, log.last.as_ref());
