@@ -9,10 +9,13 @@ use crate::{cargo, install, python_module, root, run, target};
 /// The commit of release 0.1.3.
 pub const LAST_RELEASE: &str = "db78b2b";
 
-/// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back.
+/// Rolls three brokers from `old`, or from a build of the last release, to this checkout and back, and tests a quorum of both.
 pub fn roll(old: Option<PathBuf>) -> anyhow::Result<()> {
     let old = std::path::absolute(old.map_or_else(build_last_release, Ok)?)?;
-    run(python_module(install::confluent()?, "upgrade.rolling").args([old, build_release()?]))
+    let (python, binaries) = (install::confluent()?, [old, build_release()?]);
+    ["upgrade.rolling", "upgrade.mixed_quorum"]
+        .iter()
+        .try_for_each(|name| run(python_module(python.clone(), name).args(&binaries)))
 }
 
 fn build_last_release() -> anyhow::Result<PathBuf> {

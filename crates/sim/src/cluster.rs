@@ -1,5 +1,6 @@
 //! A simulated cluster, and the operations that crash, restart and partition its brokers.
 
+mod addresses;
 mod corruption;
 mod links;
 mod transmission;
@@ -168,6 +169,8 @@ impl Cluster {
         let mut processes = BTreeMap::new();
         let mut machines = BTreeMap::new();
         Machine::forget_all();
+        vltava_host::net::names::forget_all();
+        vltava_quorum::observer::forget_all();
         Machine::set_data_threads(options.data_threads);
         SimDisk::unmount_all();
         let nodes = options.brokers + options.controllers;

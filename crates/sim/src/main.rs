@@ -117,6 +117,8 @@ const AVAILABILITY_RULES: &[(&str, &str)] = &[
     ("leader-handover", "a leader that is cut from its followers hands over"),
     ("cut-follower", "a follower that is cut from its leader leaves the ISR before replica.lag.time.max.ms"),
     ("slow-disk", "a leader whose disk is much slower than its followers' hands over"),
+    ("log-eviction", "a follower that lags too far behind gets a snapshot, so that the metadata log can be purged"),
+    ("node-identity", "a connection ends once it is answered by another node than the intended one"),
 ];
 
 /// Rules that only `--quorum-changes` exercises.

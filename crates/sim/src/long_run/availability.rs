@@ -7,6 +7,7 @@ use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 
 use super::plan::{Availability, Plan};
+use super::retention::RetentionChecker;
 
 /// An operation that a client repeats to measure availability. The numbers are partitions of the first topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +27,7 @@ pub struct AvailabilityChecker {
     /// The leader of partition 0 that must be replaced, until it is.
     slow_leader: Option<BrokerId>,
     pub longest_pause: Duration,
+    pub retention: RetentionChecker,
 }
 
 impl AvailabilityChecker {
@@ -41,6 +43,7 @@ impl AvailabilityChecker {
             topic,
             slow_leader,
             longest_pause: Duration::ZERO,
+            retention: RetentionChecker::default(),
         })
     }
 

@@ -6,7 +6,7 @@
 //! 2. The nemesis heals all faults. Everything must work again within [`LIVENESS_LIMIT`], and [`balancing`] must end.
 //! 3. Every partition is read a final time, and the [`checker`] compares the history with the result.
 //!
-//! A plan from [`Plan::draw_availability`] has one fault, and [`availability`] is checked while it lasts.
+//! A plan from [`Plan::draw_availability`] has one fault, and [`availability`] and [`retention`] are checked while it lasts.
 //!
 //! [`shrink()`] reduces a failing plan to the parts that its failure needs.
 
@@ -19,6 +19,7 @@ mod liveness;
 mod nemesis;
 mod network_faults;
 mod plan;
+mod retention;
 mod shrink;
 mod transaction_history;
 mod workload;
@@ -288,7 +289,7 @@ impl Run {
                         Action::Admin(op) => self.context.request(op.clone()),
                     }
                 }
-                self.check_availability(now);
+                self.check_availability(now, since + plan.duration <= now);
                 if since + plan.duration <= now {
                     self.with_world(now, |nemesis, world| nemesis.heal_all(world));
                     self.on_transition(now);
@@ -338,11 +339,18 @@ impl Run {
         }
     }
 
-    fn check_availability(&mut self, now: Duration) {
+    fn check_availability(&mut self, now: Duration, is_fault_over: bool) {
         let Some(checker) = &mut self.availability else { return };
         let mut history = self.context.history();
         for detail in checker.check(&history.probe_succeeded_at, self.invariants.newest(), now) {
             history.violate(now, "unavailable", detail);
+        }
+        for detail in checker.retention.check(&self.cluster, now) {
+            history.violate(now, "log-grows", detail);
+        }
+        let must_purge = self.context.plan.availability.is_some_and(|required| required.purges);
+        if is_fault_over && must_purge && !checker.retention.has_purged() {
+            history.violate(now, "no-purge", "no metadata log was purged during the fault".to_owned());
         }
     }
 

@@ -6,6 +6,7 @@ mod broker_states;
 mod decommission;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use vltava_host::disk::{Faults, SimDisk};
@@ -35,6 +36,8 @@ struct Active {
     /// The fault's effect on the network, with its target resolved.
     network: Option<NetworkFault>,
     rolling: Option<Rolling>,
+    /// A broker without an address, and the one that it gets when the fault ends.
+    next_address: Option<(i32, IpAddr)>,
 }
 
 /// A rolling restart in progress.
@@ -123,8 +126,14 @@ impl Nemesis {
             return;
         }
         world.history.note(world.now, format!("{fault:?} for {duration:?}"));
-        let mut active =
-            Active { fault: fault.clone(), until: world.now + duration, ended: vec![], network: None, rolling: None };
+        let mut active = Active {
+            fault: fault.clone(),
+            until: world.now + duration,
+            ended: vec![],
+            network: None,
+            rolling: None,
+            next_address: None,
+        };
         match fault {
             Fault::PowerLoss(brokers) => {
                 for broker in up(world, brokers) {
@@ -220,6 +229,20 @@ impl Nemesis {
                     _ => world.invariants.on_data_loss(*broker, None),
                 }
             }
+            Fault::SwappedAddresses(first, second) => {
+                if up(world, &[*first, *second]).len() < 2 {
+                    return;
+                }
+                active.ended.extend([*first, *second]);
+                let [first_address, second_address] = [*first, *second].map(|broker| {
+                    world.kill(broker);
+                    world.cluster.release_address(broker)
+                });
+                world.cluster.assign_address(*second, first_address);
+                self.restarts.insert(*second, world.now + RESTART_DELAY);
+                active.next_address = Some((*first, second_address));
+            }
+            Fault::SlowLookups(delay) => world.cluster.delay_lookups(*delay),
             Fault::Network(network) => {
                 active.network = match network {
                     NetworkFault::ControllerIsolated => world.controller().map(NetworkFault::Isolated),
@@ -303,6 +326,9 @@ impl Nemesis {
         let mut lost = BTreeSet::new();
         let mut has_network = false;
         for active in over {
+            if let Some((broker, address)) = active.next_address {
+                world.cluster.assign_address(broker, address);
+            }
             for broker in active.ended {
                 if !world.cluster.is_up(broker) {
                     world.cluster.restart(broker);
@@ -327,6 +353,7 @@ impl Nemesis {
                     world.cluster.restart(broker);
                 }
                 Fault::Decommission(_) => self.decommission.take().expect("a decommission is in progress").end(world),
+                Fault::SlowLookups(_) => world.cluster.delay_lookups(Duration::ZERO),
                 Fault::Pause(broker) => world.cluster.machine(broker).resume(),
                 Fault::SlowDisk(broker, _) => world.cluster.machine(broker).set_disk_delay_ms(0),
                 Fault::FullDisk(broker, disk, _) => world.cluster.limit_disk(broker, disk, None),

@@ -39,6 +39,8 @@ fn availability_runs_detect_disabled_rules() {
         ("leader-handover", "2", "unavailable"),
         ("cut-follower", "2", "unavailable"),
         ("slow-disk", "6", "unavailable"),
+        ("log-eviction", "29", "log-grows"),
+        ("node-identity", "30", "not-live"),
     ] {
         let mut simulator = Command::new(env!("CARGO_BIN_EXE_vltava-sim"));
         let output = simulator.args(["--availability", "--seed", seed, "--without", rule]).output().unwrap();

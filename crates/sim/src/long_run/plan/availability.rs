@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::random::Draw;
-use super::{Action, Fault, NetworkFault, Plan, Step, Target, TransactionPlan, draw};
+use super::{Action, AdminOp, Fault, NetworkFault, Plan, Step, Target, TransactionPlan, draw};
 use crate::network::LinkSpeed;
 
 /// The time before the fault, in which clients create the internal topics.
@@ -29,6 +29,13 @@ const SLOW_DISK: Duration = Duration::from_millis(400);
 /// The maximum delay of a disk whose syncs take three seconds on average.
 const STALLING_DISK: Duration = Duration::from_secs(4);
 
+/// The entries between two snapshots of the metadata. With [`CHANGE_INTERVAL`], logs are purged many times during a fault.
+pub const SNAPSHOT_INTERVAL: u64 = 5;
+const SNAPSHOT_PROPERTY: &str = "vltava.metadata.snapshot.interval.entries";
+
+/// The time between two changes of a topic's config.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Availability is promised for the defaults of these properties.
 const TIMEOUTS: [&str; 4] = [
     "broker.heartbeat.interval.ms",
@@ -47,6 +54,8 @@ pub struct Availability {
     pub includes_new_clients: bool,
     /// Whether partition 0 must get another leader within the limit.
     pub moves_leader: bool,
+    /// Whether the quorum must commit, and purge its log.
+    pub purges: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +75,8 @@ enum QuorumFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Controller,
+    /// The dedicated controller with the highest id, which does not lead a new quorum.
+    Voter,
     Leader,
     Follower,
 }
@@ -84,10 +95,12 @@ enum NodeFault {
     SlowLinks,
     SlowDisk,
     StallingDisk,
+    /// The node is killed, and another controller restarts at its address. The quorum needs that one.
+    AddressTaken,
 }
 
 /// Seeds take the cases in turn. CI runs the first eight, and expects some of them to detect disabled rules.
-const CASES: [Case; 29] = [
+const CASES: [Case; 31] = [
     Case::Quorum(QuorumFault::Down),
     Case::Node(Role::Leader, NodeFault::IsolatedInTwoSteps),
     Case::Node(Role::Leader, NodeFault::CutFromBrokers),
@@ -117,6 +130,8 @@ const CASES: [Case; 29] = [
     Case::Node(Role::Follower, NodeFault::OneLinkCut),
     Case::Node(Role::Follower, NodeFault::SlowLinks),
     Case::Node(Role::Follower, NodeFault::SlowDisk),
+    Case::Node(Role::Voter, NodeFault::StallingDisk),
+    Case::Node(Role::Voter, NodeFault::AddressTaken),
 ];
 
 impl Plan {
@@ -138,12 +153,14 @@ impl Plan {
         // Every broker leads a partition.
         topics[0].partitions = i32::from(brokers);
         let mut properties = draw::properties(&mut draw, true);
-        properties.retain(|(name, _)| !TIMEOUTS.contains(name));
+        properties.retain(|(name, _)| !TIMEOUTS.contains(name) && *name != SNAPSHOT_PROPERTY);
+        properties.push((SNAPSHOT_PROPERTY, SNAPSHOT_INTERVAL.to_string()));
         let round_trip = links.map_or(Duration::ZERO, |links| links.round_trip);
         let availability = Availability {
             limit: if is_quorum_away { NO_QUORUM_LIMIT + round_trip * TRANSACTION_ROUND_TRIPS } else { FAILOVER_LIMIT },
             includes_new_clients: is_quorum_away,
             moves_leader: case == Case::Node(Role::Leader, NodeFault::SlowDisk),
+            purges: !is_quorum_away,
         };
         let mut plan = Self {
             seed,
@@ -176,6 +193,15 @@ impl Plan {
         if has_second_cut {
             plan.steps.push(Step { at: WARM_UP + SECOND_CUT, ..step(Fault::Network(NetworkFault::Isolated(1))) });
         }
+        if draw.one_in(3) {
+            plan.steps.push(step(Fault::SlowLookups(draw.millis(200, 5_000))));
+        }
+        let changes = (0..).map(|count| (count, WARM_UP + CHANGE_INTERVAL * count));
+        plan.steps.extend(changes.take_while(|(_, at)| *at < plan.duration && !is_quorum_away).map(|(count, at)| {
+            let value = (1_000_000 + count).to_string();
+            Step { at, action: Action::Admin(AdminOp::AlterConfig { topic: 0, name: "max.message.bytes", value }) }
+        }));
+        plan.steps.sort_by_key(|step| step.at);
         plan
     }
 
@@ -190,7 +216,9 @@ impl Case {
         use NodeFault::{CutFromBrokers, CutFromControllers, IsolatedInTwoSteps, StallingDisk};
         matches!(
             self,
-            Self::Quorum(_) | Self::Node(_, CutFromBrokers | CutFromControllers | IsolatedInTwoSteps | StallingDisk)
+            Self::Quorum(_)
+                | Self::Node(Role::Voter, _)
+                | Self::Node(_, CutFromBrokers | CutFromControllers | IsolatedInTwoSteps | StallingDisk)
         )
     }
 }
@@ -200,6 +228,7 @@ impl Role {
         let topic = plan.topics[0].name.clone();
         match self {
             Self::Controller => Target::Controller,
+            Self::Voter => Target::Named,
             Self::Leader => Target::Leader { topic, partition: 0 },
             Self::Follower => Target::Follower { topic, partition: 0 },
         }
@@ -224,8 +253,11 @@ impl NodeFault {
     fn draw(self, draw: &mut Draw, plan: &Plan, role: Role) -> Fault {
         let (mut brokers, mut controllers) = plan.node_ids();
         // The nemesis swaps this node with the one that has the role, which is of the same kind.
-        let node =
-            if role == Role::Controller && plan.controllers > 0 { &mut controllers } else { &mut brokers }.remove(0);
+        let node = match role {
+            Role::Voter => controllers.remove(controllers.len() - 1),
+            Role::Controller if plan.controllers > 0 => controllers.remove(0),
+            _ => brokers.remove(0),
+        };
         let others = [brokers.as_slice(), &controllers].concat();
         let one_other = vec![draw.choose(&others)];
         let cut_from = |others| Fault::Network(NetworkFault::Halves(vec![node], others));
@@ -242,6 +274,7 @@ impl NodeFault {
             }
             Self::SlowDisk => Fault::SlowDisk(node, SLOW_DISK),
             Self::StallingDisk => Fault::SlowDisk(node, STALLING_DISK),
+            Self::AddressTaken => Fault::SwappedAddresses(node, controllers[controllers.len() - 1]),
         }
     }
 }

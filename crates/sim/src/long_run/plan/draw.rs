@@ -52,6 +52,7 @@ impl Plan {
         plan.links = draw.one_in(4).then(|| draw.link_speed());
         let balancer = BalancerPlan::draw(&mut for_balancer);
         plan.steps.extend(balancer.steps(&mut for_balancer, &plan));
+        plan.steps.extend(steps::name_faults(&mut Draw::new(seed ^ 0x6e61_6d65), &plan));
         plan.steps.sort_by_key(|step| step.at);
         plan.balancer = Some(balancer);
         plan

@@ -15,7 +15,7 @@ use vltava_admin::balancer::messages::Request;
 
 use crate::network::LinkSpeed;
 
-pub use availability::Availability;
+pub use availability::{Availability, SNAPSHOT_INTERVAL};
 pub use balancer::BalancerPlan;
 pub use transactions::TransactionPlan;
 
@@ -180,6 +180,11 @@ pub enum Fault {
     BitFlips(i32, usize),
     /// The process is killed, and this many segment files are removed.
     LostSegments(i32, usize),
+    /// Both processes are killed, and their names become unknown. The second soon returns at the address of the first, and
+    /// the first at the address of the second when the fault ends.
+    SwappedAddresses(i32, i32),
+    /// Every lookup of a node's name takes this long.
+    SlowLookups(Duration),
     Network(NetworkFault),
 }
 
@@ -218,10 +223,11 @@ impl Fault {
             | Self::PageLoss(_)
             | Self::WipedDisk(..)
             | Self::BitFlips(..)
-            | Self::LostSegments(..) => true,
+            | Self::LostSegments(..)
+            | Self::SwappedAddresses(..) => true,
             // The process stops only once it hosts no replica.
             Self::Decommission(_) => false,
-            Self::Drain(_) | Self::Maintenance(_) => false,
+            Self::Drain(_) | Self::Maintenance(_) | Self::SlowLookups(_) => false,
             Self::Pause(_) | Self::SlowDisk(..) | Self::FullDisk(..) | Self::ClockSkew(..) | Self::Network(_) => false,
         }
     }
@@ -266,6 +272,8 @@ impl Fault {
             Self::WipedDisk(broker, disk) => Self::WipedDisk(rename(*broker), *disk),
             Self::BitFlips(broker, logs) => Self::BitFlips(rename(*broker), *logs),
             Self::LostSegments(broker, segments) => Self::LostSegments(rename(*broker), *segments),
+            Self::SwappedAddresses(first, second) => Self::SwappedAddresses(rename(*first), rename(*second)),
+            Self::SlowLookups(delay) => Self::SlowLookups(*delay),
             Self::Network(network) => Self::Network(network.map_brokers(rename)),
         }
     }

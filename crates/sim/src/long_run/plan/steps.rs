@@ -26,6 +26,18 @@ pub(super) fn draw(draw: &mut Draw, plan: &Plan) -> Vec<Step> {
     steps
 }
 
+/// Slow lookups, and addresses that pass to another node, each in a third of the runs.
+pub(super) fn name_faults(draw: &mut Draw, plan: &Plan) -> Vec<Step> {
+    let pair = draw.brokers(plan.brokers, 2);
+    let faults = [Fault::SlowLookups(draw.millis(200, 5_000)), Fault::SwappedAddresses(pair[0], pair[1])];
+    let schedule = |fault| {
+        let at = draw.millis(0, plan.duration.as_millis() as u64);
+        let duration = draw.millis(2_000, 30_000).min(plan.duration - at);
+        draw.one_in(3).then_some(Step { at, action: Action::Fault(fault, Target::Named, duration) })
+    };
+    faults.into_iter().filter_map(schedule).collect()
+}
+
 /// Schedules a few kinds of fault repeatedly. Most of them target the replicas of one partition.
 fn schedule_period(draw: &mut Draw, plan: &Plan, from: Duration, end: Duration, steps: &mut Vec<Step>) {
     let mut kinds: Vec<u64> = (0..1 + draw.below(3)).map(|_| draw.below(FAULT_KINDS)).collect();
