@@ -107,3 +107,14 @@ def test_a_request_whose_records_could_not_be_replicated_is_refused(cluster):
     assert described.result(60)[THROTTLED].value == LONG_LIST
     for result in append(names[:100]):
         result.result(130)
+
+
+@pytest.mark.long
+def test_a_stopping_controller_does_not_defeat_a_slow_successor(slow_cluster):
+    cluster, disks = slow_cluster
+    controller = cluster.broker(cluster.controller())
+    before = len(controller.log_text())
+    for follower in cluster.others(controller):
+        disks.delay(follower.node_id, 300)
+    controller.stop()
+    assert "this node is the active controller" not in controller.log_text()[before:]

@@ -74,6 +74,26 @@ impl Destination for Endpoint {
     }
 }
 
+impl<T: Destination> Destination for &T {
+    fn endpoint(&self) -> &Endpoint {
+        T::endpoint(self)
+    }
+
+    fn node_id(&self) -> Option<BrokerId> {
+        T::node_id(self)
+    }
+}
+
+impl<T: Destination + Send> Destination for Arc<T> {
+    fn endpoint(&self) -> &Endpoint {
+        T::endpoint(self)
+    }
+
+    fn node_id(&self) -> Option<BrokerId> {
+        T::node_id(self)
+    }
+}
+
 /// A channel to another node. It connects when first used, and reconnects when used after a failure. Cheap to clone,
 /// and bound to the runtime that it is created on.
 #[derive(Clone)]

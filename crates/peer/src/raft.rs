@@ -119,6 +119,12 @@ impl RaftClient {
         self.channel.is_misdirected()
     }
 
+    /// The address at which the node has last answered [`RaftClient::describe`].
+    #[must_use]
+    pub fn last_address(&self) -> Option<SocketAddr> {
+        self.last_seen.lock().as_ref().map(|(_, address)| *address)
+    }
+
     /// The address at which this process has answered [`RaftClient::describe`], unless another has answered since.
     #[must_use]
     pub fn address_of(&self, incarnation_id: IncarnationId) -> Option<SocketAddr> {

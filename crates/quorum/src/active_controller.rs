@@ -143,7 +143,7 @@ pub(crate) struct Leadership {
     /// Requests that were taken from the queue and are not decided yet.
     batch: Vec<Request>,
     quorum_observed_at: Option<Instant>,
-    /// When a majority had last responded, as of that observation.
+    /// When a majority had last responded, as of the last observation.
     majority_at: Option<Instant>,
     reachability: Reachability,
     previews: Previews,
@@ -333,24 +333,29 @@ impl ActiveController {
 
     /// Updates the controller's view of the members. That copies Raft's metrics, so routine heartbeats share one view.
     fn observe_quorum(&mut self) {
-        let Leadership { batch, quorum_observed_at, majority_at, .. } = &mut self.leadership;
+        let Leadership { batch, quorum_observed_at, .. } = &mut self.leadership;
         let is_routine = |waiting: &Request| matches!(&waiting.request, ControllerRequest::Heartbeat(heartbeat) if heartbeat.is_routine());
         if !batch.iter().all(is_routine) || quorum_observed_at.is_none_or(|at| at.elapsed() >= OBSERVATION_INTERVAL) {
-            let now = *quorum_observed_at.insert(Instant::now());
-            let confirmed_at = metrics::majority_silence(&self.raft).and_then(|silence| now.checked_sub(silence));
-            let mut logs = self.identity.voter_logs.lock();
-            confirmed_at.into_iter().for_each(|at| logs.on_quorum_contact(at));
-            // The others may have elected another leader meanwhile, which a rollback has made one of them forget.
-            if std::mem::replace(majority_at, confirmed_at)
-                .is_some_and(|at| at + MAJORITY_DELAY + OBSERVATION_INTERVAL < now)
-            {
-                logs.on_outage();
-            }
-            if logs.has_unheard_voter(now) {
-                self.controller.on_voter_unheard();
-            }
-            drop(logs);
+            *quorum_observed_at = Some(Instant::now());
+            self.observe_majority();
             self.controller.observe_quorum(membership::observe(&self.identity, &self.raft));
+        }
+    }
+
+    /// Detects a time without a majority. Call it during writes too, because a gap between two calls counts as one.
+    fn observe_majority(&mut self) {
+        let now = Instant::now();
+        let confirmed_at = metrics::majority_silence(&self.raft).and_then(|silence| now.checked_sub(silence));
+        let mut logs = self.identity.voter_logs.lock();
+        confirmed_at.into_iter().for_each(|at| logs.on_quorum_contact(at));
+        // The others may have elected another leader meanwhile, which a rollback has made one of them forget.
+        if std::mem::replace(&mut self.leadership.majority_at, confirmed_at)
+            .is_some_and(|at| at + MAJORITY_DELAY + OBSERVATION_INTERVAL < now)
+        {
+            logs.on_outage();
+        }
+        if logs.has_unheard_voter(now) {
+            self.controller.on_voter_unheard();
         }
     }
 
@@ -562,6 +567,7 @@ impl ActiveController {
                     }
                 }
                 _ = ticks.tick() => {
+                    self.observe_majority();
                     self.discount_own_absence(self.now_ms());
                     self.leadership.batch.retain(|waiting| !waiting.reply.is_closed());
                 }

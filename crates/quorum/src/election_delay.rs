@@ -16,6 +16,10 @@ const WRITES_PER_ELECTION: u32 = 3;
 /// The longest wait for the other nodes to write their votes.
 const MAX_WRITE_WAIT: Duration = Duration::from_secs(20);
 
+/// How long a leader that hands over leaves the election to the others. OpenRaft would campaign after one election timeout,
+/// and defeat a successor with a slow disk or link.
+const HANDOVER_WAIT: Duration = Duration::from_secs(3);
+
 /// When this node's last write of a vote ended, and how long it took.
 #[derive(Clone, Copy)]
 pub(crate) struct VoteWrite {
@@ -28,21 +32,39 @@ pub(crate) struct ElectionDelay {
     started_at: Instant,
     last_contact: Option<(Vote, Instant)>,
     delays: DelayEstimator,
+    /// Until another leader appears.
+    handed_over_at: Option<Instant>,
 }
 
 impl ElectionDelay {
     pub fn new(election_timeout: Duration, now: Instant) -> Self {
         let configured_ms = millis(election_timeout);
-        Self { configured_ms, started_at: now, last_contact: None, delays: DelayEstimator::default() }
+        Self {
+            configured_ms,
+            started_at: now,
+            last_contact: None,
+            delays: DelayEstimator::default(),
+            handed_over_at: None,
+        }
     }
 
     /// Records a message from a leader. The gap between two leaders is a failover, and does not count as a delay.
     pub fn on_leader_contact(&mut self, leader: Vote, now: Instant) {
+        self.handed_over_at = None;
         if let Some((previous, at)) = self.last_contact.replace((leader, now))
             && previous == leader
         {
             self.delays.observe(millis(now - at), self.configured_ms, millis(now - self.started_at));
         }
+    }
+
+    pub const fn on_handover(&mut self, now: Instant) {
+        self.handed_over_at = Some(now);
+    }
+
+    /// Whether this node must not be a candidate yet. It may still vote.
+    pub fn awaits_successor(&self, now: Instant) -> bool {
+        self.handed_over_at.is_some_and(|at| now < at + HANDOVER_WAIT)
     }
 
     /// Whether the leader may only be late, or an election may still be waiting for disks as slow as this node's.

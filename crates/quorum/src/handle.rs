@@ -1,8 +1,10 @@
 //! [`Handle`], the quorum's interface to the rest of the process, and the start-up of its tasks.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -308,6 +310,12 @@ impl Handle {
         voters::current(&self.inner.identity, &metrics::current(&self.inner.raft))
     }
 
+    /// The address at which another node has last answered this one.
+    #[must_use]
+    pub fn last_address(&self, node_id: BrokerId) -> Option<SocketAddr> {
+        self.inner.identity.peers.known(self::node_id(node_id).ok()?)?.last_address()
+    }
+
     /// Asks the leader for its view of the quorum. Retries until `deadline`.
     pub async fn leader_status(&self, deadline: Instant) -> Result<QuorumStatus, Unavailable> {
         loop {
@@ -356,6 +364,7 @@ impl Handle {
         self.hand_over().await;
         let stopping = async {
             witness::update(&self.inner.identity).await;
+            self.inner.identity.is_stopping.store(true, Ordering::Relaxed);
             let stopped = self.inner.raft.shutdown().await;
             // A failure loses no more than a crash does.
             let _ = self.inner.identity.log_store.save_state().await;

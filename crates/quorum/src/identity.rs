@@ -11,6 +11,7 @@
 //! The second rule matters while a wiped node catches up, because it replays memberships that list its old directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ pub(crate) struct Identity {
     pub balancer_status: Mutex<Option<balancer::Status>>,
     pub transfer_failures: Mutex<TransferFailures>,
     pub voter_logs: Mutex<VoterLogs>,
+    /// Set before Raft stops, because it logs an error for each later message.
+    pub is_stopping: AtomicBool,
     /// `cluster.id`.
     configured_cluster_id: Option<String>,
     raft: OnceLock<Raft>,
@@ -85,6 +88,7 @@ impl Identity {
             balancer_status: Mutex::default(),
             transfer_failures: Mutex::default(),
             voter_logs: Mutex::new(VoterLogs::new(state.committed)),
+            is_stopping: AtomicBool::new(false),
             configured_cluster_id,
             raft,
             images: OnceLock::new(),
@@ -221,8 +225,11 @@ impl Identity {
         Ok(())
     }
 
-    /// Rejects a request that is addressed to another node, cluster or directory.
+    /// Rejects a request that is addressed to another node, cluster or directory, or that arrives too late.
     pub fn check<'a>(&self, envelope: Option<&'a Envelope>) -> Result<&'a Envelope, CallError> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(CallError::Unreachable("this node is stopping".to_owned()));
+        }
         let refuse = |reason: String| Err(CallError::Refused(reason));
         let Some(envelope) = envelope else {
             return refuse("the request has no envelope".to_owned());

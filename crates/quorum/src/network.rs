@@ -227,6 +227,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         if self.election_delay.lock().is_too_early(vote_write, Instant::now()) {
             return Err(unreachable("recent delays have stretched the election timeout"));
         }
+        if self.election_delay.lock().awaits_successor(Instant::now()) {
+            return Err(unreachable("this node has just handed over its leadership"));
+        }
         if !self.pre_vote_lock.lock().try_grant(Candidacy::of(&request), Instant::now()) {
             return Err(unreachable("this node has granted its pre-vote to another candidate"));
         }
@@ -261,6 +264,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.election_delay.lock().on_handover(Instant::now());
         let request = wire::transfer_to_wire(self.envelope(), &request);
         let response = self.client().transfer_leader(request, FIRST_CALL_TIMEOUT).await.map_err(unreachable)?;
         if response.accepted {

@@ -1,6 +1,7 @@
 //! The broker's interface to the metadata quorum. The binary implements it with the quorum's handle.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -45,6 +46,11 @@ pub trait Controller: Send + Sync + 'static {
     /// The quorum's voters, as far as this node knows. Empty if they are unknown.
     fn voters(&self) -> Voters {
         Voters::default()
+    }
+
+    /// The address at which another node has last answered this one. A learner knows it only of the voters.
+    fn last_address(&self, _node_id: BrokerId) -> Option<SocketAddr> {
+        None
     }
 
     /// Asks the quorum's leader for its view of the quorum, until `deadline`. The default, for a single node, returns

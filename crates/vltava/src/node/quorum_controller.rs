@@ -1,5 +1,6 @@
 //! Implements the broker's [`Controller`] interface with the metadata quorum.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -57,6 +58,10 @@ impl Controller for QuorumController {
     fn voters(&self) -> Voters {
         let vltava_quorum::Voters { sets, endpoints } = self.quorum.voters();
         Voters { sets, endpoints }
+    }
+
+    fn last_address(&self, node_id: BrokerId) -> Option<SocketAddr> {
+        self.quorum.last_address(node_id)
     }
 
     fn leader_quorum_status(&self, deadline: Instant) -> BoxFuture<'_, Result<QuorumStatus, ControllerUnavailable>> {
