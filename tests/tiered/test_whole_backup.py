@@ -7,7 +7,7 @@ import subprocess
 import threading
 import time
 from collections import Counter
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -19,6 +19,7 @@ from harness import wire
 from harness.commands import vltava
 from harness.processes import REPLICATED, binary, free_ports, replicated_on, wait_for
 from harness.secure import SecureCluster, password
+from harness.topics import consume, deliver, produce
 
 BACKUP = {
     "vltava_backup_enable": "true",
@@ -546,3 +547,43 @@ def test_records_that_cannot_be_committed_stop_no_point(start, files, has_new_le
     restore(new, "--replication-factor=1", "--config", "min.insync.replicas=1")
     strict = ["committed", "uncommitted"] if has_new_leader else ["committed"]
     assert [values(new, topic) for topic in ("strict", "others")] == [strict, ["later"]]
+
+
+@pytest.mark.long
+def test_a_new_leader_without_enough_replicas_saves_acknowledged_records_once(start, files):
+    """The follower learns of a commit only later, so the leader dies with the higher high watermark."""
+    old = start(files, 3, **BACKUP, **REPLICATED)
+    for topic in ("large", "payments"):
+        vltava(old, "kafka-topics", "--create", "--topic", topic, "--replica-assignment", "1:2")
+    old.wait_in_sync("large", "payments")
+    # More than a point uploads at once.
+    produce(old, "large", [{"value": bytes(900_000)}] * 80)
+    wait_point(files)
+    producer = Producer({"bootstrap.servers": old.bootstrap, "linger.ms": 0})
+    transactional = Producer({"bootstrap.servers": old.bootstrap, "transactional.id": "payments"})
+    transactional.init_transactions(60)
+    transactional.begin_transaction()
+    transactional.produce("payments", b"committed")
+    transactional.commit_transaction(60)
+    assert values(old, "payments", "--read-committed") == ["committed"]
+    deliver(producer, "large", [{"value": b"acknowledged"}])
+    old.broker(1).kill()
+    old.wait_replaced(old.broker(1), "large")
+    wait_point(files)
+
+    def stored_bytes():
+        total = 0
+        for key in files.objects():
+            # Old points and claims are deleted meanwhile.
+            with suppress(FileNotFoundError):
+                total += len(files.get(key))
+        return total
+
+    before = stored_bytes()
+    wait_point(files)
+    assert stored_bytes() < before + (1 << 20)
+    lose(old)
+    new = start(files)
+    restore(new, "--replication-factor=1", "--config", "min.insync.replicas=1")
+    assert values(new, "payments", "--read-committed") == ["committed"]
+    assert consume(new, "large")[80].value() == b"acknowledged"

@@ -31,8 +31,10 @@ impl Copier<'_> {
     /// Uploads a large backlog. The entry keeps the progress, also after an error.
     pub async fn catch_up(self, partition: &Arc<Partition>, entry: &mut Entry) -> Result<(), String> {
         let cut = cut(partition).await?;
-        let saved = plan::size(plan::kept(entry, &log(partition, &cut, entry, cut.high_watermark)));
-        if cut.local_bytes <= saved + MAX_BACKLOG_BYTES {
+        // The point of a new leader can end above its high watermark.
+        let end = Offset(entry.end_offset).min(cut.reader.log_end_offset()).max(cut.high_watermark);
+        let saved = plan::size(plan::kept(entry, &log(partition, &cut, entry, end)));
+        if cut.local_bytes <= saved + MAX_BACKLOG_BYTES || (saved > 0 && cut.high_watermark < end) {
             return Ok(());
         }
         self.extend(partition, &cut, cut.high_watermark, entry).await
@@ -53,13 +55,16 @@ impl Copier<'_> {
             let now = cut(partition).await?;
             high_watermark = now.high_watermark;
             let is_late = high_watermark < end && deadline < Instant::now();
-            if now.leader_epoch != taken.leader_epoch || (is_late && now.last_stable_offset < high_watermark) {
-                return Err("its last records were not replicated".to_owned());
+            if now.leader_epoch != taken.leader_epoch {
+                return Err("it has a new leader".to_owned());
             }
             // A new leader's high watermark can lag its predecessor's, and does not advance below `min.insync.replicas`.
             // Records of earlier epochs above it may have been acknowledged, so the whole cut is saved.
             if is_late && epoch_before(taken, high_watermark.0 + 1) < taken.leader_epoch.0 {
                 break;
+            }
+            if is_late && now.last_stable_offset < high_watermark {
+                return Err("its last records were not replicated".to_owned());
             }
             // No consumer has seen the rest, no producer with acks=all was answered, and no transaction spans this end.
             if is_late {
