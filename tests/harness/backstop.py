@@ -26,6 +26,12 @@ class Backstop:
         self.stderr = os.fdopen(os.dup(2), "w", errors="replace")
         self.timer: threading.Timer | None = None
         self.deadline = 0.0
+        #: pytest prints these only at the end of a run.
+        self.failures: list[pytest.TestReport] = []
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            self.failures.append(report)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_timeout_set_timer(self, item: pytest.Item, settings: Settings) -> None:
@@ -68,9 +74,13 @@ class Backstop:
 
     def abort(self, node_id: str, seconds: float) -> None:
         try:
+            for failure in self.failures:
+                print(f"\n{failure.longreprtext}\nFAILED {failure.nodeid}", file=self.stderr, flush=True)
             print(f"\nFAILED {node_id} - timed out after {seconds:g} s", file=self.stderr, flush=True)
             faulthandler.dump_traceback(self.stderr)
             for title, text in process_logs.tails():
                 print(f"--- {title}\n{text}", file=self.stderr, flush=True)
         finally:
+            # A paused broker would not notice that its parent has ended.
+            process_logs.kill_all()
             os._exit(1)

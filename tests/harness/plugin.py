@@ -64,9 +64,11 @@ def labels(item: pytest.Item) -> set[str]:
     return {mark.name for mark in item.iter_markers()} | {value for value in parameters if isinstance(value, str)}
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
     for line in config.stash.get(LEFT_OUT, []):
         terminalreporter.write_line(line)
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and not config.getoption("with_long"):
+        terminalreporter.write_line("the tests that are marked long form the suite long-SUITE, or run with --with-long")
 
 
 def pytest_runtest_logstart() -> None:
@@ -76,6 +78,8 @@ def pytest_runtest_logstart() -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
     result = yield
+    if result.skipped and not hasattr(result, "wasxfail"):
+        result.outcome, result.longrepr = "failed", f"a test must not skip; see TEST_WITHOUT: {result.longrepr}"
     if result.failed:
         result.sections.extend(process_logs.tails())
     return result

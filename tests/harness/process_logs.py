@@ -22,6 +22,11 @@ def forget_ended() -> None:
             del _writers[log]
 
 
+def kill_all() -> None:
+    for process in list(_writers.values()):
+        process.kill()
+
+
 def tails() -> list[tuple[str, str]]:
     """A title and the last lines of each log."""
     return [(f"end of {log} ({_state(process)})", _tail(log)) for log, process in list(_writers.items())]

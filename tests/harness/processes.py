@@ -43,15 +43,15 @@ def benchmark_settings(brokers: int) -> dict[str, Any]:
 
 
 def binary() -> Path:
-    """The program under test: VLTAVA_BINARY, or a release build, or a debug build."""
+    """The program under test: VLTAVA_BINARY, or the newer of the release build and the debug build."""
     named = os.environ.get("VLTAVA_BINARY")
     if named:
         return Path(named)
     root = Path(__file__).resolve().parents[2]
     target = Path(os.environ.get("CARGO_TARGET_DIR", root / "target"))
-    for profile in ("release", "debug"):
-        if (target / profile / "vltava").exists():
-            return target / profile / "vltava"
+    built = [target / profile / "vltava" for profile in ("release", "debug") if (target / profile / "vltava").exists()]
+    if built:
+        return max(built, key=lambda path: path.stat().st_mtime)
     raise FileNotFoundError("build the broker first: cargo build --release")
 
 

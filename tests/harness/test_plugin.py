@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes import wait_for
+
 CONFIG = Path(__file__).parents[1] / "pytest.ini"
 PRELUDE = """
 import ctypes, signal, subprocess, threading
@@ -139,6 +141,28 @@ def test_a_hang_in_c_is_named_with_stacks_and_logs(run):
     """, "-o", "timeout_grace=1", code=1)
     assert "\nFAILED test_it.py::test_hangs - timed out after 3 s\n" in done.stderr
     assert "in hang_in_c" in done.stderr and "last words" in done.stderr
+
+
+def test_a_hang_reports_earlier_failures_and_ends_paused_processes(run):
+    done = run("""
+        def test_fails(): assert "ylrae"[::-1] == ""
+
+        @pytest.mark.timeout(2)
+        def test_hangs(tmp_path):
+            paused = subprocess.Popen(["sleep", "60"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            process_logs.register(tmp_path / "broker.log", paused)
+            (tmp_path / "broker.log").write_text(f"pid={paused.pid}")
+            paused.send_signal(signal.SIGSTOP)
+            hang_in_c(ctypes.CDLL)
+    """, "-o", "timeout_grace=1", code=1)
+    assert "'early' == ''" in done.stderr and "\nFAILED test_it.py::test_fails\n" in done.stderr
+    status = Path("/proc", re.search(r"pid=(\d+)", done.stderr)[1], "status")
+    wait_for("the process to end", lambda: not status.exists() or "zombie" in status.read_text())
+
+
+def test_a_skip_is_a_failure(run):
+    done = run("def test_skips(): pytest.skip('no tool')", code=1)
+    assert "FAILED test_it.py::test_skips - a test must not skip" in done.stdout
 
 
 def test_a_hang_that_holds_the_interpreter_lock_ends_with_its_stack(run):

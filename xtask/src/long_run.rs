@@ -38,6 +38,9 @@ pub struct Options {
 
 impl Options {
     pub fn run(&self) -> anyhow::Result<()> {
+        if let Some(suite) = self.without.iter().find(|suite| suite.phase != Phase::Long) {
+            anyhow::bail!("{} is not a long suite; --list shows them", suite.name);
+        }
         let started = Instant::now();
         let current = revision()?;
         let passes = Passes::read(&Passes::path())?;

@@ -97,7 +97,8 @@ fn sim_tests() -> Command {
 }
 
 pub fn cluster(selection: &Selection) -> anyhow::Result<()> {
-    run(&mut process_tests("cluster", selection)?)
+    // Together the tests write over 20 GB.
+    run(process_tests("cluster", selection)?.args(["-o", "tmp_path_retention_policy=failed"]))
 }
 
 pub fn power_cuts(selection: &Selection) -> anyhow::Result<()> {
