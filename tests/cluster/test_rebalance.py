@@ -15,6 +15,7 @@ from harness.history import EAGER
 from harness.kafka import KafkaCluster
 from harness.log_files import assert_replicas_identical
 from harness.processes import REPLICATED, Cluster, binary, running, wait_for
+from harness.small_disk import SmallDisk
 
 TOPIC = "spread"
 PARTITIONS = 6
@@ -50,8 +51,13 @@ def throttles(admin: AdminClient) -> dict[str, str]:
 
 @pytest.fixture
 def kafka(tmp_path):
-    with running(KafkaCluster(tmp_path, 3, min_insync_replicas="1", default_replication_factor="3")) as cluster:
-        yield cluster
+    """On a disk of its own, because the command moves nothing to one that is nearly full."""
+    disk = SmallDisk(tmp_path / "disk", 1024)
+    try:
+        with running(KafkaCluster(disk.path, 3, min_insync_replicas="1", default_replication_factor="3")) as cluster:
+            yield cluster
+    finally:
+        disk.unmount()
 
 
 def kill_a_slow_rebalance(cluster: Cluster, admin: AdminClient) -> None:

@@ -79,7 +79,8 @@ class Database:
             "ssl=on",
             "fsync=off",
             "wal_level=logical",
-            "max_replication_slots=64",
+            # All tests share the server, and leave their slots.
+            "max_replication_slots=512",
             "max_wal_senders=64",
             "timezone=America/New_York",
             "datestyle=German",

@@ -461,7 +461,8 @@ def test_snapshot_modes_and_heartbeats(worker, cluster, source, name):
         switch(worker, f"{name}_{mode}", "resume")
         wait_for(mode, lambda mode=mode, wanted=expected: events(cluster, f"{name}_{mode}") == wanted, TIMEOUT)
     wait_for("heartbeats", lambda: len(events(cluster, f"{name}_no_data", "public.beats")) > 2, TIMEOUT)
-    assert read(cluster, "__debezium-heartbeat")[f"{name}_no_data"][0].key == {"serverName": f"{name}_no_data"}
+    heartbeats = wait_for("a heartbeat", lambda: read(cluster, "__debezium-heartbeat").get(f"{name}_no_data"), TIMEOUT)
+    assert heartbeats[0].key == {"serverName": f"{name}_no_data"}
     assert source.sql(f"SELECT count(*) FROM pg_replication_slots WHERE database = '{name}'") == "2"
     assert events(cluster, f"{name}_initial_only") == [("r", 1)]
 
