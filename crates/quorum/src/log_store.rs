@@ -989,7 +989,10 @@ mod tests {
             let mut store = open(directory).await;
             append(&mut store, (0..10).map(|index| entry(1, index))).await.expect("appended");
             let hung = hang_disk();
-            let queue = |store: &mut LogStore, entry| store.append([entry], IOFlushed::noop()).now_or_never().is_some();
+            // Tokio would make the task yield after many acquisitions, which is no wait for the disk.
+            let queue = |store: &mut LogStore, entry| {
+                tokio::task::unconstrained(store.append([entry], IOFlushed::noop())).now_or_never().is_some()
+            };
             for index in 10..5000 {
                 assert!(queue(&mut store, entry(1, index)));
                 assert!(store.save_committed(Some(log_id(1, index))).now_or_never().is_some());
