@@ -43,7 +43,8 @@ class MixedCluster:
 
     def leader(self) -> Broker:
         def found() -> list[Broker]:
-            return [node for node in self.cluster.running() if node.metric("vltava_active_controller")]
+            listening = [node for node in self.cluster.running() if node.get("/metrics")[0] == 200]
+            return [node for node in listening if node.metric("vltava_active_controller")]
 
         leader: Broker = wait_for("a controller", found)[0]
         return leader
