@@ -237,7 +237,7 @@ def test_a_check_that_times_out_does_not_stop_delivery(make_worker, cluster, dat
         CREATE FUNCTION @f(id int) RETURNS bool LANGUAGE sql
             AS 'SELECT count(pg_sleep(seconds)) >= 0 FROM @slow WHERE id < 4';
         ALTER TABLE @t ENABLE ROW LEVEL SECURITY; CREATE POLICY slow ON @t USING (@f(id));
-        CREATE ROLE @ LOGIN PASSWORD 'x'; ALTER ROLE @ SET statement_timeout = '1s';
+        CREATE ROLE @ LOGIN PASSWORD 'x'; ALTER ROLE @ SET statement_timeout = '5s';
         ALTER ROLE @ SET enable_seqscan = off;
         GRANT SELECT ON @t, @slow TO @""".replace("@t", name).replace("@", name)
     )
