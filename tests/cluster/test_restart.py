@@ -1,7 +1,7 @@
 """The whole cluster down at once, and up again."""
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from harness.history import EAGER, RunningProducer, check, read_all
@@ -14,21 +14,6 @@ def described_configs(admin: AdminClient, topic: str) -> dict[str, str]:
     resource = ConfigResource(ResourceType.TOPIC, topic)
     (future,) = admin.describe_configs([resource]).values()
     return {name: entry.value for name, entry in future.result(30).items() if not entry.is_default}
-
-
-def committed(bootstrap: str, group: str, topic: str) -> dict[int, tuple[int, str]]:
-    admin = AdminClient({"bootstrap.servers": bootstrap, **EAGER})
-    asked = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, partition) for partition in range(3)])
-
-    def answered():
-        try:
-            (future,) = admin.list_consumer_group_offsets([asked], require_stable=False, request_timeout=10).values()
-            return {p.partition: (p.offset, p.metadata) for p in future.result(15).topic_partitions}
-        except Exception as error:  # the coordinator may still be loading
-            print(error)
-            return None
-
-    return wait_for("the group's coordinator", answered, timeout=60)
 
 
 @pytest.mark.long(except_ids=["SIGKILL"])
@@ -67,8 +52,9 @@ def test_topics_configs_offsets_groups_and_records_survive_a_restart_of_everythi
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
     assert set(admin.list_topics(timeout=10).topics) == topics and "doomed" not in topics
     assert described_configs(admin, "kept") == configs
-    assert committed(cluster.bootstrap, "keeper", "kept") == {
-        partition: (11 * partition + 5, f"note {partition} \u010d") for partition in range(3)
+    # confluent-kafka sends the metadata with its terminating zero.
+    assert cluster.committed("keeper") == {
+        ("kept", partition): (11 * partition + 5, f"note {partition} \u010d\0") for partition in range(3)
     }
     assert "keeper" in {group.group_id for group in admin.list_consumer_groups().result(30).valid}
     assert read_all(cluster.bootstrap, "kept", 3) == before

@@ -350,6 +350,17 @@ class Cluster:
         """The partitions of a topic by index: leader, replicas, isr."""
         return self.ask(lambda connection: wire.metadata(connection, [name]))["topics"].get(name, {})
 
+    def committed(self, group: str) -> dict[tuple[str, int], tuple[int, str]]:
+        """The group's offsets. librdkafka's admin client crashes if its request for them gets NOT_COORDINATOR."""
+        def answers() -> list[dict[tuple[str, int], tuple[int, str]]]:
+            found = []
+            for broker in self.running():
+                with broker.connect(60) as connection:
+                    found.append(wire.committed_offsets(connection, group))
+            return [offsets for offsets in found if offsets is not None]
+
+        return wait_for(f"the coordinator of {group}", answers, 60)[0]
+
     def topic_as_known_by(self, broker: Broker, name: str) -> dict[int, dict]:
         try:
             with broker.connect() as connection:

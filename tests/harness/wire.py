@@ -17,6 +17,7 @@ ERRORS = {
 }
 
 PRODUCE, METADATA, API_VERSIONS, ELECT_LEADERS, REASSIGN, DESCRIBE_QUORUM, UNREGISTER_BROKER = 0, 3, 18, 43, 45, 55, 64
+OFFSET_FETCH = 9
 
 
 class ConnectionClosed(Exception):
@@ -176,6 +177,19 @@ def quorum_leader(connection: Connection) -> int:
         return -1
     reader.int32()
     return reader.int32() if reader.int16() == 0 else -1
+
+
+def committed_offsets(connection: Connection, group: str) -> dict[tuple[str, int], tuple[int, str]] | None:
+    """The group's offsets and their metadata by topic and partition, or None unless this broker is its loaded coordinator."""
+    reader = connection.call(OFFSET_FETCH, 2, string(group) + struct.pack(">i", -1))
+    offsets = {}
+    for _ in range(reader.int32()):
+        topic = reader.string()
+        for _ in range(reader.int32()):
+            index, offset, text, error = reader.int32(), reader.int64(), reader.string(), reader.int16()
+            assert not error, f"error {error} for {topic}-{index}"
+            offsets[topic, index] = offset, text
+    return None if reader.int16() else offsets
 
 
 def reassign(connection: Connection, topic: str, partition: int, replicas: list[int]) -> str:

@@ -1,7 +1,7 @@
 """One broker for the whole suite, and programs that end with their test."""
 
 import pytest
-from confluent_kafka import ConsumerGroupTopicPartitions, Producer
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.examples import Program, example_command
@@ -50,10 +50,9 @@ class Topics:
 
     def committed(self, group):
         """The sum of the group's offsets in each topic."""
-        offsets = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(60)
         sums = {}
-        for partition in offsets.topic_partitions:
-            sums[partition.topic] = sums.get(partition.topic, 0) + max(partition.offset, 0)
+        for (topic, _), (offset, _) in self.cluster.committed(group).items():
+            sums[topic] = sums.get(topic, 0) + max(offset, 0)
         return sums
 
 
