@@ -170,11 +170,11 @@ impl Follower {
         // Of several links to one file, the first is used.
         let names: BTreeMap<Identity, &String> =
             found.iter().rev().map(|(name, metadata)| (identity(metadata), name)).collect();
-        let lengths: BTreeMap<&String, u64> = found.iter().map(|(name, metadata)| (name, metadata.len())).collect();
+        let files: BTreeMap<&String, &fs::Metadata> = found.iter().map(|(name, metadata)| (name, metadata)).collect();
         let mut taken: BTreeSet<String> = self.logs.iter().map(|log| log.name.clone()).collect();
         for log in &mut self.logs {
             let name = log.identity().and_then(|file| names.get(&file).copied());
-            log.observe(name.is_some(), lengths.get(&log.name).copied(), now);
+            log.observe(name.is_some(), files.get(&log.name).copied(), now);
             if let Some(name) = name.filter(|name| taken.insert((*name).clone())) {
                 taken.remove(&log.name);
                 offsets.insert(partition(&log.name), Value::Null);

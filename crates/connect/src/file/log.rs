@@ -11,11 +11,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_host::fs;
 
 use super::archives::{Archive, Rotating, Scope, backdated};
 use super::content::Compression;
 use super::offset::{Offset, Position, created, modified};
-use super::reader::{Identity, Lines, Read, Reader};
+use super::reader::{Identity, Lines, Read, Reader, identity};
 
 /// A rotated file is finished after it was idle for so long, once its writer has evidently moved on to the successor.
 const WAIT_WITH_SUCCESSOR: Duration = Duration::from_secs(1);
@@ -30,6 +31,8 @@ pub(super) struct Log {
     state: State,
     /// The file of `offset.previous`.
     previous: Option<Reader>,
+    /// The other file that had the name at the last scan, and its modification time.
+    successor: Option<(Identity, i64)>,
     /// The last time when every line under this name was known to be in the current file or before it.
     watched_at: Option<Instant>,
 }
@@ -79,7 +82,7 @@ pub(super) enum Polled {
 
 impl Log {
     pub(super) fn new(name: String, offset: Offset) -> Self {
-        Self { name, offset, state: State::Unopened, previous: None, watched_at: None }
+        Self { name, offset, state: State::Unopened, previous: None, successor: None, watched_at: None }
     }
 
     pub(super) fn identity(&self) -> Option<Identity> {
@@ -104,9 +107,12 @@ impl Log {
         (self.state, self.offset) = (State::Gone, Offset::default());
     }
 
-    /// Notes a scan: whether the current file matches the pattern, and the length of the file that has the name.
-    pub(super) fn observe(&mut self, is_matched: bool, length: Option<u64>, now: Instant) {
-        let has_successor = length.is_some_and(|length| length > 0);
+    /// Notes a scan: whether the current file matches the pattern, and which file has the name.
+    pub(super) fn observe(&mut self, is_matched: bool, named: Option<&fs::Metadata>, now: Instant) {
+        let successor = named.filter(|_| !is_matched).map(|named| (identity(named), modified(named)));
+        // The successor may have got lines and been rotated between two scans.
+        let has_changed = std::mem::replace(&mut self.successor, successor).is_some_and(|seen| Some(seen) != successor);
+        let has_successor = has_changed || named.is_some_and(|named| named.len() > 0);
         if !has_successor && self.is_watched(now) {
             self.watched_at = Some(now);
         }
@@ -117,7 +123,7 @@ impl Log {
             State::Rotated { reader, idle_since, wait } => {
                 State::Rotated { reader, idle_since, wait: wait.min(longest) }
             }
-            State::Closed if length.is_some() => State::Unopened,
+            State::Closed if named.is_some() => State::Unopened,
             state => state,
         };
     }
@@ -281,7 +287,7 @@ impl Log {
 
     fn find_previous(&self, scope: &Scope, position: Position) -> anyhow::Result<Option<Reader>> {
         let archives = self.archives(scope)?;
-        if unchanged_compressed(&archives, position.modified).is_some() {
+        if unchanged_compressed(&archives, position).is_some() {
             return Ok(None);
         }
         match scope.find_renamed(&self.name, position)? {
@@ -302,10 +308,9 @@ impl Log {
         let position = self.offset.current;
         let current = index_of(turn.scope, &archives, self.current(), Some(position))?;
         let previous = index_of(turn.scope, &archives, self.previous.as_ref(), self.offset.previous)?;
-        let Successors { unread, is_complete } = successors(&archives, position, current, previous);
-        let readable = unread.iter().position(|archive| self.obstacle(archive).is_none());
-        let skipped = &unread[..readable.unwrap_or(unread.len())];
-        let archive = readable.map(|index| unread[index]);
+        let Successors { unread, doubtful, is_complete } = successors(&archives, position, current, previous);
+        let (archive, skipped) = self.first_readable(&unread, turn)?;
+        let is_watched = self.is_watched(turn.now) && doubtful.iter().all(|archive| self.is_predecessor(archive));
 
         let is_own = |reader: &Reader| Some(reader.identity) == self.identity();
         let is_taken = live.as_ref().is_some_and(|live| turn.followed.contains(&live.identity) && !is_own(live));
@@ -341,7 +346,7 @@ impl Log {
                 "{name} was truncated, replaced or deleted, and no rotated file holds it: lines after byte {} may be lost",
                 position.position
             ));
-        } else if !(is_complete || is_start || has_ended || self.is_watched(turn.now)) {
+        } else if !(is_complete || is_start || has_ended || is_watched) {
             turn.gaps.push(format!(
                 "{name} was rotated while the source was not reading it, and older rotated files are gone: whole files may be lost"
             ));
@@ -352,9 +357,7 @@ impl Log {
             // A file that is missing at start-up may be on a volume that is mounted later.
             return Ok(!is_taken && (is_lost || is_complete || turn.scope.is_literal(name)));
         };
-        for archive in skipped {
-            turn.gaps.extend(self.obstacle(archive).map(|obstacle| format!("{} {obstacle}", archive.path.display())));
-        }
+        turn.gaps.extend(skipped);
         let finished = std::mem::replace(&mut self.state, state);
         if position.position > 0 {
             self.offset.previous = finished_at.map(|time| Position { modified: Some(time), ..position });
@@ -371,9 +374,36 @@ impl Log {
         Ok(true)
     }
 
+    /// The first archive to read, and a gap for each one before it that cannot be read.
+    fn first_readable<'a>(
+        &self,
+        unread: &[&'a Archive],
+        turn: &mut Turn<'_>,
+    ) -> anyhow::Result<(Option<&'a Archive>, Vec<String>)> {
+        let mut gaps = Vec::new();
+        for archive in unread {
+            // No offset shows that a file without lines was read, so it would be taken for a backdated one again and again.
+            if matches!(archive.compression, Compression::Gzip | Compression::Zstd)
+                && let Ok(Read::Nothing) = turn.scope.open(archive)?.read(Position::default(), turn.buffer, 1, true)
+            {
+                continue;
+            }
+            match self.obstacle(archive) {
+                Some(obstacle) => gaps.push(format!("{} {obstacle}", archive.path.display())),
+                None => return Ok((Some(archive), gaps)),
+            }
+        }
+        Ok((None, gaps))
+    }
+
+    /// Whether the archive was created before the last file that was opened under the log's name.
+    fn is_predecessor(&self, archive: &Archive) -> bool {
+        archive.created.zip(self.offset.created).is_some_and(|(own, current)| own < current)
+    }
+
     /// Why an archive that was modified after the current file cannot be its successor.
     fn obstacle(&self, archive: &Archive) -> Option<&'static str> {
-        if archive.created.zip(self.offset.created).is_some_and(|(own, current)| own < current) {
+        if self.is_predecessor(archive) {
             return Some(
                 "was modified after the source had finished it: its new lines are not read; make its writer reopen the log",
             );
@@ -399,9 +429,12 @@ impl Log {
 }
 
 /// The archives that follow a finished file.
+#[derive(Default)]
 struct Successors<'a> {
     /// Oldest first.
     unread: Vec<&'a Archive>,
+    /// Newer files whose names may as well be another log's. They are not read.
+    doubtful: Vec<&'a Archive>,
     /// An archive that is not newer than the finished file remains, so retention has deleted none of its successors.
     is_complete: bool,
 }
@@ -413,7 +446,7 @@ fn successors(
     current: Option<usize>,
     previous: Option<usize>,
 ) -> Successors<'_> {
-    let Some(time) = position.modified else { return Successors { unread: Vec::new(), is_complete: false } };
+    let Some(time) = position.modified else { return Successors::default() };
     let is_unopened = position.position == 0 && current.is_none();
     // The archive that was about to be read, or the newest one when an empty file was opened.
     let is_adjacent =
@@ -421,7 +454,7 @@ fn successors(
     let adjacent = || previous.or_else(|| archives.iter().position(is_adjacent)).filter(|_| is_unopened);
     let anchor = current.or_else(adjacent);
     let known = anchor.or(previous).map(|index| &archives[index]);
-    let is_unread = |(index, archive): &(usize, &Archive)| {
+    let is_newer = |(index, archive): &(usize, &Archive)| {
         let follows = match current {
             Some(current) => *index > current,
             None if archive.modified == time => is_unopened,
@@ -431,12 +464,11 @@ fn successors(
                     && backdated(archives, time).any(|backdated| backdated == *index)
             }
         };
-        (archive.modified > time || follows)
-            && ![current, previous].contains(&Some(*index))
-            && archive.is_rotated_like(known)
+        (archive.modified > time || follows) && ![current, previous].contains(&Some(*index))
     };
-    let unread = archives.iter().enumerate().filter(is_unread).map(|(_, archive)| archive).collect();
-    Successors { unread, is_complete: anchor.is_some() }
+    let newer = archives.iter().enumerate().filter(is_newer).map(|(_, archive)| archive);
+    let (unread, doubtful) = newer.partition(|archive| archive.is_rotated_like(known));
+    Successors { unread, doubtful, is_complete: anchor.is_some() }
 }
 
 /// The archive that is the file of a position, or a compressed copy of it.
@@ -457,15 +489,19 @@ fn index_of(
     if position.position == 0 {
         return Ok(None);
     }
-    match unchanged_compressed(archives, time) {
+    match unchanged_compressed(archives, Position { modified: time, ..position }) {
         Some(index) => Ok(Some(index)),
         None => Ok(scope.find_copy(archives, position)?.map(|(index, _)| index)),
     }
 }
 
-/// Compression usually keeps a file's modification time, which identifies it without decompressing it if no other archive has it.
-fn unchanged_compressed(archives: &[Archive], time: Option<i64>) -> Option<usize> {
-    let mut same = archives.iter().enumerate().filter(|(_, archive)| Some(archive.modified) == time);
-    let (index, archive) = same.next()?;
-    (same.next().is_none() && archive.compression != Compression::None).then_some(index)
+/// Compression usually keeps a file's modification time, which identifies it without decompressing it. Of several archives with
+/// that time, only the one with the position's inode counts.
+fn unchanged_compressed(archives: &[Archive], position: Position) -> Option<usize> {
+    let mut same: Vec<usize> =
+        (0..archives.len()).filter(|index| Some(archives[*index].modified) == position.modified).collect();
+    if same.len() > 1 {
+        same.retain(|index| Some(archives[*index].identity.1) == position.inode);
+    }
+    same.pop().filter(|index| archives[*index].compression != Compression::None)
 }

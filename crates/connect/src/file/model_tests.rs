@@ -15,7 +15,7 @@ use super::tests::poll;
 use crate::{FileAccess, Offsets};
 
 const SEEDS: u64 = 100;
-const LONG_RUN_SEEDS: u64 = 1000;
+const LONG_RUN_SEEDS: u64 = 2000;
 const STEPS: usize = 40;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const KEEP_ALL: usize = 100;

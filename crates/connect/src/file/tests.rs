@@ -272,6 +272,46 @@ fn a_linked_log_is_rotated_where_the_link_leads() {
 }
 
 #[test]
+fn a_compressed_file_without_lines_is_passed_once() {
+    for empty in ["", "\u{feff}"] {
+        check("a", |story, restarts| {
+            story.append("a", "1\n");
+            story.expect("1", restarts);
+            story.rename("a", "a.2");
+            story.append("a.1.zst", zstd::encode_all(empty.as_bytes(), 1).unwrap());
+            story.append("a", "2\n");
+            story.expect("2", restarts);
+        });
+    }
+}
+
+#[test]
+fn a_second_rotation_ends_the_wait_for_an_idle_file() {
+    let mut story = Story::new("a");
+    story.append("a", "1\n");
+    story.expect("1", false);
+    story.rename("a", "a.2");
+    story.append("a", "");
+    story.expect("", false);
+    story.append("a", "2\n");
+    story.rename("a", "a.1");
+    story.append("a", "");
+    story.expect("2", false);
+}
+
+#[test]
+fn a_newer_file_that_may_be_another_logs_is_a_gap_once_the_last_file_is_gone() {
+    let mut story = Story::new("a.log");
+    story.append("a.log", "1\n");
+    story.expect("1", false);
+    story.append("a.1.log", "2\n");
+    fs::remove_file(story.path("a.log")).unwrap();
+    story.append("a.log", "3\n");
+    story.expect("3", false);
+    story.expect_gap("whole files may be lost");
+}
+
+#[test]
 fn an_archive_that_cannot_be_decompressed_is_a_gap() {
     check("a", |story, restarts| {
         story.append("a", "1\n");
