@@ -28,7 +28,7 @@ public class RandomMatches {
         isMatched.setAccessible(true);
         List<Map<String, Object>> cases = new ArrayList<>();
         for (int index = 0; index < Integer.parseInt(arguments[0]); index++) {
-            String java = sequence(true, 2), re2 = sequence(false, 2), replaced = "(" + plain() + ")" + plain();
+            String java = sequence(true, 2), re2 = withoutFoldedLowerCase(sequence(false, 2)), replaced = "(" + plain() + ")" + plain();
             String template = name("a b A * * a* *b a*b **"), replacement = pick("<$1> $0$0 $1_$10 \\$1");
             cases.add(run("java", java, () -> repeat(0, 3, LETTERS), text -> Pattern.matches(java, text)));
             cases.add(run("re2", re2, () -> repeat(0, 3, LETTERS), text -> com.google.re2j.Pattern.matches(re2, text)));
@@ -54,6 +54,11 @@ public class RandomMatches {
             found.put("results", null);
         }
         return found;
+    }
+
+    /** RE2/J 1.8 has an incomplete table of case folding for this class: `(?i)\p{Ll}` matches `K`, but not `B`. */
+    static String withoutFoldedLowerCase(String pattern) {
+        return pattern.contains("(?i") ? pattern.replace("\\p{Ll}", "\\p{Lu}") : pattern;
     }
 
     static String sequence(boolean isJava, int depth) {

@@ -28,6 +28,13 @@ fn the_dialects_differ_where_kafkas_engines_do() {
 }
 
 #[test]
+fn a_class_of_one_case_ignores_case_although_re2j_does_not() {
+    for (pattern, text) in [(r"(?i)\p{Ll}", "B"), (r"(?i)\p{Lu}", "b")] {
+        assert!(Re2Pattern::ascii(pattern, LIMIT).unwrap().is_match(text), "{pattern}");
+    }
+}
+
+#[test]
 fn replacements_have_javas_syntax() {
     let pattern = Pattern::new("(?<all>.*)").unwrap();
     let replacement = pattern.replacement(r"$1_${all}$10\$");
