@@ -4,6 +4,9 @@
 //! that a broker's secured listener accepts. Such a broker therefore keeps one spare connection open to each voter,
 //! secured as the controller listener demands. A voter that needs a connection takes the spare one and becomes its
 //! HTTP/2 client, and the broker opens the next.
+//!
+//! A spare connection that has reached another voter is harmless: it is replaced after a new lookup, and the voter's
+//! requests on it name their target like all others ([`crate::client::NodeChannel`]).
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,7 @@
 //! Runs the schema registry beside a broker. Every broker has one, for validation; it serves HTTP only with a listener.
 
 mod host;
+mod identity;
 pub mod separate;
 
 use std::sync::Arc;

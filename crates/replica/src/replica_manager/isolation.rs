@@ -12,7 +12,7 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use vltava_metadata::{ClusterImage, Endpoint};
-use vltava_peer::client::{NodeAddress, Probe, probe, probe_process};
+use vltava_peer::client::{NodeAddress, Probe, probe_process};
 use vltava_peer::raft::RaftClient;
 use vltava_replication::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 use vltava_types::BrokerId;
@@ -162,7 +162,8 @@ impl IsolationDetector {
 
     async fn probe_nodes(&self, clients: Clients) -> BTreeMap<BrokerId, LivenessProbe> {
         let pending = clients.into_iter().map(|(id, (endpoint, client))| async move {
-            let (at_ms, last_address) = (self.context.now_ms(), self.broker.controller.last_address(id));
+            let at_ms = self.context.now_ms();
+            let last_address = client.last_address().or_else(|| self.broker.controller.last_address(id));
             (id, LivenessProbe { sign: liveness(&endpoint, last_address, &client).await, at_ms })
         });
         stream::iter(pending).buffer_unordered(MAX_PROBES).collect().await
@@ -172,10 +173,7 @@ impl IsolationDetector {
 /// A process that accepts a connection counts as reachable even if it is too slow to answer, unless it is another node.
 async fn liveness(endpoint: &Endpoint, last_address: Option<SocketAddr>, client: &RaftClient) -> Liveness {
     let deadline = Instant::now() + PROBE_TIMEOUT;
-    let probing = async {
-        if last_address.is_some() { probe_process(endpoint, last_address).await } else { probe(endpoint).await }
-    };
-    match timeout_at(deadline, probing).await {
+    match timeout_at(deadline, probe_process(endpoint, last_address)).await {
         Ok(Probe::Listening) => {
             let _ = client.describe(deadline.saturating_duration_since(Instant::now())).await;
             if client.is_misdirected() { Liveness::Unknown } else { Liveness::Reachable }

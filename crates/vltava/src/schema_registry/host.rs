@@ -8,10 +8,13 @@ use vltava_acl::{Operation, Requester};
 use vltava_broker::schemas::{self, Catalog, Location, SchemaUse, Scope, Strategy};
 use vltava_broker::{Broker, security};
 use vltava_client::{Connection, Options};
+use vltava_host::net;
 use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_registry::{Guid, Host, Leader, LogError, Registry, SchemaId, SubjectName};
 use vltava_security::sasl::{ScramCredential, ScramMechanism};
 use vltava_types::BrokerId;
+
+use super::identity;
 
 /// Weak, because the broker holds the registry.
 pub struct BrokerHost(pub Weak<Broker>);
@@ -46,8 +49,16 @@ impl Host for BrokerHost {
 
     fn connect(&self, leader: BrokerId, options: Options) -> BoxFuture<'_, Result<Connection, LogError>> {
         Box::pin(async move {
-            let stream = schemas::connect(&self.broker()?, leader).await.map_err(LogError::Transient)?;
-            Ok(Connection::from_stream(stream, options))
+            let broker = self.broker()?;
+            let stream = schemas::connect(&broker, leader).await.map_err(LogError::Transient)?;
+            let (mut connection, image) = (Connection::from_stream(stream, options), broker.image());
+            if identity::is_other_broker(&mut connection, &image.cluster_id, leader).await? {
+                if let Some(registration) = image.broker(leader) {
+                    net::forget_addresses(&registration.peer.host);
+                }
+                return Err(LogError::Transient(format!("another broker answers at the address of broker {leader}")));
+            }
+            Ok(connection)
         })
     }
 
