@@ -135,7 +135,11 @@ def test_requests_in_each_group_state(scope, choose_versions, state):
             label = f"{name} from {sender} in {state}"
             if OMITTED.fullmatch(label):
                 continue
-            for version in choose_versions(label, pair.versions[api]):
+            versions = pair.versions[api]
+            if (api, sender) == ("JoinGroup", "other-instance"):
+                # Older versions have no instance id, so that this sender would be the member itself.
+                versions = [version for version in versions if version >= 5]
+            for version in choose_versions(label, versions):
                 with scope.case(label):
                     request = build(SENDERS[sender](STATES[state](scope)))
                     if api == "TxnOffsetCommit":
