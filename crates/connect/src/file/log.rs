@@ -31,8 +31,8 @@ pub(super) struct Log {
     state: State,
     /// The file of `offset.previous`.
     previous: Option<Reader>,
-    /// The other file that had the name at the last scan, and its modification time.
-    successor: Option<(Identity, i64)>,
+    /// The empty file that had the name at the last scan, and its modification time, unless it is the current file.
+    empty_successor: Option<(Identity, i64)>,
     /// The last time when every line under this name was known to be in the current file or before it.
     watched_at: Option<Instant>,
 }
@@ -82,7 +82,7 @@ pub(super) enum Polled {
 
 impl Log {
     pub(super) fn new(name: String, offset: Offset) -> Self {
-        Self { name, offset, state: State::Unopened, previous: None, successor: None, watched_at: None }
+        Self { name, offset, state: State::Unopened, previous: None, empty_successor: None, watched_at: None }
     }
 
     pub(super) fn identity(&self) -> Option<Identity> {
@@ -109,11 +109,17 @@ impl Log {
 
     /// Notes a scan: whether the current file matches the pattern, and which file has the name.
     pub(super) fn observe(&mut self, is_matched: bool, named: Option<&fs::Metadata>, now: Instant) {
-        let successor = named.filter(|_| !is_matched).map(|named| (identity(named), modified(named)));
-        // The successor may have got lines and been rotated between two scans.
-        let has_changed = std::mem::replace(&mut self.successor, successor).is_some_and(|seen| Some(seen) != successor);
-        let has_successor = has_changed || named.is_some_and(|named| named.len() > 0);
-        if !has_successor && self.is_watched(now) {
+        let empty = named.filter(|named| !is_matched && named.len() == 0);
+        let seen = std::mem::replace(&mut self.empty_successor, empty.map(|named| (identity(named), modified(named))));
+        // It may have got lines between the two scans.
+        let is_rotated_again = seen.is_some_and(|(file, time)| {
+            !is_matched
+                && named.is_none_or(|named| identity(named) != file || (named.len() == 0 && modified(named) != time))
+        });
+        let has_successor = is_rotated_again || named.is_some_and(|named| named.len() > 0);
+        if is_rotated_again {
+            self.watched_at = None;
+        } else if !has_successor && self.is_watched(now) {
             self.watched_at = Some(now);
         }
         let longest = if has_successor { WAIT_WITH_SUCCESSOR } else { WAIT_WITHOUT_SUCCESSOR };
@@ -308,9 +314,8 @@ impl Log {
         let position = self.offset.current;
         let current = index_of(turn.scope, &archives, self.current(), Some(position))?;
         let previous = index_of(turn.scope, &archives, self.previous.as_ref(), self.offset.previous)?;
-        let Successors { unread, doubtful, is_complete } = successors(&archives, position, current, previous);
+        let Successors { unread, is_complete } = successors(&archives, position, current, previous);
         let (archive, skipped) = self.first_readable(&unread, turn)?;
-        let is_watched = self.is_watched(turn.now) && doubtful.iter().all(|archive| self.is_predecessor(archive));
 
         let is_own = |reader: &Reader| Some(reader.identity) == self.identity();
         let is_taken = live.as_ref().is_some_and(|live| turn.followed.contains(&live.identity) && !is_own(live));
@@ -346,7 +351,7 @@ impl Log {
                 "{name} was truncated, replaced or deleted, and no rotated file holds it: lines after byte {} may be lost",
                 position.position
             ));
-        } else if !(is_complete || is_start || has_ended || is_watched) {
+        } else if !(is_complete || is_start || has_ended || self.is_watched(turn.now)) {
             turn.gaps.push(format!(
                 "{name} was rotated while the source was not reading it, and older rotated files are gone: whole files may be lost"
             ));
@@ -396,14 +401,9 @@ impl Log {
         Ok((None, gaps))
     }
 
-    /// Whether the archive was created before the last file that was opened under the log's name.
-    fn is_predecessor(&self, archive: &Archive) -> bool {
-        archive.created.zip(self.offset.created).is_some_and(|(own, current)| own < current)
-    }
-
     /// Why an archive that was modified after the current file cannot be its successor.
     fn obstacle(&self, archive: &Archive) -> Option<&'static str> {
-        if self.is_predecessor(archive) {
+        if archive.created.zip(self.offset.created).is_some_and(|(own, current)| own < current) {
             return Some(
                 "was modified after the source had finished it: its new lines are not read; make its writer reopen the log",
             );
@@ -429,12 +429,9 @@ impl Log {
 }
 
 /// The archives that follow a finished file.
-#[derive(Default)]
 struct Successors<'a> {
     /// Oldest first.
     unread: Vec<&'a Archive>,
-    /// Newer files whose names may as well be another log's. They are not read.
-    doubtful: Vec<&'a Archive>,
     /// An archive that is not newer than the finished file remains, so retention has deleted none of its successors.
     is_complete: bool,
 }
@@ -446,7 +443,7 @@ fn successors(
     current: Option<usize>,
     previous: Option<usize>,
 ) -> Successors<'_> {
-    let Some(time) = position.modified else { return Successors::default() };
+    let Some(time) = position.modified else { return Successors { unread: Vec::new(), is_complete: false } };
     let is_unopened = position.position == 0 && current.is_none();
     // The archive that was about to be read, or the newest one when an empty file was opened.
     let is_adjacent =
@@ -454,7 +451,7 @@ fn successors(
     let adjacent = || previous.or_else(|| archives.iter().position(is_adjacent)).filter(|_| is_unopened);
     let anchor = current.or_else(adjacent);
     let known = anchor.or(previous).map(|index| &archives[index]);
-    let is_newer = |(index, archive): &(usize, &Archive)| {
+    let is_unread = |(index, archive): &(usize, &Archive)| {
         let follows = match current {
             Some(current) => *index > current,
             None if archive.modified == time => is_unopened,
@@ -464,11 +461,12 @@ fn successors(
                     && backdated(archives, time).any(|backdated| backdated == *index)
             }
         };
-        (archive.modified > time || follows) && ![current, previous].contains(&Some(*index))
+        (archive.modified > time || follows)
+            && ![current, previous].contains(&Some(*index))
+            && archive.is_rotated_like(known)
     };
-    let newer = archives.iter().enumerate().filter(is_newer).map(|(_, archive)| archive);
-    let (unread, doubtful) = newer.partition(|archive| archive.is_rotated_like(known));
-    Successors { unread, doubtful, is_complete: anchor.is_some() }
+    let unread = archives.iter().enumerate().filter(is_unread).map(|(_, archive)| archive).collect();
+    Successors { unread, is_complete: anchor.is_some() }
 }
 
 /// The archive that is the file of a position, or a compressed copy of it.

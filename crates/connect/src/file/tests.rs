@@ -300,15 +300,33 @@ fn a_second_rotation_ends_the_wait_for_an_idle_file() {
 }
 
 #[test]
-fn a_newer_file_that_may_be_another_logs_is_a_gap_once_the_last_file_is_gone() {
+fn a_second_rotation_that_deletes_the_last_file_is_a_gap() {
     let mut story = Story::new("a.log");
     story.append("a.log", "1\n");
     story.expect("1", false);
-    story.append("a.1.log", "2\n");
-    fs::remove_file(story.path("a.log")).unwrap();
+    story.rename("a.log", "a.1.log");
+    story.append("a.log", "");
+    story.expect("", false);
+    story.append("a.log", "2\n");
+    story.rename("a.log", "a.1.log");
     story.append("a.log", "3\n");
     story.expect("3", false);
     story.expect_gap("whole files may be lost");
+}
+
+#[test]
+fn another_log_with_a_similar_name_causes_no_gap() {
+    let mut story = Story::new("a.log");
+    story.append("a.log", "");
+    story.expect("", false);
+    story.append("a-2.log", "foreign\n");
+    story.append("a.log", "1\n");
+    story.expect("1", false);
+    story.append("a-2.log", "foreign\n");
+    story.append("saved", "2\n");
+    story.rename("saved", "a.log");
+    story.expect("2", false);
+    assert_eq!(story.gaps, [""; 0]);
 }
 
 #[test]
