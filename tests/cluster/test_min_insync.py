@@ -8,7 +8,7 @@ from confluent_kafka import Producer
 from harness import wire
 from harness.history import EAGER, read_all
 from harness.log_files import assert_replicas_identical
-from harness.processes import REPLICATED, kill_together, wait_for
+from harness.processes import REPLICATED, Home, kill_together, wait_for
 from harness.topics import create_topic
 
 TOPIC = "scarce"
@@ -59,6 +59,20 @@ def test_with_a_controller_alive_writes_are_refused_with_not_enough_replicas(mak
     assert b"refused-again" not in values
     cluster.stop()
     assert_replicas_identical(cluster, TOPIC, 1)
+
+
+@pytest.mark.long
+def test_without_a_controller_a_follower_that_has_a_host_name_is_known_to_be_dead(make_cluster):
+    # Only the resolver understands this form of the address.
+    cluster = make_cluster(brokers=2, separate_controller=True, homes=[Home("127.1")] * 3)
+    create_topic(cluster, TOPIC, min_insync_replicas="2")
+    produce_until_accepted(cluster, b"before")
+    leader = cluster.leader(TOPIC)
+    kill_together(cluster.controllers)
+    wait_for("the loss of the quorum", lambda: leader.metric("vltava_quorum_lost") == 1)
+    produce_until_accepted(cluster, b"without a controller")
+    kill_together(cluster.others(leader))
+    wait_for("NOT_ENOUGH_REPLICAS", lambda: try_produce(leader, b"refused") == "NOT_ENOUGH_REPLICAS")
 
 
 def refusal_of_a_client(producer: Producer, value: bytes) -> str:

@@ -2,7 +2,7 @@
 //!
 //! The probes never confirm a leader. They decide whether clients are sent elsewhere, and which error they get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -104,7 +104,7 @@ impl IsolationDetector {
     /// How long ago the session expired, if an unreachable broker may know of later elections.
     pub fn split_for(&self) -> Option<Duration> {
         let silent = self.context.may_miss_elections().then(|| self.silent_brokers())?;
-        self.unreachable_for(|id| silent.contains_key(id))
+        self.unreachable_for(|id| silent.contains(id))
     }
 
     fn unreachable_for(&self, counts: impl Fn(&BrokerId) -> bool) -> Option<Duration> {
@@ -132,14 +132,22 @@ impl IsolationDetector {
     /// Probes the voters, and the brokers that give no promises.
     async fn probe_cluster(&self, clients: &mut Clients) {
         let voters = self.broker.controller.voters();
-        let mut nodes = self.silent_brokers();
+        let image = self.applied.borrow().clone();
+        let mut nodes: BTreeMap<_, _> =
+            image.live_brokers().map(|broker| (broker.broker_id, broker.peer.clone())).collect();
+        let mut needed = self.silent_brokers();
+        needed.extend(voters.endpoints.keys());
         nodes.extend(voters.endpoints);
         nodes.remove(&self.broker.id());
         clients.retain(|id, (endpoint, _)| nodes.get(id) == Some(endpoint));
         for (id, endpoint) in nodes {
             clients.entry(id).or_insert_with(|| (endpoint.clone(), RaftClient::new(&NodeAddress::new(id, &endpoint))));
         }
-        let sightings = self.probe_nodes(clients.clone()).await;
+        // Any other broker is asked once for its address, without which its later death could not be proved.
+        let mut probed = clients.clone();
+        probed.retain(|id, (_, client)| needed.contains(id) || client.last_address().is_none());
+        let mut sightings = self.probe_nodes(probed).await;
+        sightings.retain(|id, _| needed.contains(id));
         let view = IsolatedBroker { broker_id: self.broker.id(), voter_sets: voters.sets, sightings };
         *self.context.cut_off.lock() = Some(Arc::new(view));
     }
@@ -153,11 +161,11 @@ impl IsolationDetector {
     }
 
     /// The live brokers whose promise this one lacks.
-    fn silent_brokers(&self) -> BTreeMap<BrokerId, Endpoint> {
+    fn silent_brokers(&self) -> BTreeSet<BrokerId> {
         let (image, now_ms) = (self.applied.borrow().clone(), self.context.now_ms());
         let held = self.context.held_promises.read();
         let silent = image.live_brokers().filter(|broker| !held.is_answering(broker.broker_id, now_ms));
-        silent.map(|broker| (broker.broker_id, broker.peer.clone())).collect()
+        silent.map(|broker| broker.broker_id).collect()
     }
 
     async fn probe_nodes(&self, clients: Clients) -> BTreeMap<BrokerId, LivenessProbe> {
