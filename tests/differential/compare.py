@@ -99,6 +99,12 @@ def outcome(value: Any) -> str:
     return ",".join(sorted(errors(value))) or "NONE"
 
 
+def drop_unstable_aborts(partition: Message) -> None:
+    """Kafka also lists aborted transactions that begin after the last stable offset, although it sends none of them."""
+    if aborted := partition.get("AbortedTransactions"):
+        aborted[:] = [each for each in aborted if each["FirstOffset"] < partition["LastStableOffset"]]
+
+
 def reduce_to_deliveries(partition: Message) -> None:
     """Keeps what a consumer delivers of a ShareFetch response's partition: a range for each record, and their batches.
 

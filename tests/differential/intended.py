@@ -204,6 +204,11 @@ REQUESTS: list[Intended] = [
         reason="Once the new epoch has been used, the old one is a zombie's. Kafka takes its request for a retry.",
     ),
     Intended(
+        subject="Produce", case=r".* Records seed \d+ sequence [1-9]\d* step \d+",
+        kafka="OUT_OF_ORDER_SEQUENCE_NUMBER", vltava="NOT_ENOUGH_REPLICAS",
+        reason="After a leader change, a batch may be ahead of its predecessor's retry, and is retried too (ADR 12).",
+    ),
+    Intended(
         subject="Produce", case=".* Produce/plain from newer-epoch in ongoing(-v2)?",
         kafka="OUT_OF_ORDER_SEQUENCE_NUMBER", vltava="INVALID_TXN_STATE",
         reason="The batch has both faults. Vltava reports the one that resending cannot fix.",

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from compare import Identifiers, differences, errors, outcome, reduce_to_deliveries
+from compare import Identifiers, differences, drop_unstable_aborts, errors, outcome, reduce_to_deliveries
 from endpoint import CLOSED, Endpoint
 from harness.processes import Cluster
 from mismatch import Mismatch
@@ -125,6 +125,10 @@ class Pair:
             if api in LISTINGS and not any(map(request.get, ("Topics", "TopicPartitions", "Users"))):
                 for response in (kafka, vltava):
                     self._drop_foreign(response, *LISTINGS[api])
+            if api == "Fetch":
+                for topic in kafka.get("Responses", []):
+                    for partition in topic["Partitions"]:
+                        drop_unstable_aborts(partition)
             if api == "ShareFetch":
                 for topic in kafka.get("Responses", []) + vltava.get("Responses", []):
                     for partition in topic["Partitions"]:

@@ -210,6 +210,12 @@ CASES = EXAMPLES | {
 }
 
 
+def renew_share_session(broker, request):
+    """A request with a stale epoch would be refused early, so each one gets a new session."""
+    if request.get("ShareSessionEpoch"):
+        broker.require("ShareFetch", GroupId=request["GroupId"], MemberId=request["MemberId"])
+
+
 def test_every_advertised_api_has_a_case(broker):
     assert set(broker.versions) == {name.partition("/")[0] for name in CASES}
 
@@ -237,9 +243,7 @@ def test_each_array_is_served_or_refused_within_the_limit(broker, name, pytestco
                 "few under long strings": inflated.repeated(fitting // 200, long_strings=True),
             }
             for kind, body in bodies.items():
-                if request.get("ShareSessionEpoch"):
-                    # A request with a stale epoch would be refused early, so each one gets a new session.
-                    broker.require("ShareFetch", GroupId=request["GroupId"], MemberId=request["MemberId"])
+                renew_share_session(broker, request)
                 # The frame's buffer is copied once as it grows.
                 with broker.growing_at_most(broker.limit + 2 * len(body) + 8 * MIB, f"{label} {kind}"):
                     response = broker.send(api, version, body)
@@ -260,6 +264,7 @@ def test_a_refusal_is_a_kafka_error(broker, api, choose_versions):
             inflated = Inflated(api, version, request, paths[0])
             count = broker.limit // ENTRY_BYTES // inflated.weight() + 1
             if count <= inflated.most_in(CONTROL_FRAME_BYTES):
+                renew_share_session(broker, request)
                 outcome = broker.errors(api, version, inflated.repeated(count))
                 assert outcome == ("closed" if (api, version) in CLOSED_WHEN_REFUSED else expected), f"v{version}"
 

@@ -116,6 +116,14 @@ class ClassicGroup(Workload):
         super().__init__(scope, random)
         self.member = Member(self.pair, scope.name(), self.topic, "instance").stable()
         self.resources.append(self.member)
+        #: Whether the group has had an assignment since it was last deleted.
+        self.is_stored = True
+
+    def compare(self) -> None:
+        if not self.is_stored:
+            # After a restart, only Kafka would keep the group, without members or offsets.
+            self.pair.call("SyncGroup", **self.member.sync())
+        super().compare()
 
     def step(self) -> None:
         sender = replace(self.member, epoch=self.member.epoch + self.skew())
@@ -130,7 +138,8 @@ class ClassicGroup(Workload):
         }
         api = self.choose(**dict.fromkeys(requests, 3) | {"LeaveGroup": 1})
         if api != "JoinGroup":
-            self.send(api, requests[api])
+            if not errors(self.send(api, requests[api])) and api in ("SyncGroup", "DeleteGroups"):
+                self.is_stored = api == "SyncGroup"
         elif not errors(response := self.pair.call(api, self.random.randint(5, 9), **requests[api])):
             self.member.on_join(response)
         self.member.compare()
@@ -147,22 +156,35 @@ class ConsumerGroup(Workload):
         group = scope.name()
         self.members = [Member(self.pair, group, self.topic, name, name) for name in "abc"]
         self.resources.append(self.members[0])
+        #: Each member's epoch before its last change, and the members that have had a heartbeat since.
+        self.previous_epochs: dict[str, int] = {}
+        self.moved_on: set[str] = set()
 
     def step(self) -> None:
         member = self.random.choice(self.members)
         sender = replace(member, epoch=member.epoch + self.skew())
+        if member.id in self.moved_on and sender.epoch == self.previous_epochs.get(member.id):
+            # No client returns to its previous epoch. Kafka refuses that only if the member had to wait for partitions.
+            sender = member
         heartbeats = {
             "join": sender.first_heartbeat() | {"ServerAssignor": "range"},
             "acknowledge": sender.heartbeat(),
             "idle": sender.identity(),
-            "subscribe": sender.identity() | {"SubscribedTopicNames": self.random.choice([[], [self.topic.name]])},
+            # With the acknowledgement: during a revocation, Kafka would announce the next one a heartbeat sooner.
+            "subscribe": sender.heartbeat() | {"SubscribedTopicNames": self.random.choice([[], [self.topic.name]])},
             "leave": sender.identity() | {"MemberEpoch": self.random.choice([-1, -2])},
         }
         action = self.choose(join=0 if member.epoch > 0 else 9, acknowledge=8, idle=2, subscribe=2, leave=1, commit=3)
         if action == "commit":
             self.pair.call("OffsetCommit", **sender.commit(self.random.randrange(99), self.random.randrange(2)))
         else:
+            epoch = member.epoch
             member.on_heartbeat(self.send("ConsumerGroupHeartbeat", heartbeats[action]))
+            if member.epoch == epoch:
+                self.moved_on.add(member.id)
+            else:
+                self.previous_epochs[member.id] = epoch
+                self.moved_on.discard(member.id)
         member.compare()
 
 
