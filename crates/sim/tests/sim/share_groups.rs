@@ -45,7 +45,7 @@ struct World {
 
 #[test]
 fn every_record_is_accounted_for() {
-    alone(|| check(scenarios::work_under_faults));
+    alone(|| check_with_balancer("continuous", scenarios::work_under_faults));
 }
 
 #[test]
@@ -102,7 +102,15 @@ fn disabling_any_rule_is_detected() {
     }
 }
 
+/// For a scenario that decides who leads.
 fn check<F: Future<Output = turmoil::Result> + 'static>(scenario: fn(Generator, Rc<World>) -> F) {
+    check_with_balancer("off", scenario);
+}
+
+fn check_with_balancer<F: Future<Output = turmoil::Result> + 'static>(
+    mode: &str,
+    scenario: fn(Generator, Rc<World>) -> F,
+) {
     static SETUP: Once = Once::new();
     SETUP.call_once(|| {
         show_events();
@@ -112,14 +120,15 @@ fn check<F: Future<Output = turmoil::Result> + 'static>(scenario: fn(Generator, 
     let (first, end) = seeds.split_once("..").expect("a range");
     for seed in first.parse().expect("a number")..end.parse().expect("a number") {
         println!("seed {seed}");
-        let (mut cluster, world, mut random) = (cluster(seed), Rc::default(), Generator::new(seed));
+        let (mut cluster, world, mut random) = (cluster(seed, mode), Rc::default(), Generator::new(seed));
         cluster.client("clients", scenario(Generator::new(random.u64()), Rc::clone(&world)));
         faults::run(cluster, &world, random).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
 
-fn cluster(seed: u64) -> Cluster {
+fn cluster(seed: u64, balancer_mode: &str) -> Cluster {
     let properties = [
+        ("vltava.balancer.mode", balancer_mode),
         ("min.insync.replicas", "2"),
         ("offsets.topic.num.partitions", "1"),
         ("offsets.topic.segment.bytes", "16384"),
