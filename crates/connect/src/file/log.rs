@@ -116,7 +116,7 @@ impl Log {
             !is_matched
                 && named.is_none_or(|named| identity(named) != file || (named.len() == 0 && modified(named) != time))
         });
-        let has_successor = is_rotated_again || named.is_some_and(|named| named.len() > 0);
+        let has_successor = named.is_some_and(|named| named.len() > 0);
         if is_rotated_again {
             self.watched_at = None;
         } else if !has_successor && self.is_watched(now) {

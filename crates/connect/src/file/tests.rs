@@ -286,16 +286,17 @@ fn a_compressed_file_without_lines_is_passed_once() {
 }
 
 #[test]
-fn a_second_rotation_ends_the_wait_for_an_idle_file() {
+fn a_writer_that_keeps_a_deleted_file_is_followed_through_a_second_rotation() {
     let mut story = Story::new("a");
     story.append("a", "1\n");
     story.expect("1", false);
-    story.rename("a", "a.2");
-    story.append("a", "");
-    story.expect("", false);
-    story.append("a", "2\n");
-    story.rename("a", "a.1");
-    story.append("a", "");
+    let mut writer = fs::OpenOptions::new().append(true).open(story.path("a")).unwrap();
+    for _ in 0..2 {
+        story.rename("a", "a.1");
+        story.append("a", "");
+        story.expect("", false);
+    }
+    writer.write_all(b"2\n").unwrap();
     story.expect("2", false);
 }
 
