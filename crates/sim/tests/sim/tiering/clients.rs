@@ -8,7 +8,7 @@ use vltava_client::admin::{ConfigChange, ConfigResourceType, EARLIEST, ElectionT
 use vltava_client::{Admin, Client, ClientError, Options, Settings};
 use vltava_host::clock;
 use vltava_protocol::batch::{BatchBuilder, records};
-use vltava_types::{ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
+use vltava_types::{BrokerId, ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence};
 
 use crate::tiering::{BROKERS, SECOND, World, below, up_to};
 
@@ -110,7 +110,9 @@ pub async fn read_all(world: &World, topic: &str) {
 
 /// Returns the next offset.
 pub async fn fetch(world: &World, client: &mut Client, topic: &str, offset: Offset) -> Result<Offset, ClientError> {
-    let deleted_end = world.ledger(topic).deleted_end;
+    // A deletion does not wait for a fenced broker, which may still serve its committed records while it is cut off.
+    let broker = BrokerId(client.leader(topic, 0).await?);
+    let deleted_end = if world.image().is_unfenced(broker) { world.ledger(topic).deleted_end } else { Offset(0) };
     let final_end = world.ledger(topic).end_offset();
     match client.fetch(topic, 0, offset, SECOND / 10).await {
         Ok(fetched) => {
