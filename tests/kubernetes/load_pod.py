@@ -28,6 +28,7 @@ class Workload:
         self.partitions = partitions
         self.bootstrap = settings.pop("bootstrap.servers")
         self.settings = settings
+        self.checked_at = 0.0
         producing: dict[str, Any] = {**BACKOFF, **settings, "delivery.timeout.ms": 900_000}
         self.producer = history.RunningProducer(self.bootstrap, topic, 64, RECORDS_PER_SECOND, **producing).start()
         self.consumer = history.RunningConsumer(self.bootstrap, topic, f"{topic}-readers", **settings).start()
@@ -41,7 +42,8 @@ class Workload:
         history.locate(acknowledged, self.read_all())
         assert not self.producer.failures, self.producer.failures[0]
         pause = max(self.longest_pause(index) for index in range(self.partitions))
-        return f"{len(acknowledged)} records acknowledged, 0 lost; the slowest so far took {pause:.1f} s"
+        self.checked_at = now
+        return f"{len(acknowledged)} records acknowledged, 0 lost; the slowest since the last check took {pause:.1f} s"
 
     def finish(self) -> str:
         """Ends the load, and also checks order, duplicates and what the group saw."""
@@ -52,7 +54,8 @@ class Workload:
         return history.check(self.producer, self.read_all(), [self.consumer])
 
     def longest_pause(self, partition: int) -> float:
-        return max(done - sent for done, sent in list(self.producer.acknowledgements[partition]))
+        times = list(self.producer.acknowledgements[partition])
+        return max(done - sent for done, sent in times if sent > self.checked_at)
 
     def read_all(self) -> dict[tuple[int, int], bytes]:
         deadline = time.monotonic() + TIMEOUT

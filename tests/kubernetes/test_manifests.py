@@ -42,10 +42,11 @@ def read_from(brokers, load, broker):
     load.check()
 
 
-def test_the_leaders_pod_is_deleted(brokers, load):
+@pytest.mark.parametrize("options", [(), ("--force", "--grace-period=0")], ids=["in order", "by force"])
+def test_the_leaders_pod_is_deleted(brokers, load, options):
     leader = brokers.partitions(TOPIC)[0]["leader"]
     before = brokers.pod_ids()
-    brokers.kubectl("delete", "pod", f"vltava-{leader}")
+    brokers.kubectl("delete", "pod", f"vltava-{leader}", *options)
     brokers.wait_ready()
     assert len(before - brokers.pod_ids()) == 1
     load.check()

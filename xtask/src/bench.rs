@@ -33,6 +33,11 @@ const BENCHMARKS: &[Benchmark] = &[
     benchmark("console", "The console's pages on a large cluster, and what an unused console costs", || {
         module(install::python("browser", install::BROWSER)?, "console_pages")
     }),
+    benchmark("failover", "How long four client libraries pause when a leader is killed or restarted", || {
+        let mut command = with_jars("failover", install::kafka_broker()?)?;
+        command.env("KAFKA_PYTHON", install::python("kafka-python", install::NEWEST_KAFKA_PYTHON)?);
+        Ok(command)
+    }),
     benchmark("faults", "The longest write pause under each fault, beside Apache Kafka's. Needs root", || {
         with_jars("faults", install::kafka_broker()?)
     }),

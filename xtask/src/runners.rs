@@ -13,8 +13,12 @@ const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
 const STORAGE_SEEDS_OF_EACH_CHANGE: &str = "0..200";
 
 /// The simulator's tests of its own checks. They repeat a scenario with each rule disabled, so they form a long suite.
-const MUTATION_TESTS: [&str; 3] =
-    ["disabling_any_rule_is_detected", "disabling_any_sync_is_detected", "availability_runs_detect_disabled_rules"];
+const MUTATION_TESTS: [&str; 4] = [
+    "disabling_any_rule_is_detected",
+    "disabling_any_sync_is_detected",
+    "availability_runs_detect_disabled_rules",
+    "a_handover_without_its_wait_is_detected",
+];
 
 /// Which of a suite's tests run.
 #[derive(Default)]
@@ -74,8 +78,9 @@ pub fn long_sim_storage() -> anyhow::Result<()> {
 
 pub fn long_sim_features() -> anyhow::Result<()> {
     run(sim_tests()
-        .args(["mirror::", "share_groups::", "streams_groups::", "tiering::"])
+        .args(["mirror::", "planned_elections::", "share_groups::", "streams_groups::", "tiering::"])
         .env("VLTAVA_MIRROR_SEEDS", "40")
+        .env("VLTAVA_PLANNED_SEEDS", "0..100")
         .env("VLTAVA_SHARE_SEEDS", "0..100")
         .env("VLTAVA_STREAMS_SEEDS", "0..100")
         .env("VLTAVA_TIERING_SEEDS", "0..40"))

@@ -108,7 +108,7 @@ const SUITES: &[Suite] = &[
     whole(Long, "long-patterns", "Patterns and host names beside Java", runners::long_patterns),
     whole(Long, "long-files", "File rotation, more seeds", runners::long_files),
     whole(Long, "long-sim-storage", "Simulated storage, more seeds", runners::long_sim_storage),
-    whole(Long, "long-sim-features", "Simulated mirrors, groups and tiering, more seeds", runners::long_sim_features),
+    whole(Long, "long-sim-features", "Simulated features, more seeds", runners::long_sim_features),
     whole(Long, "long-sim-damage", "Simulated damage to one broker's files", runners::long_sim_damage),
     whole(Long, "long-sim-mutations", "The simulator detects each disabled rule and sync", runners::long_sim_mutations),
     whole(Long, "long-sim", "Simulated clusters, more seeds", || {

@@ -166,6 +166,7 @@ impl Kind {
             | MetadataRecord::InitialUsersStored
             | MetadataRecord::Remote(_)
             | MetadataRecord::Balancer(_)
+            | MetadataRecord::PlannedElection { .. }
             | MetadataRecord::ElectionState { .. } => Self::Topology,
         }
     }

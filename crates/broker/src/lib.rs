@@ -52,6 +52,7 @@ use crate::api::memory::RequestMemory;
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
 use crate::fetch::sessions::FetchSessions;
+use crate::fetch::short_waits::ShortWaits;
 use crate::fetch::unsent_records::UnsentRecords;
 use crate::groups::GroupCoordinators;
 use crate::groups::lag::GroupLags;
@@ -94,6 +95,7 @@ pub struct Broker {
     is_audited: bool,
     recently_fenced: RecentlyFenced,
     fetch_sessions: Mutex<FetchSessions>,
+    short_waits: ShortWaits,
     producer_ids: ProducerIds,
     schemas: schemas::Schemas,
     transactions: TransactionCoordinators,
@@ -160,6 +162,7 @@ impl Broker {
             logins: metrics::Logins::default(),
             counters: metrics::Counters::new(&config),
             fetch_sessions: Mutex::new(FetchSessions::new(config.replication.fetch_session_slots)),
+            short_waits: ShortWaits::start(config.node_id, replicas.assigned_images()),
             config,
             controller,
             replicas,

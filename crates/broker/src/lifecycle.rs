@@ -16,11 +16,11 @@ pub(crate) mod recently_fenced;
 mod tests;
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use vltava_host::data_threads;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::controller::{
@@ -49,6 +49,9 @@ const PATIENCE_PERIOD: Duration = Duration::from_secs(120);
 /// How long after the end of its lease such a broker asks to be fenced.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// The longest wait for followers before a controlled shutdown. It takes at most half of that shutdown's timeout.
+const MAX_FOLLOWER_WAIT: Duration = Duration::from_secs(5);
+
 /// The lifecycle state of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BrokerState {
@@ -68,6 +71,7 @@ pub struct Lifecycle {
     settings: LifecycleSettings,
     wants_shutdown: watch::Sender<bool>,
     state: watch::Receiver<BrokerState>,
+    replicas: Weak<ReplicaManager>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -94,6 +98,7 @@ impl Lifecycle {
         };
         let mut lifecycle =
             Self::start_with(config.lifecycle.clone(), Arc::clone(controller), Arc::clone(replicas), registration);
+        lifecycle.replicas = Arc::downgrade(replicas);
         let reports = full_disks::report(config.node_id, Arc::clone(controller), Arc::clone(replicas));
         lifecycle.tasks.push(task::spawn(task::critical("full disk reports", reports)));
         lifecycle
@@ -120,7 +125,8 @@ impl Lifecycle {
             pending_lease: None,
             applied_late_at: None,
         };
-        Self { settings, wants_shutdown, state, tasks: vec![task::spawn(task::critical("lifecycle", session.run()))] }
+        let tasks = vec![task::spawn(task::critical("lifecycle", session.run()))];
+        Self { settings, wants_shutdown, state, replicas: Weak::new(), tasks }
     }
 
     /// Watches the broker's state.
@@ -129,8 +135,8 @@ impl Lifecycle {
         self.state.clone()
     }
 
-    /// Requests a controlled shutdown and waits, up to the configured timeout, until the controller has moved
-    /// leadership away and approved it. Returns whether the shutdown was approved.
+    /// Lets the followers catch up, and requests a controlled shutdown. Waits, up to the configured timeout, until the
+    /// controller has moved leadership away and approved it. Returns whether the shutdown was approved.
     pub async fn shut_down(&self) -> bool {
         if !self.settings.controlled_shutdown {
             return false;
@@ -139,9 +145,13 @@ impl Lifecycle {
         if *state.borrow() == BrokerState::Starting {
             return false;
         }
+        let (began, timeout) = (Instant::now(), self.settings.controlled_shutdown_timeout);
+        if let Some(replicas) = self.replicas.upgrade() {
+            replicas.wait_for_followers(MAX_FOLLOWER_WAIT.min(timeout / 2)).await;
+        }
         self.wants_shutdown.send_replace(true);
         let stopped = state.wait_for(|state| *state == BrokerState::Stopped);
-        let is_approved = matches!(timeout(self.settings.controlled_shutdown_timeout, stopped).await, Ok(Ok(_)));
+        let is_approved = matches!(timeout_at(began + timeout, stopped).await, Ok(Ok(_)));
         if !is_approved {
             tracing::warn!("controlled shutdown timed out before leadership moved; shutting down anyway");
         }

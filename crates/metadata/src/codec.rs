@@ -135,13 +135,14 @@ wire_frames! {
         23 => ElectionState { partition, state },
         24 => IpQuota { 0: quota },
         25 => Balancer { 0: record },
+        26 => PlannedElection { partition, successor },
     }
 }
 
 wire_frames! {
     ControllerRequest {
         1 version 2 => RegisterBroker { 0: request },
-        2 version 4 => Heartbeat { 0: request },
+        2 version 5 => Heartbeat { 0: request },
         3 => AlterPartitions { 0: request },
         4 => CreateTopics { 0: request },
         5 => DeleteTopics { topics },
@@ -249,7 +250,10 @@ wire_struct! {
     since 3 { sequence = 0 }
     since 4 { evidence = LogEvidence::default() }
 }
-wire_struct! { LogEvidence { histories, refusals, lost, sole_copies, matches, deletions, fork_points } }
+wire_struct! {
+    LogEvidence { histories, refusals, lost, sole_copies, matches, deletions, fork_points }
+    since 5 { successors = vec![] }
+}
 wire_struct! { LogHistory { epochs, start_epoch, committed, deleted_below, missing_below, is_original, has_refused } }
 wire_struct! { LogEnd { partition, leader_epoch, last_epoch, log_end_offset, is_whole } }
 wire_struct! {

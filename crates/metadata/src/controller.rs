@@ -26,6 +26,7 @@ mod metric_names;
 pub mod mirrors;
 mod partition_update;
 mod placement;
+mod planned_elections;
 mod producer_ids;
 mod reassignment;
 pub mod remote;
@@ -44,6 +45,7 @@ use crate::record::MetadataRecord;
 use balancing::Balancing;
 use handover::Handovers;
 use metric_names::MetricNames;
+use planned_elections::PlannedElections;
 use sessions::Sessions;
 
 pub use crate::configs::operation::ConfigOperation;
@@ -126,6 +128,7 @@ pub struct Controller {
     config: ControllerConfig,
     sessions: Sessions,
     handovers: Handovers,
+    planned_elections: PlannedElections,
     quorum: BTreeMap<BrokerId, QuorumMember>,
     last_running_ms: Option<i64>,
     next_balancing_ms: Option<i64>,
@@ -142,6 +145,7 @@ impl Controller {
             config,
             sessions: Sessions::default(),
             handovers: Handovers::default(),
+            planned_elections: PlannedElections::default(),
             quorum: BTreeMap::new(),
             last_running_ms: None,
             next_balancing_ms: None,
@@ -158,6 +162,7 @@ impl Controller {
         self.last_running_ms = Some(now_ms);
         self.next_balancing_ms = None;
         self.next_growth_ms = None;
+        self.planned_elections = PlannedElections::default();
         self.balancing = Balancing::new(image, now_ms);
         // By then, heartbeats have reported which logs are offline.
         self.next_retry_ms = Some(now_ms.saturating_add(election::RETRY_INTERVAL_MS));

@@ -20,7 +20,7 @@ pub struct ElectionState {
     pub damaged: Vec<BrokerId>,
     /// The replica that has committed records which no other replica has.
     pub sole_copy: Option<BrokerId>,
-    /// The last epoch that began with a handover. Its leader may lack earlier records that were acknowledged with acks=1.
+    /// The last epoch whose leader may lack earlier acks=1 records after a handover, a shutdown or an election from the ELR.
     pub handover_epoch: LeaderEpoch,
     /// The last DeleteRecords, after the epoch of the leader that made it.
     pub deleted: Option<(LeaderEpoch, LogPosition)>,

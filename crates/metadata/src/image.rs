@@ -44,6 +44,8 @@ pub struct ClusterImage {
     pub mirrors: Arc<MirrorsImage>,
     pub remote: Arc<RemoteImage>,
     pub elections: Arc<ImageMap<TopicPartition, ElectionState>>,
+    /// The successor in each planned election.
+    pub successors: Arc<ImageMap<TopicPartition, BrokerId>>,
     pub balancer: Arc<BalancerImage>,
     /// The replicas of each broker that has any, derived from `topics`.
     pub replica_counts: Arc<BTreeMap<BrokerId, usize>>,
@@ -158,6 +160,12 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.elections).insert(*partition, state.clone());
                 self.skip_epochs_below(*partition, state.unverified_epoch);
             }
+            MetadataRecord::PlannedElection { partition, successor: Some(successor) } => {
+                Arc::make_mut(&mut self.successors).insert(*partition, *successor);
+            }
+            MetadataRecord::PlannedElection { partition, successor: None } => {
+                Arc::make_mut(&mut self.successors).remove(partition);
+            }
         }
     }
 
@@ -224,6 +232,9 @@ impl ClusterImage {
         records.extend(self.remote.to_records().into_iter().map(MetadataRecord::Remote));
         for (partition, state) in self.elections.iter() {
             records.push(MetadataRecord::ElectionState { partition: *partition, state: state.clone() });
+        }
+        for (&partition, &successor) in self.successors.iter() {
+            records.push(MetadataRecord::PlannedElection { partition, successor: Some(successor) });
         }
         records.extend(self.balancer.to_records().into_iter().map(MetadataRecord::Balancer));
         records
@@ -344,6 +355,7 @@ impl ClusterImage {
         Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
         for (partition, image) in topic.indexed_partitions() {
             Arc::make_mut(&mut self.elections).remove(&TopicPartition { topic_id, partition });
+            Arc::make_mut(&mut self.successors).remove(&TopicPartition { topic_id, partition });
             Arc::make_mut(&mut self.balancer).remove_partition(TopicPartition { topic_id, partition });
             self.count_replicas(&image.replicas, &[]);
         }

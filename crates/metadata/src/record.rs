@@ -73,6 +73,9 @@ pub enum MetadataRecord {
     ElectionState { partition: TopicPartition, state: ElectionState },
     /// A change to the balancer's state. Needs `balancer.version` 1.
     Balancer(BalancerRecord),
+    /// Names the replica that is to replace a partition's working leader, or ends that plan. Needs
+    /// `controller.version` 4.
+    PlannedElection { partition: TopicPartition, successor: Option<BrokerId> },
 }
 
 /// A node as it registered with the controller.

@@ -101,7 +101,9 @@ fn partition_of(record: &MetadataRecord) -> Option<TopicPartition> {
         MetadataRecord::PartitionChange(change) => {
             Some(TopicPartition { topic_id: change.topic_id, partition: change.partition })
         }
-        MetadataRecord::ElectionState { partition, .. } => Some(*partition),
+        MetadataRecord::ElectionState { partition, .. } | MetadataRecord::PlannedElection { partition, .. } => {
+            Some(*partition)
+        }
         _ => None,
     }
 }

@@ -459,7 +459,9 @@ impl Inner {
     /// Transfers the leadership to the most up-to-date voter, which saves the cluster an election timeout.
     async fn hand_over(&self) {
         let metrics = metrics::current(&self.raft);
-        if metrics.state != ServerState::Leader {
+        // Without a majority, no successor can be elected.
+        let lacks_majority = metrics::majority_silence(&self.raft).is_some_and(|silence| silence > HANDOVER_DEADLINE);
+        if metrics.state != ServerState::Leader || lacks_majority {
             return;
         }
         let Some(successor) = successor(&metrics) else {

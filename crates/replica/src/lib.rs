@@ -14,6 +14,7 @@ mod dirty_set;
 pub mod disk;
 mod follower_links;
 mod isr;
+mod lost_leaders;
 pub mod memory;
 pub mod metrics;
 pub mod partition;

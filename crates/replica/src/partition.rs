@@ -37,7 +37,7 @@ mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
+use std::sync::atomic::{AtomicI32, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -108,8 +108,6 @@ pub struct Partition {
     acknowledged: Notify,
     /// The last leader epoch that the controller has ended by a handover. A slow disk may hold the partition lock.
     handed_over_in: AtomicI32,
-    /// The balancer is moving the partition, and may end with an election.
-    is_moving: AtomicBool,
     traffic: Traffic,
 }
 
@@ -161,7 +159,7 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
-    /// Whether `acks=1` requests may be waiting for a reassignment's election. They are woken if it does not come.
+    /// Whether `acks=1` requests may be waiting for a planned election. They are woken if it does not come.
     was_handing_over: bool,
     /// Since when the log has had unflushed records, for `flush.ms`.
     unflushed_since_ms: Option<i64>,
@@ -258,7 +256,6 @@ impl Partition {
             state: PartitionLock::new(state),
             acknowledged: Notify::new(),
             handed_over_in: AtomicI32::new(LeaderEpoch::NONE.value()),
-            is_moving: AtomicBool::new(false),
             traffic: Traffic::default(),
         });
         if is_unflushed {

@@ -78,6 +78,9 @@ pub(crate) trait FetcherContext: Send + Sync + 'static {
     fn failures(&self) -> &TransferFailures;
     /// `num.replica.fetchers`.
     fn min_shards(&self) -> usize;
+    fn on_stream_opened(&self, leader: BrokerId);
+    /// A stream that was open has broken.
+    fn on_stream_lost(&self, leader: BrokerId);
 }
 
 /// The fetchers of one broker, one for each shard and leader.
@@ -265,9 +268,13 @@ async fn run(
             let outcome = match follow_with_flow(channel, hello, OPEN_TIMEOUT).await {
                 Ok((frames, updates)) => {
                     tracing::debug!(%leader, "opened a replica stream");
+                    context.on_stream_opened(leader);
                     let number = streams.fetch_add(1, Ordering::Relaxed);
                     let mut stream = Stream::new(&*context, leader, number, &assignment, frames, &granter);
                     let outcome = stream.run(updates).await;
+                    if outcome.is_err() {
+                        context.on_stream_lost(leader);
+                    }
                     if stream.has_received || outcome.is_ok() {
                         backoff = MIN_BACKOFF;
                     }

@@ -6,7 +6,7 @@
 //! | job | modules |
 //! |---|---|
 //! | shared state | `local_broker`, `dynamic_config`, `hosted_partitions`, `log_dirs` |
-//! | start and stop | `loading`, `jobs`, `tasks`, `shutdown` |
+//! | start and stop | `loading`, `jobs`, `tasks`, `succession`, `shutdown` |
 //! | applying images | `apply`, with `roles`, `log_opener` and `log_remover` |
 //! | periodic work | `maintenance`, `repair`, `checkpoints`, `cleaner`, `scrub` |
 //! | log directories | `log_dir_failure`, `log_dir_status`, `moves`, `load_reporter` |
@@ -49,10 +49,12 @@ mod roles;
 mod scrub;
 mod set_aside;
 mod shutdown;
+mod succession;
 mod tasks;
 mod topic_recorder;
 mod unclaimed;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -70,7 +72,7 @@ use vltava_peer::positions::{LagInfo, PositionsHandler, PositionsRequest};
 use vltava_peer::promises::{PromiseHandler, PromiseRequest, PromiseResponse};
 use vltava_peer::replica::{FollowerFrames, Hello, LeaderFrame, ReplicaHandler};
 use vltava_storage::{LogManager, StorageError};
-use vltava_types::{BrokerEpoch, DirectoryId, ErrorCode, MetadataOffset, Offset, TopicPartition};
+use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, MetadataOffset, Offset, TopicPartition};
 
 use apply::ImageApplier;
 use checkpoints::Checkpointer;
@@ -105,6 +107,7 @@ use tasks::Tasks;
 
 use crate::cluster_clock::ClusterClock;
 use crate::controller::Controller;
+use crate::lost_leaders::may_have_quorum;
 use crate::metrics::{FlushDurations, duration_histogram};
 use crate::partition::{Partition, PartitionContext, RemoteReader};
 use crate::replica_fetcher::Fetchers;
@@ -475,6 +478,23 @@ impl ReplicaManager {
     /// If the session has only just expired, waits until [`ReplicaManager::isolated_for`] reflects the first probes.
     pub async fn wait_for_first_probes(&self) {
         self.jobs.isolation.wait_for_first_probes().await;
+    }
+
+    /// The leaders in `image` that have probably just died, and that the controller should replace in a moment. Empty
+    /// if there is no quorum to do that.
+    #[must_use]
+    pub fn lost_leaders(&self, image: &ClusterImage) -> BTreeSet<BrokerId> {
+        let lost = self.broker.lost_leaders.lock().awaiting_election(image, Instant::now());
+        let may_elect = || self.context.is_serving() && may_have_quorum(&self.broker.controller.voters(), image, &lost);
+        if lost.is_empty() || may_elect() { lost } else { BTreeSet::new() }
+    }
+
+    /// Prepares a controlled shutdown. From now on `acks=1` waits for the high watermark. Returns when the followers have
+    /// the earlier records, or after `limit`.
+    pub async fn wait_for_followers(&self, limit: Duration) {
+        self.context.is_stopping.store(true, Ordering::Release);
+        let successors = succession::wait_for_followers(&self.partitions, limit).await;
+        *self.context.successors.lock() = successors;
     }
 
     /// Stops replication, flushes and closes all logs, writes the checkpoints and then the clean-shutdown markers.

@@ -31,6 +31,7 @@ use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset, Partit
 pub use self::impaired::required_without_slow_replica;
 pub use self::lost_start::FirstRecords;
 use self::lost_start::LostStart;
+pub use self::succession::Succession;
 use crate::epoch_cache::{EpochCache, EpochEndOffset};
 use crate::fencing::{FencingError, check_leader_epoch};
 use crate::isolated::IsolatedBroker;
@@ -75,8 +76,8 @@ pub struct PartitionAssignment {
     pub filled_replicas: usize,
 }
 
-/// Whether a reassignment or the broker's maintenance replaces the leader. The controller waits for the leader's
-/// confirmation: see [`LeaderState::is_handing_over`].
+/// Whether the controller plans to replace the leader. It waits for the leader's confirmation: see
+/// [`LeaderState::is_handing_over`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
     None,
@@ -84,6 +85,14 @@ pub enum Departure {
     Planned,
     /// The ISR has a successor.
     Due,
+    /// The controller has chosen this successor.
+    To(BrokerId),
+}
+
+impl Departure {
+    const fn is_due(self) -> bool {
+        matches!(self, Self::Due | Self::To(_))
+    }
 }
 
 /// The registration of a broker that hosts a replica, from the metadata image.
@@ -266,6 +275,8 @@ pub struct LeaderState {
     promises: Vec<(BrokerId, i64)>,
     /// See [`LeaderState::is_handing_over`]. No record at or above this offset was acknowledged with `acks=1` alone.
     handover_offset: Option<Offset>,
+    /// This broker is about to shut down, so the handover does not end.
+    is_broker_stopping: bool,
     /// After a rejection, the ISR is not confirmed again before this time.
     next_confirmation_ms: i64,
 }
@@ -324,6 +335,7 @@ impl LeaderState {
             last_append_ms: i64::MIN,
             promises: Vec::new(),
             handover_offset: None,
+            is_broker_stopping: false,
             next_confirmation_ms: i64::MIN,
             assignment,
         };
@@ -635,6 +647,9 @@ impl LeaderState {
         self.brokers = brokers;
         self.config = config;
         if self.assignment.partition_epoch < assignment.partition_epoch {
+            if assignment.departure != self.assignment.departure {
+                self.next_confirmation_ms = i64::MIN;
+            }
             self.proposed = None;
             self.isr = assignment.isr.iter().copied().collect();
             self.assignment = assignment;
@@ -699,7 +714,7 @@ impl LeaderState {
         self.proposed.is_none()
             && self.lost_start.is_none()
             && self.promises.is_empty()
-            && self.assignment.departure != Departure::Due
+            && !self.assignment.departure.is_due()
             && self.followers.iter().all(is_idle)
     }
 
@@ -871,10 +886,10 @@ impl LeaderState {
         };
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         // A leader that only waits to be replaced confirms its ISR instead.
-        let is_due = self.assignment.departure == Departure::Due;
+        let is_due = self.assignment.departure.is_due();
         if joining.is_empty() && (!is_due || now_ms < self.next_confirmation_ms) {
             // A delayed duplicate of a rejected confirmation can still elect a successor.
-            self.handover_offset.take_if(|_| !is_due);
+            self.handover_offset.take_if(|_| !is_due && !self.is_broker_stopping);
             return vec![];
         }
         let isr = self.isr.union(&joining).copied().collect();

@@ -40,7 +40,7 @@ pub use isolated::{IsolatedBroker, Liveness, LivenessProbe, MAX_PROBE_AGE_MS};
 pub use leader::{
     AckState, BrokerStatus, Departure, Durability, FetchPosition, FirstRecords, FollowerError, FollowerSubscription,
     IsrProposal, IsrRejection, LeaderAction, LeaderState, LogOffsets, OffsetNotAvailable, PartitionAssignment,
-    ReplicationConfig, fetch_position, required_without_slow_replica,
+    ReplicationConfig, Succession, fetch_position, required_without_slow_replica,
 };
 pub use min_isr::NotEnoughReplicas;
 pub use producer_states::{

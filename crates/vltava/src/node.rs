@@ -61,6 +61,13 @@ pub use stopped::{RecoveryPlan, StoppedNode};
 use view::BrokerView;
 pub use view::{Health, NodeView, Unready};
 
+/// A broker gives up its controlled shutdown once the quorum has been silent for this long. The whole stop then still
+/// ends well within the ten seconds of `docker stop`.
+const MAX_QUORUM_SILENCE: Duration = Duration::from_secs(3);
+
+/// Without a quorum, how long a broker that stops waits for its followers, and then for the requests in flight.
+const WAIT_WITHOUT_QUORUM: Duration = Duration::from_millis(500);
+
 /// A running node.
 pub struct Node {
     node_id: BrokerId,
@@ -257,10 +264,20 @@ impl Node {
 
     /// Performs a controlled shutdown: transfers leadership, then closes the listeners, the logs and the quorum member.
     pub async fn stop(mut self) {
-        if let Some(broker) = &self.broker {
-            broker.lifecycle.shut_down().await;
-        }
+        let mut is_approved = false;
         if let Some(broker) = &mut self.broker {
+            let quorum_lost = async {
+                tokio::time::sleep(WAIT_WITHOUT_QUORUM).await;
+                self.quorum_contact.silent_for(MAX_QUORUM_SILENCE).await;
+            };
+            is_approved = tokio::select! {
+                biased;
+                is_approved = broker.lifecycle.shut_down() => is_approved,
+                () = quorum_lost => {
+                    tracing::info!("there is no quorum to move this broker's leaderships; shutting down without that");
+                    false
+                }
+            };
             broker.opening.abort();
             // Whether the task was cancelled or had finished, it has now dropped its reference to the listeners.
             let _ = (&mut broker.opening).await;
@@ -269,7 +286,12 @@ impl Node {
         // next.
         self.quorum.hand_over().await;
         let clients = Arc::into_inner(self.listeners.clients).expect("no task holds the listeners any more");
-        clients.stop().await;
+        if is_approved {
+            clients.stop().await;
+        } else {
+            // The broker may still lead, and then nothing ends the requests that wait.
+            clients.stop_within(WAIT_WITHOUT_QUORUM).await;
+        }
         if let Some(broker) = &self.broker
             && !broker.replicas.shut_down().await
         {
@@ -319,6 +341,8 @@ impl Listeners {
 async fn open_when_running(mut state: watch::Receiver<BrokerState>, clients: Arc<Server>, broker: Arc<Broker>) {
     if state.wait_for(|state| *state == BrokerState::Running).await.is_ok() {
         let node_id = broker.config.node_id;
+        // The response to a heartbeat can overtake the record that unfences this broker.
+        drop(broker.controller.images().wait_for(|image| image.is_live(node_id)).await);
         clients.open(broker);
         // Testcontainers and start scripts wait for one of these phrases, depending on the version of Kafka they expect.
         tracing::info!(

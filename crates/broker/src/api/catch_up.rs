@@ -2,8 +2,7 @@
 //!
 //! A client can learn of a new leader from another broker before the leader itself has applied the change. Some clients
 //! do not retry the resulting error: kafka-python 2.0.2 loses the record, and admin calls of kafkajs and franz-go fail.
-//! These requests therefore wait for the broker to catch up before they are rejected. Fetch does not wait, because all
-//! consumers retry it. A request never waits for a denied topic, because the delay would reveal whether the topic
+//! These requests therefore wait for the broker to catch up before they are rejected. A request never waits for a denied topic, because the delay would reveal whether the topic
 //! exists.
 
 use std::sync::Arc;
@@ -27,8 +26,12 @@ pub async fn image_for_produce(context: &AccessContext<'_>, request: &ProduceReq
                 _ => image.topic_by_name(&data.name),
             };
             let name = topic.map(|topic| topic.name.as_str()).or((context.version < 13).then_some(data.name.as_str()));
-            is_caught_up(broker, topic.map(Arc::as_ref), data.partition_data.iter().map(|partition| partition.index))
-                || name.is_some_and(|name| !context.allows(Operation::Write, Resource::topic(name)))
+            is_caught_up(
+                broker,
+                image,
+                topic.map(Arc::as_ref),
+                data.partition_data.iter().map(|partition| partition.index),
+            ) || name.is_some_and(|name| !context.allows(Operation::Write, Resource::topic(name)))
         })
     };
     wait_until(context, is_ready).await
@@ -41,7 +44,7 @@ pub async fn image_for_list_offsets(context: &AccessContext<'_>, request: &ListO
         request.topics.iter().all(|asked| {
             let topic = image.topic_by_name(&asked.name);
             let partitions = asked.partitions.iter().map(|partition| partition.partition_index);
-            is_caught_up(broker, topic.map(Arc::as_ref), partitions)
+            is_caught_up(broker, image, topic.map(Arc::as_ref), partitions)
                 || !context.allows(Operation::Describe, Resource::topic(&asked.name))
         })
     };
@@ -63,14 +66,23 @@ async fn wait_until(context: &RequestContext<'_>, is_ready: impl Fn(&ClusterImag
     context.broker.image()
 }
 
-/// Whether all partitions are in the image, and this broker has become leader of those that the image assigns to it.
-fn is_caught_up(broker: &Broker, topic: Option<&TopicImage>, partitions: impl IntoIterator<Item = i32>) -> bool {
+/// Whether all partitions are in the image, none has just lost its leader, and this broker has become leader of those that
+/// the image assigns to it.
+fn is_caught_up(
+    broker: &Broker,
+    image: &ClusterImage,
+    topic: Option<&TopicImage>,
+    partitions: impl IntoIterator<Item = i32>,
+) -> bool {
     let Some(topic) = topic else { return false };
     partitions.into_iter().all(|index| {
         let Some(expected) = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index)) else {
             return false;
         };
-        if expected.leader != Some(broker.node_id) {
+        if let Some(other) = expected.leader.filter(|leader| *leader != broker.node_id) {
+            return !broker.replicas.lost_leaders(image).contains(&other);
+        }
+        if expected.leader.is_none() {
             return true;
         }
         let id = TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(index) };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tokio::time::{Duration, Instant, timeout_at};
 use vltava_acl::Operation;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse, ElectionType};
@@ -15,6 +16,9 @@ use crate::api::RequestContext;
 use crate::api::access::Access;
 use crate::api::audit::changes;
 use crate::api::refused::{ControllerTimeout, denied, error_fields, mismatched, refuse, unanswered};
+
+/// The controller gives up much sooner, but this broker may have skipped the images that showed the plan.
+const MAX_ELECTION_WAIT: Duration = Duration::from_secs(15);
 
 /// By topic and partition.
 type Outcomes = BTreeMap<String, BTreeMap<i32, Result<(), ControllerError>>>;
@@ -76,8 +80,12 @@ async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> R
         None => outcomes.extend(context.image.topic_ids.keys().map(|name| (name.clone(), BTreeMap::new()))),
     }
     let asked = ControllerRequest::ElectLeaders { election_type, partitions };
-    match ControllerTimeout::start(request.timeout_ms).call(context.broker, asked).await {
-        Ok(ControllerResponse::ElectLeaders(elected)) => {
+    let timeout = ControllerTimeout::start(request.timeout_ms);
+    match timeout.call(context.broker, asked).await {
+        Ok(ControllerResponse::ElectLeaders(mut elected)) => {
+            if election_type == ElectionType::Preferred {
+                wait_for_planned_elections(context, &mut elected, timeout.deadline).await;
+            }
             for (partition, outcome) in elected {
                 let (topic, index) = named(context, partition);
                 outcomes.entry(topic).or_default().insert(index, outcome);
@@ -86,6 +94,40 @@ async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> R
         }
         Ok(other) => Err(mismatched(&other)),
         Err(_unavailable) => Err(unanswered(ErrorCode::RequestTimedOut)),
+    }
+}
+
+/// The controller only plans to replace a working leader. Replaces each success with the outcome of that plan.
+async fn wait_for_planned_elections(
+    context: &RequestContext<'_>,
+    elected: &mut [(TopicPartition, Result<(), ControllerError>)],
+    deadline: Instant,
+) {
+    let (mut images, deadline) = (context.broker.controller.images(), deadline.min(Instant::now() + MAX_ELECTION_WAIT));
+    // Each with whether an image has shown its plan.
+    let mut pending = Vec::from_iter(elected.iter_mut().filter(|(_, outcome)| outcome.is_ok()).map(|it| (it, false)));
+    loop {
+        let image = images.borrow_and_update().clone();
+        pending.retain_mut(|((id, outcome), was_planned)| {
+            let is_planned = image.successors.contains_key(id);
+            *was_planned |= is_planned;
+            let Some(partition) = image.partition(id.topic_id, id.partition) else { return false };
+            let is_elected = partition.leader == partition.preferred_leader();
+            if is_planned || !(is_elected || *was_planned) {
+                return true;
+            }
+            if !is_elected {
+                let message = "The preferred leader did not catch up with the current leader in time.";
+                *outcome = Err(refuse(ErrorCode::PreferredLeaderNotAvailable, message));
+            }
+            false
+        });
+        if pending.is_empty() || !matches!(timeout_at(deadline, images.changed()).await, Ok(Ok(()))) {
+            break;
+        }
+    }
+    for ((_, outcome), _) in pending {
+        *outcome = Err(refuse(ErrorCode::RequestTimedOut, "The election has not ended yet."));
     }
 }
 

@@ -45,6 +45,9 @@ const WAITING_PARTITION_BYTES: usize = 512;
 /// A request that found no memory for its records ends after this long, so that its client asks again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(250);
 
+/// How long a request waits for this broker to learn of a leader epoch that its client knows already.
+const ELECTION_WAIT: Duration = Duration::from_millis(100);
+
 /// A fetch without any records gets this many downloads ahead of those of other fetches. They fill one response.
 const URGENT_DOWNLOADS: usize = 4;
 
@@ -418,7 +421,8 @@ struct BytesLeft {
     copied: usize,
 }
 
-/// Reads until the response is ready (see [`is_enough`]), the deadline passes, or another request needs the memory.
+/// Reads until the response is ready (see [`is_enough`]), the deadline passes, leaders change, or another request needs the
+/// memory.
 async fn read_until(
     context: &AccessContext<'_>,
     plan: &Plan,
@@ -433,8 +437,10 @@ async fn read_until(
     }
     let lacked_memory = targets.iter().any(|target| target.lacked_memory);
     let deadline = if lacked_memory { deadline.min(Instant::now() + MEMORY_BACKOFF) } else { deadline };
+    let is_behind = targets.iter().any(|target| matches!(target.result, Err(ErrorCode::UnknownLeaderEpoch)));
+    let deadline = if is_behind { deadline.min(Instant::now() + ELECTION_WAIT) } else { deadline };
     context.budget.shrink_to(waiting_bytes(plan));
-    let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, context.budget.contended()));
+    let mut ended = std::pin::pin!(end_of_wait(context, targets.len(), deadline));
     let changed = Arc::new(Notify::new());
     // Subscribe before checking again, so that no change is missed.
     let _subscriptions: PerPartition<_> =
@@ -446,9 +452,18 @@ async fn read_until(
         }
         tokio::select! {
             biased;
-            _ = &mut ended => return,
+            () = &mut ended => return,
             () = changed.notified() => {}
         }
+    }
+}
+
+/// Completes when a Fetch or ShareFetch of this many partitions must be answered with what it has.
+pub(super) async fn end_of_wait(context: &AccessContext<'_>, partitions: usize, deadline: Instant) {
+    tokio::select! {
+        biased;
+        _ = tokio::time::timeout_at(deadline, context.budget.contended()) => {}
+        () = context.broker.short_waits.end_of_wait(partitions) => {}
     }
 }
 
@@ -490,6 +505,7 @@ fn is_enough(broker: &Broker, targets: &[Target], limits: &Limits) -> bool {
     let is_gone = |target: &Target| target.result.as_ref().is_err_and(|error| is_unknown_or_denied(*error));
     let must_report = |target: &Target| match &target.result {
         Ok(result) => result.diverging.is_some() || target.preferred_replica.is_some(),
+        Err(ErrorCode::UnknownLeaderEpoch) => false,
         Err(_) => !is_gone(target) && !target.has_remote_error(),
     };
     let found: usize = targets.iter().map(Target::record_bytes).sum();

@@ -13,7 +13,7 @@ use vltava_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse}
 use vltava_types::{BrokerId, ErrorCode};
 
 use super::RequestContext;
-use super::routing::presumed_fenced;
+use super::routing::{image_after_failover, presumed_fenced};
 use crate::api::access::{Access, AccessContext};
 use crate::topic_creation::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::transactions::{DISABLED_MESSAGE, check_enabled};
@@ -41,10 +41,14 @@ pub async fn handle(context: &AccessContext<'_>, request: FindCoordinatorRequest
         Ok(topic) if allowed.iter().any(Result::is_ok) => image_with_topic(context, topic).await,
         _ => Arc::clone(&context.image),
     };
+    let find =
+        |image: &ClusterImage, index: usize| allowed[index].and_then(|()| find(context, image, topic?, &keys[index]));
+    let names =
+        |image: &ClusterImage, id| (0..keys.len()).any(|index| find(image, index).is_ok_and(|found| found.0 == id));
+    let image = image_after_failover(context.broker, image, names).await;
     let message = |error| (request.key_type == TRANSACTION && topic == Err(error)).then_some(DISABLED_MESSAGE);
-    let find = |index: usize| allowed[index].and_then(|()| find(context, &image, topic?, &keys[index]));
     if context.version < 4 {
-        return match find(0) {
+        return match find(&image, 0) {
             Ok((node_id, endpoint)) => make!(FindCoordinatorResponse {
                 node_id: node_id.value(),
                 host: endpoint.host.as_str().into(),
@@ -59,7 +63,7 @@ pub async fn handle(context: &AccessContext<'_>, request: FindCoordinatorRequest
             }),
         };
     }
-    let coordinators = keys.iter().cloned().enumerate().map(|(index, key)| match find(index) {
+    let coordinators = keys.iter().cloned().enumerate().map(|(index, key)| match find(&image, index) {
         Ok((node_id, endpoint)) => make!(Coordinator {
             key,
             node_id: node_id.value(),

@@ -19,7 +19,7 @@ use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::{self, Change};
 use crate::api::create_topics::authorize_creation;
-use crate::api::routing::presumed_fenced;
+use crate::api::routing::{image_after_failover, presumed_fenced};
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// How long a request waits for automatic topic creation. After that the client retries.
@@ -55,6 +55,7 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
             audit_creation(context, &image, &missing, &refused);
         }
     }
+    let image = image_after_failover(context.broker, image, |image, id| wanted.has_leader(image, id)).await;
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
     let view =
@@ -95,6 +96,17 @@ enum Wanted {
     /// In request order, without duplicates.
     Named(Vec<String>),
     Identified(Vec<TopicId>),
+}
+
+impl Wanted {
+    fn has_leader(&self, image: &ClusterImage, leader: BrokerId) -> bool {
+        let leads = |topic: &Arc<TopicImage>| topic.partitions.iter().any(|partition| partition.leader == Some(leader));
+        match self {
+            Self::All => image.topics.values().any(leads),
+            Self::Named(names) => names.iter().filter_map(|name| image.topic_by_name(name)).any(leads),
+            Self::Identified(ids) => ids.iter().filter_map(|id| image.topic(*id)).any(leads),
+        }
+    }
 }
 
 /// The requested topics. "All topics" is an empty list in version 0 and null in later versions.
@@ -193,25 +205,26 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    /// The live and recently fenced brokers that have the client's listener.
+    /// The live and recently fenced brokers that have the client's listener. If there is none, this broker lists itself,
+    /// because some clients never recover from an empty list.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
+        let describe = |id: BrokerId, host: &str, port: u16, rack: Option<&str>| {
+            let rack = rack.filter(|_| self.version >= 1).map(Into::into);
+            make!(MetadataResponseBroker { node_id: id.value(), host: host.into(), port: i32::from(port), rack })
+        };
         let is_listed = |id: BrokerId, fenced: bool| !fenced || self.broker.recently_fenced.contains(id);
-        let brokers = self.image.brokers.values().filter(|broker| broker.is_broker);
-        let listed = brokers.filter(|broker| is_listed(broker.broker_id, broker.fenced));
+        let brokers = self.image.brokers.values().filter(|it| it.is_broker && is_listed(it.broker_id, it.fenced));
+        let mut listed = Vec::from_iter(brokers.filter_map(|broker| {
+            let endpoint = broker.listeners.get(self.listener)?;
+            Some(describe(broker.broker_id, &endpoint.host, endpoint.port, broker.rack.as_deref()))
+        }));
+        let config = &self.broker.config;
+        if listed.is_empty()
+            && let Some(own) = config.listener(self.listener)
+        {
+            listed.push(describe(config.node_id, &own.advertised.host, own.advertised.port, config.rack.as_deref()));
+        }
         listed
-            .filter_map(|broker| {
-                let endpoint = broker.listeners.get(self.listener)?;
-                let mut described = make!(MetadataResponseBroker {
-                    node_id: broker.broker_id.value(),
-                    host: endpoint.host.as_str().into(),
-                    port: i32::from(endpoint.port),
-                });
-                if self.version >= 1 {
-                    described.rack = broker.rack.as_deref().map(Into::into);
-                }
-                Some(described)
-            })
-            .collect()
     }
 
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {

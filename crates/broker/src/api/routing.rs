@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use vltava_metadata::ClusterImage;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
 
 use crate::Broker;
 use crate::partition::{Isolation, Partition};
+
+/// How often a response that waits for an election checks whether one is still expected.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The local replica of a partition. Fails with NOT_LEADER_OR_FOLLOWER if only other brokers host it, which means that
 /// the client's metadata is stale.
@@ -42,6 +46,26 @@ pub fn presumed_fenced(broker: &Broker, image: &ClusterImage) -> Option<BrokerId
     let has_others =
         || image.brokers.values().any(|other| other.is_broker && !other.fenced && other.broker_id != own_id);
     (broker.replicas.may_be_replaced() && image.is_live(own_id) && has_others()).then_some(own_id)
+}
+
+/// `image`, or a later one if the response `names` a broker that has probably just died. A client that is sent to that
+/// broker asks again only after its backoff, which is much longer than the election.
+pub async fn image_after_failover(
+    broker: &Broker,
+    mut image: Arc<ClusterImage>,
+    names: impl Fn(&ClusterImage, BrokerId) -> bool,
+) -> Arc<ClusterImage> {
+    let mut awaited = broker.replicas.lost_leaders(&image);
+    awaited.retain(|id| names(&image, *id));
+    while !awaited.is_empty() {
+        let mut images = broker.replicas.assigned_images();
+        let newer = images.wait_for(|newer| image.offset < newer.offset);
+        let is_closed = tokio::time::timeout(RECHECK_INTERVAL, newer).await.is_ok_and(|newer| newer.is_err());
+        image = broker.image();
+        let lost = broker.replicas.lost_leaders(&image);
+        awaited.retain(|id| lost.contains(id) && !is_closed);
+    }
+    image
 }
 
 /// The leader epoch in a client's request. A negative value means none (KIP-320).

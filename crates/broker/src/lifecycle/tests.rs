@@ -5,7 +5,6 @@ use expect_test::{Expect, expect};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::timeout_at;
 use vltava_types::BrokerId;
 
 use super::*;

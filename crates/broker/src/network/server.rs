@@ -188,6 +188,14 @@ impl Server {
             let _ = accepting.await;
         }
     }
+
+    /// Like [`Server::stop`], but abandons the requests that are still in flight after `limit`.
+    pub async fn stop_within(self, limit: Duration) {
+        let accepting: Vec<_> = self.accepting.iter().map(JoinHandle::abort_handle).collect();
+        if tokio::time::timeout(limit, self.stop()).await.is_err() {
+            accepting.iter().for_each(|task| task.abort());
+        }
+    }
 }
 
 /// Binds one listener. `localhost` is bound on both address families where the machine has both: clients may try

@@ -43,7 +43,7 @@ pub struct ReplicaLoad {
     /// What clients have written and read, as a mean over some minutes.
     pub bytes_per_second: u64,
     pub high_watermark: Offset,
-    /// On the leader of a moving partition: all that it has acknowledged, and will acknowledge, is on the whole ISR.
+    /// A controller of release 0.1.3 waits for this before it ends a move with an election. Later brokers never set it.
     pub is_ready_for_election: bool,
 }
 

@@ -61,8 +61,6 @@ pub(super) struct Balancing {
     /// An imbalance was large enough to start moves, which go on until it is within the tolerance.
     is_settling: bool,
     progress: BTreeMap<TopicPartition, Progress>,
-    /// The first image in which this controller saw each move.
-    seen_at: BTreeMap<TopicPartition, MetadataOffset>,
     /// See [`Survey::abandoned`].
     abandoned: BTreeSet<(BrokerId, TopicPartition)>,
     completed_moves: u64,
@@ -141,7 +139,8 @@ impl Controller {
             return draft.into_records();
         }
         self.balancing.start_moves(&mut draft);
-        let is_complete = self.balancing.plan.is_some() && !self.balancing.has_more && image.balancer.moves.is_empty();
+        let is_moving = !image.balancer.moves.is_empty() || !image.successors.is_empty();
+        let is_complete = self.balancing.plan.is_some() && !self.balancing.has_more && !is_moving;
         let is_unreported = basis.conditions.values().any(|condition| *condition == Condition::Unreported);
         if image.balancer.rebalance.is_some() && is_complete && !is_unreported {
             draft.push(MetadataRecord::Balancer(BalancerRecord::Rebalance(None)));

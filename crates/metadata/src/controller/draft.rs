@@ -7,7 +7,6 @@ use super::partition_update::PartitionUpdate;
 use super::sessions::Sessions;
 use super::{ControllerConfig, ControllerError, Decision};
 use crate::balancer::{LoadReport, Settings};
-use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionChange};
 
@@ -47,8 +46,7 @@ impl<'a> Draft<'a> {
 
     /// Starts a change of an existing partition.
     pub(super) fn update(&self, partition: TopicPartition) -> PartitionUpdate {
-        let before = self.image.partition(partition.topic_id, partition.partition).expect("the partition exists");
-        PartitionUpdate::new(partition, before, ElectionState::of(&self.image, partition))
+        PartitionUpdate::new(&self.image, partition)
     }
 
     /// Resolves the change and adds its records. Returns false if the partition is unchanged.

@@ -22,6 +22,7 @@ type Elections = Vec<(TopicPartition, Result<(), ControllerError>)>;
 
 impl Controller {
     /// ElectLeaders (KIP-183, KIP-460). If `partitions` is `None`, the response omits those that need no election.
+    /// An election that is planned counts as a success, and the image shows how it ends.
     pub(super) fn elect_leaders(
         &self,
         image: &ClusterImage,
@@ -42,7 +43,7 @@ impl Controller {
     }
 
     /// Retries the election of each leaderless partition, because the wait for an absent broker may have expired. Also
-    /// completes reassignments that no other event would complete.
+    /// completes reassignments that no other event would complete, and cancels planned elections that are overdue.
     pub(super) fn retry_pending_changes(&mut self, image: &ClusterImage, now_ms: i64) -> Vec<MetadataRecord> {
         if self.next_retry_ms.is_some_and(|due_at_ms| now_ms < due_at_ms) {
             return vec![];
@@ -51,6 +52,7 @@ impl Controller {
         let waiting =
             image.partitions().filter(|(_, partition)| partition.awaits_log_ends() || partition.is_reassigning());
         let mut draft = Draft::new(image, &self.config, &self.sessions);
+        self.planned_elections.cancel_overdue(&mut draft, now_ms);
         let mut elections = 0;
         for (partition, _) in waiting {
             let update = draft.update(partition);
@@ -75,7 +77,7 @@ impl Controller {
         for partition in imbalanced_partitions(image, self.config.leader_imbalance_per_broker_percentage) {
             let mut update = draft.update(partition);
             let is_impaired = update.target.preferred_leader().is_some_and(|it| self.handovers.is_impaired(it));
-            // A move of the balancer ends with its own election, once the leader is ready for it.
+            // A move of the balancer ends with its own election.
             if is_impaired || image.balancer.moves.contains_key(&partition) {
                 continue;
             }
@@ -122,7 +124,8 @@ fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPar
         .image
         .partition(partition.topic_id, partition.partition)
         .expect("the partition existed before the election");
-    if !is_needed(election_type, image) {
+    let is_planned = draft.image.successors.get(&partition).copied() == image.preferred_leader();
+    if is_planned || !is_needed(election_type, image) {
         return Ok(());
     }
     Err(match election_type {

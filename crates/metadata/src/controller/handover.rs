@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, TopicPartition};
+use vltava_types::{BrokerId, ErrorCode, PartitionEpoch, TopicPartition};
 
 use super::AlterPartition;
 use super::draft::Draft;
@@ -87,8 +87,8 @@ impl Handovers {
         else {
             return ErrorCode::EligibleLeadersNotAvailable;
         };
-        update.target.leader = Some(successor);
-        update.state.handover_epoch = LeaderEpoch(proposal.leader_epoch.value() + 1);
+        (update.target.leader, update.successor) = (Some(successor), None);
+        update.keep_former_leaders_tail();
         draft.apply(update);
         former_leaders.push(leader);
         let partition_epoch = PartitionEpoch(proposal.partition_epoch.value() + 1);

@@ -8,6 +8,7 @@ use vltava_types::{BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 use super::brokers::{check_broker_epoch, remove_from_isrs, set_fenced, set_unfenced};
 use super::draft::{Draft, error};
 use super::log_evidence::ReportedLog;
+use super::planned_elections::elect_successors;
 use super::{Controller, ControllerError, Decision, Heartbeat, HeartbeatReply};
 use crate::elections::ElectionState;
 use crate::image::ClusterImage;
@@ -101,6 +102,7 @@ impl Controller {
                 fenced: false,
                 in_controlled_shutdown: true,
             });
+            elect_successors(&mut draft, broker_id, &request.evidence.successors);
             remove_from_isrs(&mut draft, broker_id);
         }
         // A new controller does not know the offset of that change, only that its image contains it.

@@ -1,12 +1,12 @@
 //! What brokers report about their logs, and how two reported logs relate to each other.
 
-use vltava_types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::LogEnd;
 use crate::elections::LogPosition;
 
-/// The part of a heartbeat that protects intact replicas from a damaged one. Each list has at most
-/// [`LogEnd::MAX_IN_HEARTBEAT`] entries.
+/// The part of a heartbeat that protects intact replicas from a damaged one. Each list but `successors` has at
+/// most [`LogEnd::MAX_IN_HEARTBEAT`] entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogEvidence {
@@ -24,6 +24,9 @@ pub struct LogEvidence {
     pub deletions: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
     /// What the leader of this epoch reports for [`crate::ElectionState::unreported_fork`].
     pub fork_points: Vec<(TopicPartition, (LeaderEpoch, LogPosition))>,
+    /// From a broker that stops: the most up-to-date follower of each partition in which another one, or all, may lack
+    /// `acks=1` records.
+    pub successors: Vec<(TopicPartition, BrokerId)>,
 }
 
 /// What an election needs to know about a log besides its [`LogEnd`].

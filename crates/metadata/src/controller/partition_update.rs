@@ -25,6 +25,8 @@
 //!    Brokers report the log ends of leaderless partitions in their heartbeats.
 //! 4. Otherwise, if an unclean election is requested, or enabled and all available replicas have reported, the most
 //!    up-to-date available replica. It is marked as recovering, because it may lack committed records.
+//!
+//! A leader that is still in the ISR is replaced only with its consent ([`super::planned_elections`]).
 
 use std::sync::Arc;
 
@@ -32,6 +34,7 @@ use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 
 use super::draft::Draft;
 use super::log_comparison::Comparison;
+use super::planned_elections;
 use crate::elections::ElectionState;
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
@@ -54,8 +57,10 @@ pub(super) struct PartitionUpdate {
     pub(super) target: PartitionImage,
     pub(super) election: Election,
     pub(super) state: ElectionState,
-    /// Whether the leader has confirmed that the ISR has all its `acks=1` records. A reassignment or its maintenance
-    /// replaces it only then.
+    /// The replica that is to lead next.
+    pub(super) successor: Option<BrokerId>,
+    /// Whether the leader has proposed its ISR or a larger one. If it knows that it is to be replaced, that confirms
+    /// that its successors have all its `acks=1` records.
     pub(super) is_leader_ready: bool,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
@@ -66,11 +71,13 @@ pub(super) struct PartitionUpdate {
 }
 
 impl PartitionUpdate {
-    pub(super) fn new(partition: TopicPartition, before: &Arc<PartitionImage>, state: ElectionState) -> Self {
+    pub(super) fn new(image: &ClusterImage, partition: TopicPartition) -> Self {
+        let before = image.partition(partition.topic_id, partition.partition).expect("the partition exists");
         Self {
             target: PartitionImage::clone(before),
             election: Election::Online,
-            state,
+            state: ElectionState::of(image, partition),
+            successor: image.successors.get(&partition).copied(),
             is_leader_ready: false,
             partition,
             before: Arc::clone(before),
@@ -107,6 +114,11 @@ impl PartitionUpdate {
         self.to_compare.clone_from(&self.target.replicas);
     }
 
+    /// The next leader may lack records that were acknowledged with `acks=1`. The former one sets them aside.
+    pub(super) fn keep_former_leaders_tail(&mut self) {
+        self.state.handover_epoch = LeaderEpoch(self.before.leader_epoch.value() + 1);
+    }
+
     /// Returns the change as records. There are none if the partition is unchanged.
     pub(super) fn resolve(mut self, draft: &Draft<'_>) -> Vec<MetadataRecord> {
         let partition = self.partition;
@@ -115,8 +127,16 @@ impl PartitionUpdate {
         self.target.isr.retain(|member| replicas.contains(member) && may_lead(*member));
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
         self.update_elr(draft.min_insync_replicas(partition.topic_id, &self.target));
-        self.target.leader = self.eligible_leader(draft);
+        let chosen = self.eligible_leader(draft);
+        let successor = chosen.filter(|chosen| self.needs_confirmation(*chosen, &draft.image));
+        if successor.is_none() {
+            self.target.leader = chosen;
+        }
         let (is_new_isr, unverified_epoch) = (self.target.isr.is_empty(), self.state.unverified_epoch);
+        // The last leader has gone on acknowledging `acks=1` records without the members of the ELR.
+        if is_new_isr && chosen.is_some() && chosen != self.before.leader.or(self.before.last_known_leader) {
+            self.keep_former_leaders_tail();
+        }
         if is_new_isr && let Some(leader) = self.target.leader.or_else(|| self.elect_by_log_end(draft)) {
             self.start_isr(leader, draft);
         }
@@ -129,7 +149,25 @@ impl PartitionUpdate {
         }
         self.remember_last_leader();
         let election_record = self.election_record(&draft.image);
-        election_record.into_iter().chain(self.into_change(has_skipped).map(MetadataRecord::PartitionChange)).collect()
+        let has_new_plan = successor != draft.image.successors.get(&partition).copied();
+        let plan = has_new_plan.then_some(MetadataRecord::PlannedElection { partition, successor });
+        let has_changed = has_new_plan || *self.before != self.target;
+        let change = has_changed.then(|| MetadataRecord::PartitionChange(self.into_change(has_skipped)));
+        [election_record, plan, change].into_iter().flatten().collect()
+    }
+
+    /// The leader, unless this change takes it out of the ISR or has already replaced it.
+    fn working_leader(&self) -> Option<BrokerId> {
+        self.before.leader.filter(|leader| self.target.leader == Some(*leader) && self.target.isr.contains(leader))
+    }
+
+    /// Whether `chosen` would replace a working leader, and may lack some of its `acks=1` records.
+    fn needs_confirmation(&self, chosen: BrokerId, image: &ClusterImage) -> bool {
+        let Some(leader) = self.working_leader().filter(|leader| *leader != chosen) else { return false };
+        let has_awaited_isr =
+            image.balancer.is_in_maintenance(leader) || self.before.removing_replicas.contains(&leader);
+        let has_awaited_chosen = has_awaited_isr || image.successors.get(&self.partition) == Some(&chosen);
+        planned_elections::are_enabled(image) && !(self.is_leader_ready && has_awaited_chosen)
     }
 
     /// Completes a reassignment once enough target replicas are in the ISR and no removing replica is.
@@ -190,9 +228,13 @@ impl PartitionUpdate {
             let is_staying = target.replicas.contains(candidate) && !is_leaving(candidate);
             is_staying && eligible.contains(candidate) && draft.may_lead(*candidate, self.partition)
         };
+        // The other candidates may lack `acks=1` records, and the leader can no longer wait for them.
+        if let Some(successor) = self.successor.filter(|id| self.working_leader().is_none() && is_clean(id)) {
+            return Some(successor);
+        }
         let preferred = target.preferred_leader().filter(|_| self.election == Election::Preferred);
-        let mut clean =
-            preferred.into_iter().chain(target.leader).chain(target.replicas.iter().copied()).filter(is_clean);
+        let wanted = [preferred, self.successor, target.leader].into_iter().flatten();
+        let mut clean = wanted.chain(target.replicas.iter().copied()).filter(is_clean);
         // A replica with a full disk or in maintenance is elected only if all candidates are. In that case the leader
         // stays. Maintenance yields to a full disk.
         let is_fit = |id: &BrokerId| match awaited == Some(*id) {
@@ -283,17 +325,14 @@ impl PartitionUpdate {
         self.target.last_known_leader = last_leader.filter(|leader| is_leaderless && !self.lost.contains(leader));
     }
 
-    fn into_change(self, has_skipped_epochs: bool) -> Option<PartitionChange> {
+    fn into_change(self, has_skipped_epochs: bool) -> PartitionChange {
         fn changed<T: Clone + PartialEq>(before: &T, target: &T) -> Option<T> {
             (before != target).then(|| target.clone())
         }
         let (before, target) = (&*self.before, &self.target);
-        if before == target {
-            return None;
-        }
         // A removed replica must not continue to act as a member. Bumping the leader epoch fences it.
         let loses_a_replica = before.replicas.iter().any(|replica| !target.replicas.contains(replica));
-        Some(PartitionChange {
+        PartitionChange {
             topic_id: self.partition.topic_id,
             partition: self.partition.partition,
             replicas: changed(&before.replicas, &target.replicas),
@@ -309,6 +348,6 @@ impl PartitionUpdate {
             leader: changed(&before.leader, &target.leader),
             leader_recovering: changed(&before.leader_recovering, &target.leader_recovering),
             bump_leader_epoch: before.leader != target.leader || loses_a_replica || has_skipped_epochs,
-        })
+        }
     }
 }

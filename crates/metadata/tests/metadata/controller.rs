@@ -7,6 +7,7 @@ mod full_disks;
 mod handover;
 mod last_known;
 mod partitions;
+mod planned_elections;
 mod planner;
 mod properties;
 mod remote;

@@ -41,6 +41,8 @@ pub struct PartitionContext {
     pub(super) scheduled: Mutex<Vec<Weak<Partition>>>,
     /// The controller has fenced this broker: other brokers lead its partitions, or are about to.
     pub is_fenced: AtomicBool,
+    /// This broker is about to shut down, so its leaders acknowledge only committed records.
+    pub(crate) is_stopping: AtomicBool,
     /// When the session with the controller expires, in milliseconds of [`PartitionContext::now_ms`]. Each request
     /// reads it, because a process that resumes after a pause handles requests before any timer task runs.
     pub lease_end_ms: AtomicI64,
@@ -63,6 +65,8 @@ pub struct PartitionContext {
     pub(crate) deletions: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
     /// The fork points that the leaders of these epochs report, until the controller has recorded them.
     pub(crate) fork_points: Mutex<BTreeMap<TopicPartition, (LeaderEpoch, LogPosition)>>,
+    /// What the heartbeats of a controlled shutdown report.
+    pub(crate) successors: Mutex<Vec<(TopicPartition, BrokerId)>>,
     /// This broker's ISR changes that the controller accepted.
     pub isr_shrinks: AtomicU64,
     pub isr_expansions: AtomicU64,
@@ -83,6 +87,7 @@ impl PartitionContext {
             log_starts_moved: Notify::new(),
             scheduled: Mutex::default(),
             is_fenced: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             lease_end_ms: AtomicI64::new(i64::MAX),
             cut_off: Mutex::default(),
             held_promises: RwLock::default(),
@@ -94,6 +99,7 @@ impl PartitionContext {
             deletions: Mutex::default(),
             fork_points: Mutex::default(),
             matches: Mutex::default(),
+            successors: Mutex::default(),
             isr_shrinks: AtomicU64::new(0),
             isr_expansions: AtomicU64::new(0),
             follower_links: FollowerLinks::default(),

@@ -49,24 +49,6 @@ impl Partition {
         self.handed_over_in.load(Ordering::Relaxed) == leader_epoch.value()
     }
 
-    pub(crate) fn set_moving(&self, is_moving: bool) {
-        if self.is_moving.swap(is_moving, Ordering::Relaxed) && !is_moving {
-            self.acknowledged.notify_waiters();
-        }
-    }
-
-    /// Whether a move may end with an election that loses no `acks=1` record.
-    pub(crate) fn is_ready_for_election(&self) -> bool {
-        self.is_moving() && {
-            let state = self.state.lock();
-            state.acknowledged_alone_below <= state.role.offsets().high_watermark
-        }
-    }
-
-    pub(super) fn is_moving(&self) -> bool {
-        self.is_moving.load(Ordering::Relaxed)
-    }
-
     fn ask_leader<T>(&self, ask: impl FnOnce(&LeaderState, i64) -> T) -> Option<T> {
         let state = self.state.try_lock()?;
         let Role::Leader(leader) = &state.role else { return None };

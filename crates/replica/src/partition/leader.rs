@@ -201,7 +201,7 @@ impl Partition {
     }
 
     /// Waits until `appended` satisfies `acks`. [`Acks::Leader`] waits for the leader's own log, as its durability mode
-    /// requires, and [`Acks::All`] for the high watermark. After a handover and during a move of the balancer, both do.
+    /// requires, and [`Acks::All`] for the high watermark. During and after a handover, both do.
     /// The caller sets the timeout.
     ///
     /// Fails with NOT_LEADER_OR_FOLLOWER if this replica has lost the leadership, or may have lost it without knowing.
@@ -211,7 +211,7 @@ impl Partition {
         self.wait_until_acknowledged(acks, appended, true).await
     }
 
-    /// Like [`Partition::wait_for_acks`] with [`Acks::Leader`], but a move does not make it wait for the followers. Its
+    /// Like [`Partition::wait_for_acks`] with [`Acks::Leader`], but a planned election does not make it wait for the followers. Its
     /// success alone therefore acknowledges nothing.
     pub async fn wait_for_own_log(&self, appended: &Appended) -> Result<(), ErrorCode> {
         self.wait_until_acknowledged(Acks::Leader, appended, false).await
@@ -221,13 +221,13 @@ impl Partition {
         &self,
         acks: Acks,
         appended: &Appended,
-        heeds_moves: bool,
+        heeds_plans: bool,
     ) -> Result<(), ErrorCode> {
         loop {
             let mut changed = pin!(self.acknowledged.notified());
             // Register before the check, so that no change is missed.
             changed.as_mut().enable();
-            if let ControlFlow::Break(outcome) = self.check_acks(acks, appended, heeds_moves) {
+            if let ControlFlow::Break(outcome) = self.check_acks(acks, appended, heeds_plans) {
                 return outcome;
             }
             changed.await;
@@ -541,7 +541,7 @@ impl Partition {
         must_flush(&state.config, log_end_offset, durable_offset, has_rolled)
     }
 
-    fn check_acks(&self, acks: Acks, appended: &Appended, heeds_moves: bool) -> ControlFlow<Result<(), ErrorCode>> {
+    fn check_acks(&self, acks: Acks, appended: &Appended, heeds_plans: bool) -> ControlFlow<Result<(), ErrorCode>> {
         if acks == Acks::None {
             return ControlFlow::Break(Ok(()));
         }
@@ -555,10 +555,8 @@ impl Partition {
             Role::Leader(leader) if state.leader_since_epoch <= appended.leader_epoch => leader,
             Role::Leader(_) | Role::Follower(_) => return ControlFlow::Break(Err(ErrorCode::NotLeaderOrFollower)),
         };
-        // An election that nobody has asked for must lose no record. Without enough replicas, `acks=1` goes on.
-        let can_commit = || leader.ack_state(Offset(0)) == AckState::Committed && self.too_few_alive(leader).is_none();
-        let is_moving = || leader.is_handing_over() || (self.is_moving() && can_commit());
-        let expects_election = || self.has_handed_over(leader.leader_epoch()) || (heeds_moves && is_moving());
+        let expects_election =
+            || self.has_handed_over(leader.leader_epoch()) || (heeds_plans && leader.is_handing_over());
         if (acks == Acks::Leader && !expects_election()) || mutation::is_off("acks-all") {
             let offsets = leader.offsets();
             let durability = state.config.replication.durability;

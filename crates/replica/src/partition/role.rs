@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
 use vltava_metadata::PartitionImage;
 use vltava_replication::{
-    BrokerStatus, Durability, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment,
+    BrokerStatus, Durability, FollowerState, LeaderAction, LeaderState, LogOffsets, PartitionAssignment, Succession,
 };
 use vltava_types::{BrokerId, LeaderEpoch, mutation};
 
@@ -87,7 +88,13 @@ impl Partition {
                 self.settle_log_start(&mut state);
                 // A leader that is the only ISR member may be able to commit its log at once.
                 match &mut state.role {
-                    Role::Leader(leader) => leader.on_tick(now_ms),
+                    Role::Leader(leader) => {
+                        // After the change of the role, so that `on_stopping` cannot take this for a follower.
+                        if self.context.is_stopping.load(Ordering::Acquire) {
+                            leader.on_stopping();
+                        }
+                        leader.on_tick(now_ms)
+                    }
                     Role::Follower(_) => unreachable!("the role was just set to leader"),
                 }
             }
@@ -205,6 +212,17 @@ impl Partition {
             );
             self.context.offline_changed.notify_one();
         }
+    }
+
+    /// See [`LeaderState::on_stopping`]. `None` while a leader's lock is held, because its holder may wait for the disk.
+    pub(crate) fn on_stopping(&self) -> Option<Succession> {
+        let Some(mut state) = self.state.try_lock() else {
+            return self.successors.lock().is_none().then_some(Succession::Any);
+        };
+        Some(match &mut state.role {
+            Role::Leader(leader) => leader.on_stopping(),
+            Role::Follower(_) => Succession::Any,
+        })
     }
 
     /// Must precede the role that `assignment` gives this replica. `brokers` are all that its image has.

@@ -53,7 +53,6 @@ struct Measured {
     size_bytes: u64,
     future_bytes: u64,
     high_watermark: Offset,
-    is_ready_for_election: bool,
     /// All that clients have written and read.
     client_bytes: u64,
     bytes_per_second: f64,
@@ -157,7 +156,6 @@ impl LoadReporter {
                 size_bytes: partition.size_bytes(),
                 future_bytes: futures.get(&partition.id()).copied().unwrap_or(0),
                 high_watermark: partition.high_watermark(),
-                is_ready_for_election: partition.is_ready_for_election(),
                 client_bytes,
                 bytes_per_second,
             };
@@ -193,7 +191,7 @@ impl LoadReporter {
             size_bytes: replica.size_bytes,
             future_bytes: replica.future_bytes,
             high_watermark: replica.high_watermark,
-            is_ready_for_election: replica.is_ready_for_election,
+            is_ready_for_election: false,
             bytes_per_second: replica.bytes_per_second as u64,
         });
         DirectoryLoad {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use vltava_config::BrokerConfig;
 use vltava_metadata::configs::Configs;
 use vltava_metadata::{ClusterImage, Endpoint, PartitionImage};
@@ -10,6 +12,7 @@ use vltava_peer::failures::TransferFailures;
 use vltava_types::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 
 use crate::controller::Controller;
+use crate::lost_leaders::LostLeaders;
 use crate::memory::MemoryBudget;
 use crate::partition_config::PartitionConfig;
 use crate::replica_fetcher::FetcherContext;
@@ -21,6 +24,7 @@ pub(super) struct LocalBroker {
     pub controller: Arc<dyn Controller>,
     pub stream_memory: Arc<StreamMemory>,
     pub transfer_failures: TransferFailures,
+    pub lost_leaders: Mutex<LostLeaders>,
     /// [`BrokerEpoch::NONE`] until the first registration.
     epoch: AtomicI64,
 }
@@ -30,6 +34,7 @@ impl LocalBroker {
         Self {
             stream_memory: StreamMemory::new(MemoryBudget::new(&config).replication_bytes()),
             transfer_failures: TransferFailures::default(),
+            lost_leaders: Mutex::default(),
             config,
             controller,
             epoch: AtomicI64::new(BrokerEpoch::NONE.value()),
@@ -104,6 +109,16 @@ impl FetcherContext for LocalBroker {
 
     fn min_shards(&self) -> usize {
         self.config.values().size("num.replica.fetchers")
+    }
+
+    fn on_stream_opened(&self, leader: BrokerId) {
+        self.lost_leaders.lock().on_stream_opened(leader);
+    }
+
+    fn on_stream_lost(&self, leader: BrokerId) {
+        if let Some(registration) = self.committed_image().broker(leader) {
+            self.lost_leaders.lock().on_stream_lost(leader, registration.broker_epoch, Instant::now());
+        }
     }
 
     fn credit_bytes(&self) -> u64 {

@@ -120,6 +120,7 @@ impl LogEndReporter {
         evidence.deletions = deletions.iter().map(|(id, deletion)| (*id, *deletion)).take(max).collect();
         evidence.fork_points = fork_points.iter().map(|(id, report)| (*id, *report)).take(max).collect();
         evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
+        evidence.successors.clone_from(&self.context.successors.lock());
         evidence
     }
 }

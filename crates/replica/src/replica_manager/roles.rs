@@ -75,9 +75,6 @@ impl RoleAssigner {
                 partition.set_discard_policy(discard_policy(image, id, self.broker.id()));
                 partition.set_restored_in(image.remote.restored_in(id));
                 partition.set_tier(Tier::of(image, id));
-                if image.balancer.moves.contains_key(&id) {
-                    partition.set_moving(true);
-                }
                 partition.note_former_leaders(state, &brokers);
                 self.set_role(&partition, state, image, configs.get(&id.topic_id));
                 self.log_ends.on_role_set(id, state);
@@ -96,7 +93,6 @@ impl RoleAssigner {
         self.set_roles(&assigned, image, &configs);
         self.apply_broker_changes(before, image, &assigned);
         self.apply_elections(before, image);
-        self.apply_moves(before, image);
         self.apply_tiers(before, image);
         self.apply_configs(&configs);
     }
@@ -170,7 +166,7 @@ impl RoleAssigner {
                 isr: state.isr.clone(),
                 other_candidates,
                 removing_replicas: state.removable_replicas().to_vec(),
-                departure: departure(self.broker.id(), state, image),
+                departure: departure(self.broker.id(), partition.id(), state, image),
                 filled_replicas: state.filled_replicas(),
             };
             partition.lead(assignment, broker_statuses(state, image), config.cloned());
@@ -229,13 +225,6 @@ impl RoleAssigner {
         }
     }
 
-    /// Call this after the roles are set: a move ends with its election, and a former leader must not acknowledge alone.
-    fn apply_moves(&self, before: &ClusterImage, image: &ClusterImage) {
-        for change in image.balancer.moves.changes_since(&before.balancer.moves) {
-            self.partitions.get(*change.key).inspect(|partition| partition.set_moving(change.after.is_some()));
-        }
-    }
-
     fn apply_tiers(&self, before: &ClusterImage, image: &ClusterImage) {
         let topics = image.remote.topics.changes_since(&before.remote.topics);
         let logs = image.remote.logs.changes_since(&before.remote.logs);
@@ -283,15 +272,14 @@ fn broker_statuses(partition: &PartitionImage, image: &ClusterImage) -> BTreeMap
     partition.replicas.iter().filter_map(status).collect()
 }
 
-fn departure(leader: BrokerId, partition: &PartitionImage, image: &ClusterImage) -> Departure {
+fn departure(leader: BrokerId, id: TopicPartition, partition: &PartitionImage, image: &ClusterImage) -> Departure {
     let is_in_maintenance = |id: &BrokerId| image.balancer.is_in_maintenance(*id);
+    let chosen = image.successors.get(&id).copied();
+    if !is_in_maintenance(&leader) && !partition.removing_replicas.contains(&leader) {
+        return chosen.map_or(Departure::None, Departure::To);
+    }
     let removable = partition.removable_replicas();
     let is_successor = |id: &BrokerId| !is_in_maintenance(id) && !removable.contains(id);
-    if removable.contains(&leader) || (is_in_maintenance(&leader) && partition.isr.iter().any(is_successor)) {
-        Departure::Due
-    } else if is_in_maintenance(&leader) || partition.removing_replicas.contains(&leader) {
-        Departure::Planned
-    } else {
-        Departure::None
-    }
+    let has_successor = chosen.is_some() || (is_in_maintenance(&leader) && partition.isr.iter().any(is_successor));
+    if has_successor || removable.contains(&leader) { Departure::Due } else { Departure::Planned }
 }

@@ -11,6 +11,7 @@ mod last_copy;
 mod promises;
 mod shutdown;
 mod stalls;
+mod succession;
 mod transactions;
 
 use std::sync::Arc;

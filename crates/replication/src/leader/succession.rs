@@ -2,9 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, Offset, mutation};
 
 use super::{Departure, LeaderState};
+
+/// Which followers have all the `acks=1` records of a leader that stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// Every one that the controller may elect.
+    Any,
+    /// This one, but not every one.
+    Only(BrokerId),
+    /// None. This one has the most.
+    Incomplete(BrokerId),
+}
 
 impl LeaderState {
     /// Keeps a promise to a former leader: until `end_ms`, or until that broker subscribes, this leader commits no
@@ -29,24 +40,61 @@ impl LeaderState {
         self.promises.retain(|(_, end_ms)| now_ms <= *end_ms);
     }
 
-    /// Whether this leader is to be replaced, and is about to propose its ISR or a larger one. That can elect a
-    /// successor, so `acks=1` must wait for the high watermark meanwhile.
+    /// Whether this leader is about to let the controller elect a successor: by proposing its ISR or a larger one, or
+    /// by shutting down. `acks=1` must wait for the high watermark meanwhile.
     #[must_use]
     pub const fn is_handing_over(&self) -> bool {
         self.handover_offset.is_some()
     }
 
+    /// Begins the handover of a leader whose broker stops. Call it again to see how far the followers are.
+    pub fn on_stopping(&mut self) -> Succession {
+        self.is_broker_stopping = true;
+        self.begin_handover();
+        let mut candidates = Vec::from_iter(self.maximal_isr().filter(|id| *id != self.broker_id));
+        if self.isr.len() == 1 {
+            let is_running = |id: &&BrokerId| self.brokers.get(id).is_some_and(|status| !status.fenced);
+            candidates.extend(self.assignment.other_candidates.iter().filter(is_running));
+        }
+        let followers = || candidates.iter().copied();
+        let Some(best) = followers().max_by_key(|id| self.stored_by(*id)) else { return Succession::Any };
+        if !followers().any(|id| self.lacks_acknowledged_records(id)) {
+            Succession::Any
+        } else if self.lacks_acknowledged_records(best) {
+            Succession::Incomplete(best)
+        } else {
+            Succession::Only(best)
+        }
+    }
+
     /// Whether the proposal of `isr` must wait, because it could elect a replica that lacks `acks=1` records. A
     /// replica that does not catch up leaves the ISR, which ends the wait too.
     pub(super) fn awaits_successors(&mut self, isr: &BTreeSet<BrokerId>) -> bool {
-        if self.assignment.departure == Departure::None {
-            self.handover_offset = None;
-            return false;
-        }
-        let offset = *self.handover_offset.get_or_insert(self.offsets.log_end_offset);
-        let members = isr.iter().filter_map(|id| self.followers.get(id));
-        let mut ends = members.map(|follower| follower.acknowledged(self.config.durability));
-        ends.any(|end| end.unwrap_or(self.offsets.high_watermark) < offset)
+        let chosen = match self.assignment.departure {
+            _ if self.is_broker_stopping => None,
+            Departure::None => {
+                self.handover_offset = None;
+                return false;
+            }
+            Departure::Planned | Departure::Due => None,
+            Departure::To(successor) => Some(successor),
+        };
+        self.begin_handover();
+        isr.iter().any(|id| chosen.is_none_or(|chosen| chosen == *id) && self.lacks_acknowledged_records(*id))
+    }
+
+    fn begin_handover(&mut self) {
+        self.handover_offset.get_or_insert(self.offsets.log_end_offset);
+    }
+
+    fn lacks_acknowledged_records(&self, id: BrokerId) -> bool {
+        id != self.broker_id && Some(self.stored_by(id)) < self.handover_offset && !mutation::is_off("handover-wait")
+    }
+
+    /// A member of the ISR that has not subscribed yet has at least the committed records.
+    fn stored_by(&self, follower: BrokerId) -> Offset {
+        let acknowledged = self.followers.get(&follower).and_then(|it| it.acknowledged(self.config.durability));
+        acknowledged.unwrap_or(self.offsets.high_watermark)
     }
 
     /// The other replicas that the controller may elect without an operator.

@@ -134,6 +134,8 @@ impl Scenario {
                     "image" => self.assignment.isr = brokers(1),
                     "candidates" => self.assignment.other_candidates = brokers(1),
                     "departure" if words[1] == "due" => self.assignment.departure = Departure::Due,
+                    "departure" if words[1] == "to" => self.assignment.departure = Departure::To(broker(2)),
+                    "departure" if words[1] == "none" => self.assignment.departure = Departure::None,
                     "departure" => self.assignment.departure = Departure::Planned,
                     _ => self.assignment.removing_replicas = brokers(1),
                 }
@@ -161,6 +163,7 @@ impl Scenario {
             }
             "acks-all?" => return format!("{:?}", self.leader.ack_state(Offset(number(1)))),
             "handing-over?" => return self.leader.is_handing_over().to_string(),
+            "stop" => return format!("{:?}", self.leader.on_stopping()),
             "latest?" => {
                 return self.leader.latest_offset().map_or_else(|error| error.to_string(), |offset| offset.to_string());
             }
@@ -1008,6 +1011,92 @@ fn a_lagging_successor_leaves_the_isr_before_a_reassigned_leader_expands_it() {
             image 1 3 -> high watermark 20
             handing-over? -> false
         "#]],
+    );
+}
+
+#[test]
+fn a_leader_waits_only_for_the_chosen_successor_and_only_while_the_plan_lasts() {
+    check(
+        page_cache(10, &[1, 2, 3]),
+        &[
+            "subscribe 2 10 5",
+            "subscribe 3 10 5",
+            "append-to 20",
+            "departure to 3",
+            "handing-over?",
+            "departure none",
+            "handing-over?",
+            "append-to 30",
+            "departure to 2",
+            "ack 3 30 30",
+            "departure to 3",
+        ],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            subscribe 3 10 5 -> nothing
+            append-to 20 -> nothing
+            departure to 3 -> nothing
+            handing-over? -> true
+            departure none -> nothing
+            handing-over? -> false
+            append-to 30 -> nothing
+            departure to 2 -> nothing
+            ack 3 30 30 -> nothing
+            departure to 3 -> propose [1@101 2@102 3@103] at partition epoch 5
+        "#]],
+    );
+}
+
+#[test]
+fn a_stopping_leader_knows_which_followers_have_its_records() {
+    check(
+        page_cache(10, &[1, 2, 3]),
+        &[
+            "subscribe 2 10 5",
+            "subscribe 3 10 5",
+            "append-to 20",
+            "ack 3 15 15",
+            "stop",
+            "append-to 30",
+            "ack 2 20 20",
+            "stop",
+            "ack 3 20 20",
+            "stop",
+            "image 1 2 3",
+            "wait 1",
+            "handing-over?",
+        ],
+        expect![[r#"
+            subscribe 2 10 5 -> nothing
+            subscribe 3 10 5 -> nothing
+            append-to 20 -> nothing
+            ack 3 15 15 -> nothing
+            stop -> Incomplete(BrokerId(3))
+            append-to 30 -> nothing
+            ack 2 20 20 -> high watermark 15
+            stop -> Only(BrokerId(2))
+            ack 3 20 20 -> high watermark 20
+            stop -> Any
+            image 1 2 3 -> nothing
+            wait 1 -> nothing
+            handing-over? -> true
+        "#]],
+    );
+}
+
+#[test]
+fn a_stopping_leader_without_in_sync_followers_waits_for_a_running_eligible_replica() {
+    check(
+        page_cache(10, &[1]),
+        &["append-to 20", "stop", "candidates 2", "stop", "fence 2", "stop"],
+        expect![[r#"
+        append-to 20 -> nothing
+        stop -> Any
+        candidates 2 -> nothing
+        stop -> Incomplete(BrokerId(2))
+        fence 2 -> nothing
+        stop -> Any
+    "#]],
     );
 }
 

@@ -11,7 +11,7 @@ pub fn check(plan: &Plan, history: &History) -> Vec<Violation> {
     let mut checker = Checker { history, violations: vec![] };
     for (key, final_read) in &history.final_reads {
         let Some(topic) = plan.topic(&key.0) else { continue };
-        checker.check_acknowledged(key, topic.kind, final_read, plan.has_one_leader(topic));
+        checker.check_acknowledged(key, topic.kind, final_read, plan.has_only_planned_elections(topic));
         checker.check_observed(key, topic.kind, final_read);
         checker.check_send_order(key);
         checker.check_producer_order(key);
@@ -39,19 +39,13 @@ impl Checker<'_> {
     }
 
     /// Lost writes: every `acks=all` write is at its acknowledged offset. So is every `acks=1` write, if the partition
-    /// never changed its leader.
-    fn check_acknowledged(
-        &mut self,
-        key: &PartitionKey,
-        kind: TopicKind,
-        final_read: &FinalRead,
-        has_one_leader: bool,
-    ) {
+    /// changed its leader only as planned.
+    fn check_acknowledged(&mut self, key: &PartitionKey, kind: TopicKind, final_read: &FinalRead, keeps_acks_1: bool) {
         let acknowledged: Vec<(WriteId, i64)> = self
             .writes_to(key)
             .filter_map(|(number, write)| match write.outcome {
                 Outcome::Acknowledged { offset: Some(offset), .. }
-                    if write.acks == -1 || write.acks == 1 && has_one_leader =>
+                    if write.acks == -1 || write.acks == 1 && keeps_acks_1 =>
                 {
                     Some((number, offset))
                 }

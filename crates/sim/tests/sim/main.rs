@@ -7,10 +7,12 @@
 mod balancer;
 mod damage;
 mod determinism;
+mod failover;
 mod long_run;
 mod long_run_determinism;
 mod mirror;
 mod nemesis;
+mod planned_elections;
 mod quorum_changes;
 mod raft_storage;
 mod share_groups;

@@ -65,7 +65,11 @@ fn a_pending_dead_letter_outlives_its_member_and_its_leader() {
 
 #[test]
 fn a_leader_that_misses_its_replacement_delivers_no_accepted_record() {
-    alone(|| check(scenarios::replace_a_running_leader));
+    alone(|| {
+        // As below `controller.version` 4. A leader that is cut off could not confirm a planned election.
+        set_up(Some("planned-election"));
+        check(scenarios::replace_a_running_leader);
+    });
 }
 
 #[test]
@@ -102,6 +106,16 @@ fn disabling_any_rule_is_detected() {
     }
 }
 
+/// Only the first call has an effect.
+fn set_up(without: Option<&str>) {
+    static SETUP: Once = Once::new();
+    SETUP.call_once(|| {
+        show_events();
+        let rules = std::env::var(WITHOUT).into_iter().chain(without.map(str::to_owned));
+        mutation::switch_off(&Vec::from_iter(rules).join("+"));
+    });
+}
+
 /// For a scenario that decides who leads.
 fn check<F: Future<Output = turmoil::Result> + 'static>(scenario: fn(Generator, Rc<World>) -> F) {
     check_with_balancer("off", scenario);
@@ -111,11 +125,7 @@ fn check_with_balancer<F: Future<Output = turmoil::Result> + 'static>(
     mode: &str,
     scenario: fn(Generator, Rc<World>) -> F,
 ) {
-    static SETUP: Once = Once::new();
-    SETUP.call_once(|| {
-        show_events();
-        std::env::var(WITHOUT).iter().for_each(|rule| mutation::switch_off(rule));
-    });
+    set_up(None);
     let seeds = std::env::var(SEEDS).unwrap_or_else(|_| "0..4".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
     for seed in first.parse().expect("a number")..end.parse().expect("a number") {

@@ -150,7 +150,9 @@ pub struct Load {
 struct Seen {
     history: History,
     acknowledgements: Vec<Acknowledgement>,
-    produced: u64,
+    deliveries: Vec<Acknowledgement>,
+    /// When each record was produced, by its number.
+    produced_ms: Vec<u64>,
     failure: Option<String>,
 }
 
@@ -173,14 +175,14 @@ impl Load {
         let (stop, stopped) = watch::channel(false);
         let producer =
             task::spawn(produce(settings(bootstrap), template, rate, started, Arc::clone(&seen), stopped.clone()));
-        let consumer = task::spawn(consume(settings(bootstrap), partition, Arc::clone(&seen), stopped));
+        let consumer = task::spawn(consume(settings(bootstrap), partition, started, Arc::clone(&seen), stopped));
         Self { seen, stop, producer: Mutex::new(Some(producer)), consumer: Mutex::new(Some(consumer)) }
     }
 
     /// How many were produced, acknowledged and consumed.
     pub fn counts(&self) -> (u64, usize, usize) {
         let seen = self.seen.lock();
-        (seen.produced, seen.history.acknowledged.len(), seen.history.consumed.len())
+        (seen.produced_ms.len() as u64, seen.history.acknowledged.len(), seen.history.consumed.len())
     }
 
     pub fn failure(&self) -> Option<String> {
@@ -189,10 +191,12 @@ impl Load {
 
     /// See [`pause_after`].
     pub fn pause_after(&self, fault_ms: u64) -> Option<u64> {
-        let seen = self.seen.lock();
-        // Skip the acknowledgements before the fault, of which there may be many.
-        let first = seen.acknowledgements.partition_point(|acknowledgement| acknowledgement.at_ms <= fault_ms);
-        pause_after(fault_ms, &seen.acknowledgements[first..])
+        pause_after(fault_ms, &self.seen.lock().acknowledgements)
+    }
+
+    /// The same for the consumer.
+    pub fn read_pause_after(&self, fault_ms: u64) -> Option<u64> {
+        pause_after(fault_ms, &self.seen.lock().deliveries)
     }
 
     /// Acknowledgements in each of the last tenths of a second.
@@ -228,6 +232,10 @@ impl Load {
     }
 }
 
+fn millis_since(started: Instant) -> u64 {
+    u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
 async fn produce(
     mut settings: Settings,
     template: ProducerRecord,
@@ -239,7 +247,7 @@ async fn produce(
     settings.set("linger.ms", "1");
     let config = ProducerConfig::from_settings(&mut settings).expect("these settings are valid");
     let producer = Producer::new(config);
-    let now_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let now_ms = move || millis_since(started);
     let begun = Instant::now();
     let mut next = 0_u64;
     while !*stopped.borrow_and_update() {
@@ -248,9 +256,9 @@ async fn produce(
         while next < due {
             let number = next;
             next += 1;
-            seen.lock().produced = next;
             let record = ProducerRecord { value: Some(number.to_string().into()), ..template.clone() };
             let (produced_ms, shared) = (now_ms(), Arc::clone(&seen));
+            seen.lock().produced_ms.push(produced_ms);
             let taken = producer.produce(record, move |outcome| {
                 let mut shared = shared.lock();
                 match outcome.map(|metadata| metadata.offset) {
@@ -278,10 +286,11 @@ async fn produce(
 async fn consume(
     settings: Settings,
     partition: TopicPartition,
+    started: Instant,
     seen: Arc<Mutex<Seen>>,
     stopped: watch::Receiver<bool>,
 ) {
-    if let Err(error) = consume_all(settings, &partition, &seen, &stopped).await {
+    if let Err(error) = consume_all(settings, &partition, started, &seen, &stopped).await {
         seen.lock().failure = Some(format!("the consumer failed: {error:#}"));
     }
 }
@@ -291,6 +300,7 @@ async fn consume(
 async fn consume_all(
     mut settings: Settings,
     partition: &TopicPartition,
+    started: Instant,
     seen: &Mutex<Seen>,
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
@@ -303,9 +313,12 @@ async fn consume_all(
         for record in records {
             let number = number(&record)?;
             seen.history.consumed.push((record.offset.0, number));
+            let produced_ms = seen.produced_ms.get(number as usize).copied();
+            seen.deliveries
+                .extend(produced_ms.map(|produced_ms| Acknowledgement { at_ms: millis_since(started), produced_ms }));
         }
         let settled = seen.history.acknowledged.len() + seen.history.refused.len();
-        if *stopped.borrow() && settled as u64 == seen.produced {
+        if *stopped.borrow() && settled == seen.produced_ms.len() {
             // Once the consumer is past the last acknowledged offset, any acknowledged record that it has not received
             // is missing.
             let last = seen.history.acknowledged.values().max().copied().unwrap_or(-1);

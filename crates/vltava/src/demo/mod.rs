@@ -111,6 +111,12 @@ async fn run_failover(
     Ok(())
 }
 
+/// What one kill cost the producer and the consumer.
+struct Pause {
+    writes_ms: u64,
+    reads_ms: u64,
+}
+
 /// The state of a running demo.
 struct Failover<'a> {
     brokers: &'a mut [Broker],
@@ -121,8 +127,8 @@ struct Failover<'a> {
 }
 
 impl Failover<'_> {
-    /// Kills a broker, restarts it and waits for the full ISR. Returns how long writes paused, in milliseconds.
-    async fn kill_one(&mut self, target: Target) -> anyhow::Result<u64> {
+    /// Kills a broker, restarts it and waits for the full ISR.
+    async fn kill_one(&mut self, target: Target) -> anyhow::Result<Pause> {
         let before = self.observer.now();
         let leader = before.leader.context("the partition has no leader")?;
         let victim = match target {
@@ -148,6 +154,9 @@ impl Failover<'_> {
         self.wait("writes to resume", |_, load| load.pause_after(fault_ms).is_some()).await?;
         let pause_ms = self.load.pause_after(fault_ms).context("writes have just resumed")?;
         self.timeline.note(format!("writes are acknowledged again; they paused for {pause_ms} ms"));
+        self.wait("reads to resume", |_, load| load.read_pause_after(fault_ms).is_some()).await?;
+        let reads_ms = self.load.read_pause_after(fault_ms).context("reads have just resumed")?;
+        self.timeline.note(format!("the consumer receives records again; it paused for {reads_ms} ms"));
         self.wait("the ISR to shrink", |now, _| !now.isr.contains(&victim)).await?;
         self.timeline.note(format!("in-sync replicas: {:?}", self.observer.now().isr));
         self.run_for(DOWNTIME).await;
@@ -155,7 +164,7 @@ impl Failover<'_> {
         self.timeline.note(format!("broker {victim} is started again"));
         self.wait("the ISR to expand", |now, _| now.isr.len() == usize::from(BROKERS)).await?;
         self.timeline.note(format!("broker {victim} has caught up; in-sync replicas: {:?}", self.observer.now().isr));
-        Ok(pause_ms)
+        Ok(Pause { writes_ms: pause_ms, reads_ms })
     }
 
     /// Lets the load run.
@@ -202,18 +211,24 @@ async fn read_back(bootstrap: &str, partition: &TopicPartition) -> anyhow::Resul
     Ok(log)
 }
 
-fn report(verdict: &verdict::Verdict, pauses: &[u64], history: &verdict::History) -> String {
-    let mut sorted = pauses.to_vec();
+fn median_and_longest(pauses_ms: impl Iterator<Item = u64>) -> String {
+    let mut sorted = Vec::from_iter(pauses_ms);
     sorted.sort_unstable();
     let middle =
         [sorted.len().saturating_sub(1) / 2, sorted.len() / 2].map(|index| sorted.get(index).copied().unwrap_or(0));
     let median = (middle[0] + middle[1]) / 2;
     let longest = sorted.last().copied().unwrap_or(0);
+    format!("median {median} ms, longest {longest} ms")
+}
+
+fn report(verdict: &verdict::Verdict, pauses: &[Pause], history: &verdict::History) -> String {
     let mut text = format!(
         "\nRecords are written to {TOPIC} with acks=all by an idempotent producer,\nto 3 replicas of which 2 must be in sync.\n\n"
     );
     text.push_str(&format!("  {:<42} {}\n", "kills", pauses.len()));
-    text.push_str(&format!("  {:<42} median {median} ms, longest {longest} ms\n", "writes paused"));
+    let writes = median_and_longest(pauses.iter().map(|pause| pause.writes_ms));
+    let reads = median_and_longest(pauses.iter().map(|pause| pause.reads_ms));
+    text.push_str(&format!("  {:<42} {writes}\n  {:<42} {reads}\n", "writes paused", "reads paused"));
     text.push_str(&record_counts(verdict, history.log.len()));
     text.push_str(if verdict.is_good() {
         "\nNothing acknowledged was lost.\n"

@@ -107,7 +107,7 @@ pub fn judge(history: &History) -> Verdict {
     }
 }
 
-/// One acknowledgement: when it came, and when its record was produced. Milliseconds on one clock.
+/// One acknowledgement, or one delivery to the consumer: when it came, and when its record was produced. Milliseconds on one clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
     pub at_ms: u64,
@@ -120,7 +120,8 @@ pub struct Acknowledgement {
 pub fn pause_after(fault_ms: u64, acknowledgements: &[Acknowledgement]) -> Option<u64> {
     let mut last = fault_ms;
     let mut longest = 0;
-    for acknowledgement in acknowledgements.iter().filter(|acknowledgement| fault_ms < acknowledgement.at_ms) {
+    let first = acknowledgements.partition_point(|acknowledgement| acknowledgement.at_ms <= fault_ms);
+    for acknowledgement in &acknowledgements[first..] {
         longest = longest.max(acknowledgement.at_ms.saturating_sub(last));
         last = acknowledgement.at_ms;
         if fault_ms < acknowledgement.produced_ms {

@@ -49,6 +49,13 @@ impl QuorumContact {
         self.silence() >= self.timeout
     }
 
+    /// Completes once [`QuorumContact::silence`] has reached `limit`.
+    pub async fn silent_for(&self, limit: Duration) {
+        while let Some(remaining) = limit.checked_sub(self.silence()).filter(|remaining| !remaining.is_zero()) {
+            sleep(remaining).await;
+        }
+    }
+
     pub fn was_ever_confirmed(&self) -> bool {
         self.confirmed_at.borrow().is_some()
     }

@@ -8,18 +8,22 @@ use vltava_types::{BrokerId, ErrorCode};
 /// The first version that names its target.
 const API_VERSIONS_VERSION: i16 = 5;
 
+/// A request that names no target.
+pub fn api_versions() -> ApiVersionsRequest {
+    make!(ApiVersionsRequest {
+        client_software_name: "vltava".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+    })
+}
+
 /// Whether the broker denies being `broker` of this cluster. Releases before 0.1.3 cannot be asked.
 pub async fn is_other_broker(
     connection: &mut Connection,
     cluster_id: &str,
     broker: BrokerId,
 ) -> Result<bool, ClientError> {
-    let request = make!(ApiVersionsRequest {
-        client_software_name: "vltava".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-        cluster_id: Some(cluster_id.into()),
-        node_id: broker.value(),
-    });
+    let mut request = api_versions();
+    (request.cluster_id, request.node_id) = (Some(cluster_id.into()), broker.value());
     connection.send(API_VERSIONS_VERSION, &request).await?;
     // An older release answers in version 0. In every version, the error code follows the correlation id.
     let response = connection.receive_frame().await?;

@@ -12,7 +12,7 @@ use vltava_protocol::share::RECORD_LIMIT;
 use vltava_types::{ErrorCode, TopicPartition};
 
 use crate::api::access::AccessContext;
-use crate::api::fetch::is_unknown_or_denied;
+use crate::api::fetch::{end_of_wait, is_unknown_or_denied};
 use crate::api::share_requests::readable_partition;
 use crate::shares::delivery::Delivery;
 use crate::shares::hosted::HostedPartition;
@@ -62,9 +62,9 @@ impl<'a> Poll<'a> {
         Self { context, session, config, partitions, demand, min_bytes, max_bytes, fetched, waiters: BTreeMap::new() }
     }
 
-    /// Ends at the deadline, or earlier if the client disconnects or another request needs the memory.
+    /// Ends at the deadline, or earlier if the client disconnects, leaders change, or another request needs the memory.
     pub async fn run(mut self, deadline: Instant) -> Fetched {
-        let mut ended = std::pin::pin!(tokio::time::timeout_at(deadline, self.context.budget.contended()));
+        let mut ended = std::pin::pin!(end_of_wait(self.context, self.partitions.len(), deadline));
         let mut is_last = Instant::now() >= deadline;
         let closed = &self.context.share_connection.closed;
         while self.session.is_open() && !closed.initialized() && !self.have_acls_changed() {
@@ -85,7 +85,7 @@ impl<'a> Poll<'a> {
             tokio::select! {
                 biased;
                 _ = closed.wait() => {}
-                _ = &mut ended => is_last = true,
+                () = &mut ended => is_last = true,
                 () = self.session.changed.notified() => {}
             }
         }

@@ -8,6 +8,7 @@ use crate::balancer::{BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason,
 use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
 use crate::controller::handover::Handovers;
 use crate::controller::partition_update::Election;
+use crate::controller::planned_elections;
 use crate::controller::reassignment::{cancel, reassign};
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
@@ -70,7 +71,6 @@ impl Balancing {
     pub(super) fn end_moves(&mut self, draft: &mut Draft<'_>, handovers: &Handovers, settings: &Settings, now_ms: i64) {
         let image = draft.image.clone();
         self.progress.retain(|partition, _| image.balancer.moves.contains_key(partition));
-        self.seen_at.retain(|partition, _| image.balancer.moves.contains_key(partition));
         let abandoned = std::mem::take(&mut self.abandoned);
         for (&id, own) in image.balancer.moves.iter() {
             let partition = partition_of(&image, id);
@@ -82,21 +82,10 @@ impl Balancing {
             let is_known = of_leader.is_some() || partition.leader.is_none();
             let may_lose_records =
                 is_known && partition.removing_replicas.iter().any(|it| may_hold_last_copy(&image, id, *it, of_leader));
-            let seen = *self.seen_at.entry(id).or_insert(image.offset);
             if !partition.is_reassigning() && copying.is_empty() {
-                let report = of_leader.filter(|report| report.applied >= seen).and_then(|report| report.find(id));
-                let is_ready = report.is_some_and(|(_, leader)| leader.is_ready_for_election);
-                let may_elect = partition.leader.is_some() && partition.leader != partition.preferred_leader();
-                // Below its minimum ISR a leader never becomes ready, so it stays.
-                let can_commit = partition.isr.len() >= draft.min_insync_replicas(id.topic_id, partition);
-                if may_elect && can_commit && !own.reason.is_urgent() && !is_ready {
-                    continue;
-                }
                 self.completed_moves += 1;
                 forget(draft, id);
-                if can_commit {
-                    elect_preferred_leader(draft, handovers, id, own.reason);
-                }
+                elect_preferred_leader(draft, handovers, id, own.reason);
             } else if may_lose_records && cancel_keeping(draft, id, draft.min_insync_replicas(id.topic_id, partition))
                 || !doomed.is_empty() && cancel_move(draft, id)
             {
@@ -283,9 +272,10 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     true
 }
 
-/// A reassignment keeps a leader that is still a replica.
+/// A reassignment keeps a leader that is still a replica. It stays if its election could lose `acks=1` records.
 fn elect_preferred_leader(draft: &mut Draft<'_>, handovers: &Handovers, id: TopicPartition, reason: Reason) {
-    let is_wanted = draft.config.auto_leader_rebalance_enable || draft.image.balancer.rebalance.is_some();
+    let is_wanted = (draft.config.auto_leader_rebalance_enable || draft.image.balancer.rebalance.is_some())
+        && planned_elections::are_enabled(&draft.image);
     let mut update = draft.update(id);
     if is_wanted && !reason.is_urgent() && update.target.preferred_leader().is_some_and(|it| !handovers.is_impaired(it))
     {

@@ -11,6 +11,7 @@ fn a_full_replica_leads_only_if_no_other_can() {
         up 1 2 3
         create t on=1,2,3
         full 1 t-0
+        confirm t-0
         elect preferred t-0
         down 2
         full 3 t-0
@@ -18,14 +19,18 @@ fn a_full_replica_leads_only_if_no_other_can() {
         down 3
         heartbeat 2
         isr t-0 1,2
+        confirm t-0
         full 1
         elect preferred t-0
+        confirm t-0
         ",
         expect![[r#"
             up 1 2 3
             create t on=1,2,3 -> 1x3
                 t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
             full 1 t-0
+                t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3 successor 2
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2,3 leader 2 epoch 1 isr 1,2,3
             elect preferred t-0 -> t-0 PREFERRED_LEADER_NOT_AVAILABLE
             down 2
@@ -35,10 +40,14 @@ fn a_full_replica_leads_only_if_no_other_can() {
             down 3
                 t-0: 1,2,3 leader 1 epoch 3 isr 1
             heartbeat 2 -> unfenced
-            isr t-0 1,2 -> NEW_LEADER_ELECTED
+            isr t-0 1,2 -> isr 1,2 at 5
+                t-0: 1,2,3 leader 1 epoch 3 isr 1,2 successor 2
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2,3 leader 2 epoch 4 isr 1,2
             full 1
             elect preferred t-0 -> t-0 NONE
+                t-0: 1,2,3 leader 2 epoch 4 isr 1,2 successor 1
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2,3 leader 1 epoch 5 isr 1,2
         "#]],
     );
@@ -82,6 +91,7 @@ fn a_report_that_is_not_repeated_expires() {
         up 1 2
         create t on=1,2
         full 1 t-0
+        confirm t-0
         away 9999
         elect preferred t-0
         away 1
@@ -92,12 +102,14 @@ fn a_report_that_is_not_repeated_expires() {
             create t on=1,2 -> 1x2
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
             full 1 t-0
+                t-0: 1,2 leader 1 epoch 0 isr 1,2 successor 2
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2 leader 2 epoch 1 isr 1,2
             away 9999
             elect preferred t-0 -> t-0 PREFERRED_LEADER_NOT_AVAILABLE
             away 1
             elect preferred t-0 -> t-0 NONE
-                t-0: 1,2 leader 1 epoch 2 isr 1,2
+                t-0: 1,2 leader 2 epoch 1 isr 1,2 successor 1
         "#]],
     );
 }

@@ -76,5 +76,6 @@ fn the_rebalance_skips_a_broker_until_a_minute_after_its_last_request() {
     wait(&mut world, 59);
     assert_state(&mut world, "leader 2 epoch 1 isr 1,2,3");
     wait(&mut world, 2);
+    run(&mut world, "confirm t-0");
     assert_state(&mut world, "leader 1 epoch 2 isr 1,2,3");
 }

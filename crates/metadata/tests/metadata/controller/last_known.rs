@@ -731,6 +731,7 @@ fn a_sole_member_outranks_a_shorter_log_with_a_higher_epoch() {
         create t on=1,2
         reassign t-0 2,1
         elect preferred t-0
+        confirm t-0
         down 2
         down 1
         register 1 run=2 previous=none
@@ -745,14 +746,16 @@ fn a_sole_member_outranks_a_shorter_log_with_a_higher_epoch() {
             reassign t-0 2,1 -> ok
                 t-0: 2,1 leader 1 epoch 0 isr 1,2
             elect preferred t-0 -> t-0 NONE
+                t-0: 2,1 leader 1 epoch 0 isr 1,2 successor 2
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 2,1 leader 2 epoch 1 isr 1,2
             down 2
                 t-0: 2,1 leader 1 epoch 2 isr 1
             down 1
                 t-0: 2,1 no leader, epoch 3 isr - elr 1 last leader 1
-            register 1 run=2 previous=none -> epoch 11
+            register 1 run=2 previous=none -> epoch 12
                 t-0: 2,1 no leader, epoch 3 isr - last known elr 1 last leader 1
-            register 2 run=2 previous=none -> epoch 12
+            register 2 run=2 previous=none -> epoch 13
             heartbeat 2 end=t-0:1:96 -> unfenced
             heartbeat 1 end=t-0:0:100 -> unfenced
                 t-0: 2,1 leader 1 epoch 4 isr 1

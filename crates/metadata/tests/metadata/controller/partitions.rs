@@ -19,6 +19,7 @@ fn elections_on_request() {
         elect preferred t-0
         isr t-0 2,1
         elect preferred
+        confirm t-0
         elect preferred nope-0
         isr t-0 1
         down 1
@@ -43,9 +44,11 @@ fn elections_on_request() {
             isr t-0 2,1 -> isr 2,1 at 2
                 t-0: 1,2 leader 2 epoch 1 isr 2,1
             elect preferred -> t-0 NONE
+                t-0: 1,2 leader 2 epoch 1 isr 2,1 successor 1
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2 leader 1 epoch 2 isr 2,1
             elect preferred nope-0 -> ?-0 UNKNOWN_TOPIC_OR_PARTITION
-            isr t-0 1 -> isr 1 at 4
+            isr t-0 1 -> isr 1 at 5
                 t-0: 1,2 leader 1 epoch 2 isr 1
             down 1
                 t-0: 1,2 no leader, epoch 3 isr - elr 1 last leader 1
@@ -73,6 +76,7 @@ fn preferred_leaders_are_restored_after_the_imbalance_check_interval() {
         heartbeat 1
         heartbeat 2
         wait 0
+        confirm t-0
         ",
         expect![[r#"
             up 1 2
@@ -88,6 +92,8 @@ fn preferred_leaders_are_restored_after_the_imbalance_check_interval() {
             heartbeat 1 -> unfenced
             heartbeat 2 -> unfenced
             wait 0
+                t-0: 1,2 leader 2 epoch 1 isr 2,1 successor 1
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2 leader 1 epoch 2 isr 2,1
         "#]],
     );
@@ -237,6 +243,7 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
         reassign t-0 3,2
         isr t-0 1,3
         elect preferred t-0
+        confirm t-0
         cancel t-0
         isr t-0 1,3
         isr t-0 1
@@ -252,12 +259,14 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
             isr t-0 1,3 -> isr 1,3 at 3
                 t-0: 3,2,1 leader 1 epoch 0 isr 1,3 adding 3 removing 1
             elect preferred t-0 -> t-0 NONE
+                t-0: 3,2,1 leader 1 epoch 0 isr 1,3 adding 3 removing 1 successor 3
+            confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 3,2,1 leader 3 epoch 1 isr 1,3 adding 3 removing 1
             cancel t-0 -> ok
                 t-0: 2,1,3 leader 3 epoch 1 isr 1,3 adding 3 removing 3
             isr t-0 1,3 -> NEW_LEADER_ELECTED
                 t-0: 2,1,3 leader 1 epoch 2 isr 1,3 adding 3 removing 3
-            isr t-0 1 -> isr 1 at 7
+            isr t-0 1 -> isr 1 at 8
                 t-0: 2,1 leader 1 epoch 3 isr 1
         "#]],
     );

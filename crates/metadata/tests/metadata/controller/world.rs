@@ -151,6 +151,10 @@ impl World {
                 Some(leader) => assert!(image.isr.contains(&leader), "the leader is in the isr: {state}"),
                 None => assert!(image.isr.is_empty(), "a non-empty isr has a leader: {state}"),
             }
+            if let Some(successor) = self.image.successors.get(&partition) {
+                assert!(image.isr.contains(successor), "the successor is in the isr: {state}");
+                assert_ne!(image.leader, Some(*successor), "a plan ends with its election: {state}");
+            }
             if !self.has_lost_disks {
                 assert!(isr_and_elr.len() + last_known.len() > 0, "the last copy stays a candidate: {state}");
             }
@@ -159,7 +163,7 @@ impl World {
                 if old.leader != image.leader {
                     assert!(old.leader_epoch < image.leader_epoch, "a leader change bumps the leader epoch: {state}");
                 }
-                if old != image {
+                if old != image || before.successors.get(&partition) != self.image.successors.get(&partition) {
                     assert!(old.partition_epoch < image.partition_epoch, "a change bumps the partition epoch: {state}");
                 }
             }
@@ -267,6 +271,10 @@ impl World {
                 }
             }
             "isr" => self.propose(&words),
+            "confirm" => {
+                let isr = list(&self.partition(self.find(words[0])).isr);
+                self.propose(&[&[words[0], &isr], &words[1..]].concat())
+            }
             "config" => self.alter_config(&words),
             "elect" => {
                 let election_type = if words[0] == "unclean" { ElectionType::Unclean } else { ElectionType::Preferred };
@@ -342,7 +350,7 @@ impl World {
     }
 
     /// Flags: `lost=t-0`, `alone=t-0`, `refuse=t-0`, `fork=0@30` for t-0, and for the log end `epochs=0@0,2@50`, `committed=2@60`,
-    /// `start=N`, `missing=N`.
+    /// `start=N`, `missing=N`. `successor=N` names one for t-0.
     fn evidence(&self, flags: &[&str]) -> LogEvidence {
         let option = |name: &str| flags.iter().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
         let partitions = |name| option(name).map(|word| self.find(word)).into_iter();
@@ -356,6 +364,7 @@ impl World {
         evidence.sole_copies = partitions("alone").collect();
         evidence.refusals = partitions("refuse").map(|id| (id, self.partition(id).leader_epoch)).collect();
         evidence.matches = partitions("match").map(|id| (id, self.partition(id).leader_epoch)).collect();
+        evidence.successors.extend(option("successor").map(|id| (self.find("t-0"), broker(id))));
         let fork_point = option("fork").map(position).map(|at| (self.find("t-0"), at));
         evidence.fork_points.extend(fork_point.map(|(id, at)| (id, (self.partition(id).leader_epoch, at))));
         evidence.histories.extend(option("epochs").map(|epochs| {
@@ -571,7 +580,7 @@ fn name(image: &ClusterImage, partition: TopicPartition) -> String {
 
 /// `t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3`, followed by any other field that is set.
 fn describe(image: &ClusterImage, partition: TopicPartition) -> String {
-    let name = name(image, partition);
+    let (name, successor) = (name(image, partition), image.successors.get(&partition));
     let Some(partition) = image.partition(partition.topic_id, partition.partition) else {
         return format!("{name}: not there");
     };
@@ -595,6 +604,9 @@ fn describe(image: &ClusterImage, partition: TopicPartition) -> String {
     }
     if let Some(last) = partition.last_known_leader {
         write!(line, " last leader {last}").expect("strings can be written");
+    }
+    if let Some(successor) = successor {
+        write!(line, " successor {successor}").expect("strings can be written");
     }
     if partition.leader_recovering {
         line.push_str(" recovering");

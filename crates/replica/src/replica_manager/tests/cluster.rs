@@ -25,7 +25,7 @@ use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, Pa
 use vltava_peer::server::{self, Acceptor, PlaneServer, Routes};
 use vltava_peer::{Plane, promises, replica};
 use vltava_protocol::batch::{BatchBuilder, Origin, batches, records};
-use vltava_replication::IsolatedBroker;
+use vltava_replication::{IsolatedBroker, IsrProposal};
 use vltava_storage::{LogDir, LogManager, MetaProperties, StorageError};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, Offset, PartitionIndex, TimestampMs, TopicId,
@@ -363,9 +363,22 @@ impl Cluster {
         self.quorum.call(&ControllerRequest::DeleteTopics { topics: vec![TopicSelector::Id(topic_id)] });
     }
 
-    pub(super) fn elect_preferred(&self, partition: TopicPartition) {
+    pub(super) fn plan_preferred_election(&self, partition: TopicPartition) {
         let partitions = Some(vec![partition]);
         self.quorum.call(&ControllerRequest::ElectLeaders { election_type: ElectionType::Preferred, partitions });
+    }
+
+    /// Elects at once, by confirming in the leader's name.
+    pub(super) fn elect_preferred(&self, id: TopicPartition) {
+        self.plan_preferred_election(id);
+        let image = self.quorum.image();
+        let partition = image.partition(id.topic_id, id.partition).expect("the partition exists");
+        let Some(leader) = partition.leader.filter(|_| image.successors.contains_key(&id)) else { return };
+        let with_epoch = |id: &BrokerId| (*id, image.brokers[id].broker_epoch);
+        let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
+        let new_isr = partition.isr.iter().map(with_epoch).collect();
+        let proposals = BTreeMap::from([(id, IsrProposal { leader_epoch, partition_epoch, new_isr })]);
+        self.quorum.call(&crate::isr::request(leader, with_epoch(&leader).1, &proposals));
     }
 
     pub(super) fn elect_unclean(&self, partition: TopicPartition) {

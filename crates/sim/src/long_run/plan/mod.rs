@@ -400,6 +400,9 @@ pub const RETENTION: Duration = Duration::from_secs(60);
 /// The `delete.retention.ms` of `TopicKind::Compacted`. It is shorter than the longest broker outage.
 pub const DELETE_RETENTION: Duration = Duration::from_secs(6);
 
+/// A process that is paused for no longer than this keeps its session.
+const HARMLESS_PAUSE: Duration = Duration::from_millis(500);
+
 /// The number of hosts that run clients.
 pub const CLIENT_HOSTS: usize = 2;
 
@@ -416,14 +419,30 @@ impl Plan {
         self.topics.iter().any(|topic| !topic.flushes())
     }
 
-    /// Whether each partition of the topic keeps its leader for the whole run, or changes it only by a move of the balancer.
+    /// Whether the topic's leaders change only as planned, and no follower lags for long. It then keeps every `acks=1` write.
     #[must_use]
-    pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
+    pub fn has_only_planned_elections(&self, topic: &TopicPlan) -> bool {
         let moves_it = |step: &Step| match &step.action {
             Action::Admin(AdminOp::Reassign { topic: moved, .. }) => self.topics[*moved].name == topic.name,
             _ => false,
         };
-        topic.replication_factor == 1 && !self.steps.iter().any(moves_it)
+        let is_harmless = |step: &Step| match &step.action {
+            Action::Admin(_) | Action::Fault(Fault::RollingRestart | Fault::Drain(_) | Fault::Maintenance(_), ..) => {
+                true
+            }
+            Action::Fault(Fault::Pause(_), _, duration) => *duration <= HARMLESS_PAUSE,
+            Action::Fault(..) => false,
+        };
+        // A shorter session may expire without a fault.
+        let has_default_session = self.properties.iter().all(|(name, _)| *name != "broker.session.timeout.ms");
+        (has_default_session && self.steps.iter().all(is_harmless))
+            || (topic.replication_factor == 1 && !self.steps.iter().any(moves_it))
+    }
+
+    #[must_use]
+    #[deprecated(note = "renamed to `has_only_planned_elections`")]
+    pub fn has_one_leader(&self, topic: &TopicPlan) -> bool {
+        self.has_only_planned_elections(topic)
     }
 
     /// The topic of this name, if the plan has it.

@@ -12,14 +12,13 @@ use vltava_client::{ApiError, Client, ClientError, Connection, Options, Security
 use vltava_metadata::features::SCHEMA_VERSION;
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::CreatableTopic;
-use vltava_protocol::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse, WireId as _,
-};
+use vltava_protocol::messages::{ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse, WireId as _};
 use vltava_registry::{Host, Leader, LogError};
 use vltava_security::sasl::{ScramCredential, ScramMechanism};
 use vltava_types::{BrokerId, ErrorCode, HostPort, TopicId};
 
 use super::config::Config;
+use crate::schema_registry::identity::api_versions;
 
 /// The first version with features, so that an old Kafka can be refused clearly too.
 const API_VERSIONS_VERSION: i16 = 3;
@@ -188,13 +187,6 @@ impl Host for ClientHost {
 fn options() -> Options {
     let client_id = CLIENT_ID.to_owned();
     Options { client_id, connect_timeout: CONNECT_TIMEOUT, timeout: REQUEST_TIMEOUT, ..Options::default() }
-}
-
-fn api_versions() -> ApiVersionsRequest {
-    make!(ApiVersionsRequest {
-        client_software_name: "vltava".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    })
 }
 
 fn exists_already(response: &CreateTopicsResponse) -> Result<bool, LogError> {

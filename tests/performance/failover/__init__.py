@@ -1,0 +1,1 @@
+"""How long clients with default settings pause when a leader is killed or restarted."""

@@ -1,0 +1,128 @@
+"""How long clients with default settings pause when a leader is killed or restarted.
+
+    just bench failover                                          # Vltava on loopback
+    just bench failover --site kafka --faults leader --rounds 3
+    just bench failover --site containers --faults leader        # needs a Docker engine and `cargo xtask image`
+    just bench failover --site namespaces --faults vanish        # needs root
+"""
+
+import argparse
+import random
+import signal
+import statistics
+import time
+from collections.abc import Callable
+from functools import reduce
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from harness import wire
+from harness.processes import Broker, Cluster, wait_for
+from harness.topics import create_topic
+
+from . import clients
+from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client
+from .sites import SITES
+
+FAULTS = {
+    "leader": "SIGKILL of the leader",
+    "controller": "SIGKILL of the leader and controller",
+    "coordinator": "SIGKILL of the leader and coordinator",
+    "restart": "SIGTERM of the leader, each broker in turn",
+    "vanish": "The leader's address vanishes",
+}
+
+#: After this long, no client's backoff remembers the last fault.
+QUIET_SECONDS = 11
+
+TOPICS = (TOPIC, TRANSACTIONAL_TOPIC)
+OFFSETS, TRANSACTIONS = "__consumer_offsets", "__transaction_state"
+
+Pauses = dict[tuple[str, str], float]
+Summary = Callable[[list[float]], float]
+SUMMARIES: dict[str, Summary] = {"median": statistics.median, "longest": max}
+
+
+def partition_of(key: str) -> int:
+    """A coordinator's partition among the default 50, by Java's `String.hashCode`."""
+    unsigned = reduce(lambda hashed, letter: (31 * hashed + ord(letter)) % 2**32, key, 0)
+    return min(unsigned, 2**32 - unsigned) % 50
+
+
+def elect(cluster: Cluster, topic: str, partition: int, leader: Broker) -> None:
+    def leads() -> bool:
+        with leader.connect(30) as connection:
+            wire.reassign(connection, topic, partition, [node.node_id for node in (leader, *cluster.others(leader))])
+            wire.elect_preferred(connection, topic, partition)
+        return bool(cluster.leader(topic, partition) is leader)
+
+    if cluster.leader(topic, partition) is not leader:
+        wait_for(f"broker {leader.node_id} to lead {topic}-{partition}", leads, 60)
+
+
+def arrange(cluster: Cluster, fault: str, turn: int) -> Broker:
+    """Chooses a victim with the fault's roles. The consumers also read partitions that the survivors lead."""
+    cluster.wait_in_sync(*TOPICS, OFFSETS, TRANSACTIONS, timeout=240)
+    controller = cluster.broker(cluster.controller())
+    victims = {"controller": [controller], "restart": cluster.brokers}.get(fault, cluster.others(controller))
+    victim: Broker = victims[turn % len(victims)]
+    for topic in TOPICS:
+        for partition, leader in enumerate([victim, *cluster.others(victim)]):
+            elect(cluster, topic, partition, leader)
+    coordinated = [(TRANSACTIONS, "transactions"), *((OFFSETS, name) for name in NAMES)]
+    for topic, key in coordinated if fault != "restart" else []:
+        elect(cluster, topic, partition_of(key), victim if fault == "coordinator" else cluster.others(victim)[0])
+    return victim
+
+
+def measure(victim: Broker, fault: str, running: list[Client], set_cut: Callable[[Broker, bool], None] | None) -> Pauses:
+    # The random part keeps the fault out of step with the clients' timers.
+    time.sleep(QUIET_SECONDS - 1 + random.random())
+    for client in running:
+        client.skip_output()
+    time.sleep(1)
+    began = time.time()
+    if fault == "vanish" and set_cut:
+        set_cut(victim, True)
+    (victim.stop if fault == "restart" else victim.kill)()
+    ended = time.time()
+    time.sleep(0.7)
+    pauses = {(client.name, role): client.pause(role, began, ended) for client in running for role in ROLES}
+    if set_cut:
+        set_cut(victim, False)
+    return pauses
+
+
+def row(title: str, rounds: list[Pauses], summary: Summary) -> str:
+    cells = [" / ".join(f"{summary([one[name, role] for one in rounds]):.2f}" for role in ROLES) for name in NAMES]
+    return f"| {title} | {' | '.join(cells)} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--site", choices=SITES, default="loopback")
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=[name for name in FAULTS if name != "vanish"])
+    parser.add_argument("--rounds", type=int, default=7, choices=range(1, 101), metavar="1..100")
+    options = parser.parse_args()
+    if "vanish" in options.faults and options.site != "namespaces":
+        parser.error("the fault vanish needs --site namespaces")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    clients.build_go_client()
+    results: dict[str, list[Pauses]] = {fault: [] for fault in options.faults}
+    with TemporaryDirectory(prefix="vltava-failover-") as name, SITES[options.site](Path(name)) as (cluster, set_cut):
+        for topic in TOPICS:
+            create_topic(cluster, topic, 3)
+        with clients.running(cluster.bootstrap, Path(name)) as running:
+            for fault, rounds in results.items():
+                for turn in range(options.rounds):
+                    rounds.append(measure(arrange(cluster, fault, turn), fault, running, set_cut))
+                    print(row(f"{fault} {turn + 1}", rounds[-1:], max), flush=True)
+                    cluster.start()
+    for title, summary in SUMMARIES.items():
+        print(f"\n| {title} pause of producer / consumer, s | {' | '.join(NAMES)} |\n|---|{'--:|' * len(NAMES)}")
+        for fault, rounds in results.items():
+            print(row(FAULTS[fault], rounds, summary))
+
+
+if __name__ == "__main__":
+    main()

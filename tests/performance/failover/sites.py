@@ -1,0 +1,79 @@
+"""Where the three nodes run. Each site also has the call that makes a node unreachable for the others, if it can."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from harness import processes
+from harness.kafka import PRODUCTION_JVM, KafkaCluster
+from harness.links import linked_cluster
+from harness.processes import REPLICATED, Broker, Cluster
+
+from ..cluster.programs import ROOT
+
+Site = Iterator[tuple[Cluster, Callable[[Broker, bool], None] | None]]
+
+
+@contextmanager
+def loopback(directory: Path) -> Site:
+    with processes.running(Cluster(directory, **REPLICATED)) as cluster:
+        yield cluster, None
+
+
+@contextmanager
+def kafka(directory: Path) -> Site:
+    with processes.running(KafkaCluster(directory, 3, PRODUCTION_JVM, **REPLICATED)) as cluster:
+        yield cluster, None
+
+
+@contextmanager
+def namespaces(directory: Path) -> Site:
+    with linked_cluster(directory, **REPLICATED) as (cluster, links):
+        yield cluster.start(), lambda node, is_cut: links.cut(node.node_id) if is_cut else links.heal()
+
+
+def output_of(*command: str) -> str:
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+
+
+class Container(Broker):
+    def __init__(self, node_id: int, container: str, directory: Path) -> None:
+        super().__init__(node_id, directory, {}, 9091 + node_id)
+        self.container, self.is_running = container, True
+
+    def runs(self) -> bool:
+        return self.is_running
+
+    def start(self) -> None:
+        self.docker("start")
+
+    def kill(self) -> None:
+        self.docker("kill")
+
+    def stop(self, timeout: float = 40.0) -> None:
+        self.docker("stop")
+
+    def docker(self, command: str) -> None:
+        output_of("docker", command, self.container)
+        self.is_running = command == "start"
+
+
+@contextmanager
+def containers(directory: Path) -> Site:
+    """The compose file of three brokers."""
+    program = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
+    compose = [*program, "--file", str(ROOT / "deploy/compose/three-brokers.yml"), "-p", f"failover-{os.getpid()}"]
+    try:
+        output_of(*compose, "up", "--detach")
+        cluster = Cluster(directory)
+        cluster.brokers = [Container(node, output_of(*compose, "ps", "--quiet", f"broker-{node}"), directory)
+                           for node in (1, 2, 3)]
+        yield cluster.start(), None
+    finally:
+        output_of(*compose, "down", "--volumes")
+
+
+SITES = {site.__name__: site for site in (loopback, containers, namespaces, kafka)}
