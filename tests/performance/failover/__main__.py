@@ -22,7 +22,7 @@ from harness.topics import create_topic
 
 from . import clients
 from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client
-from .sites import SITES
+from .sites import SITES, SetCut
 
 FAULTS = {
     "leader": "SIGKILL of the leader",
@@ -75,7 +75,7 @@ def arrange(cluster: Cluster, fault: str, turn: int) -> Broker:
     return victim
 
 
-def measure(victim: Broker, fault: str, running: list[Client], set_cut: Callable[[Broker, bool], None] | None) -> Pauses:
+def measure(victim: Broker, fault: str, running: list[Client], set_cut: SetCut | None) -> Pauses:
     # The random part keeps the fault out of step with the clients' timers.
     time.sleep(QUIET_SECONDS - 1 + random.random())
     for client in running:

@@ -1,4 +1,4 @@
-"""python_client.py LIBRARY BOOTSTRAP TOPIC: a producer and a consumer with default settings. `clients.py` reads them."""
+"""python_client.py LIBRARY BOOTSTRAP TOPIC: a producer and a consumer with default settings."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Where the three nodes run. Each site also has the call that makes a node unreachable for the others, if it can."""
+"""Where the three nodes run."""
 
 import os
 import shutil
@@ -14,7 +14,9 @@ from harness.processes import REPLICATED, Broker, Cluster
 
 from ..cluster.programs import ROOT
 
-Site = Iterator[tuple[Cluster, Callable[[Broker, bool], None] | None]]
+#: Makes a node unreachable for the others, or reachable again.
+SetCut = Callable[[Broker, bool], None]
+Site = Iterator[tuple[Cluster, SetCut | None]]
 
 
 @contextmanager

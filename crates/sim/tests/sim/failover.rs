@@ -81,7 +81,7 @@ async fn coordinator(connection: &mut Connection, group: &str) -> turmoil::Resul
 #[test]
 fn no_survivor_names_a_killed_leader_or_coordinator() {
     alone(|| {
-        check(3, async |operator: Rc<Operator>, seed: u64| {
+        check(3, |operator, seed| async move {
             let victim = 1 + seed as i32;
             let survivor = victim % 3 + 1;
             let (mut first, mut second) = (connect(survivor).await?, connect(survivor).await?);
@@ -105,7 +105,7 @@ fn no_survivor_names_a_killed_leader_or_coordinator() {
 #[test]
 fn metadata_does_not_wait_for_an_election_without_a_quorum() {
     alone(|| {
-        check(1, async |operator: Rc<Operator>, _: u64| {
+        check(1, |operator, _| async move {
             let mut survivor = connect(1).await?;
             operator.act(|cluster| cluster.kill(2)).await;
             sleep(2 * SECOND).await;
@@ -123,7 +123,7 @@ fn metadata_does_not_wait_for_an_election_without_a_quorum() {
 #[test]
 fn a_failover_ends_the_wait_of_a_fetch_for_another_partition() {
     alone(|| {
-        check(2, async |operator: Rc<Operator>, seed: u64| {
+        check(2, |operator, seed| async move {
             let leader = find_leader(BOOTSTRAP, "t").await?;
             let (victim, mut client) = (leader % 3 + 1, Client::new(BOOTSTRAP, Options::default()));
             let fault = async {
@@ -147,7 +147,7 @@ fn a_failover_ends_the_wait_of_a_fetch_for_another_partition() {
 #[test]
 fn brokers_that_stop_in_turn_each_take_under_five_seconds() {
     alone(|| {
-        check(3, async |operator: Rc<Operator>, seed: u64| {
+        check(3, |operator, seed| async move {
             let last = (find_controller(BOOTSTRAP).await? + seed as i32 - 1) % 3 + 1;
             for broker in (1..=3).filter(|id| *id != last).chain([last]) {
                 if broker == last {
@@ -174,7 +174,7 @@ fn brokers_that_stop_in_turn_each_take_under_five_seconds() {
 #[test]
 fn a_restarted_broker_names_itself_from_its_first_response() {
     alone(|| {
-        check(1, async |operator: Rc<Operator>, _: u64| {
+        check(1, |operator, _| async move {
             for _ in 0..6 {
                 operator.act(|cluster| (1..=3).for_each(|broker| cluster.kill(broker))).await;
                 sleep(SECOND / 10).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use vltava_host::random::Generator;
-use vltava_sim::long_run::{self, Action, AdminOp, Fault, Plan, Step, Target, Violation};
+use vltava_sim::long_run::{self, Action, AdminOp, Fault, NetworkFault, Plan, Step, Target, Violation};
 use vltava_sim::{LinkSpeed, show_events};
 use vltava_testing::alone;
 use vltava_types::mutation;
@@ -31,6 +31,8 @@ fn plan(seed: u64) -> Plan {
     plan.topics.truncate(1);
     plan.topics[0].partitions = 4;
     plan.topics[0].min_insync_replicas = 1 + random.below(2) as i16;
+    plan.groups.truncate(1);
+    plan.groups[0].topics = vec![0];
     plan.producers.truncate(1);
     let mut alone = plan.producers[0].clone();
     (alone.acks, alone.is_idempotent, alone.pace, alone.linger) = (1, false, SECOND / 50, Duration::ZERO);
@@ -53,7 +55,18 @@ fn plan(seed: u64) -> Plan {
         let pause = Action::Fault(Fault::Pause(1), follower, Duration::from_millis(100 + random.below(400)));
         steps.extend([Step { at, action }, Step { at: at + Duration::from_millis(random.below(500)), action: pause }]);
     }
-    let (voters, controllers) = if random.below(3) == 0 { (0, 3) } else { (3, 0) };
+    let speed = |round_trip_ms| LinkSpeed { round_trip: Duration::from_millis(round_trip_ms), mbit_per_second: 100 };
+    let (voters, controllers, links) = if seed % 12 < 8 { (0, 3, None) } else { (3, 0, Some(speed(80))) };
+    if links.is_none() {
+        // The controllers stay near, so that an election overtakes the records.
+        for broker in 1..4 {
+            let fault = NetworkFault::Limited(broker, (broker + 1..=4).collect(), speed(200 + random.below(100)));
+            steps.insert(
+                0,
+                Step { at: SECOND, action: Action::Fault(Fault::Network(fault), Target::Named, 30 * SECOND) },
+            );
+        }
+    }
     Plan {
         seed,
         brokers: 4,
@@ -61,10 +74,9 @@ fn plan(seed: u64) -> Plan {
         controllers,
         data_threads: 1,
         data_disks: 0,
-        links: Some(LinkSpeed { round_trip: Duration::from_millis(40 + random.below(80)), mbit_per_second: 100 }),
+        links,
         duration: 22 * SECOND,
         readers: vec![],
-        groups: vec![],
         transactions: None,
         availability: None,
         steps,

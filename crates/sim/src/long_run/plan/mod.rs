@@ -400,7 +400,7 @@ pub const RETENTION: Duration = Duration::from_secs(60);
 /// The `delete.retention.ms` of `TopicKind::Compacted`. It is shorter than the longest broker outage.
 pub const DELETE_RETENTION: Duration = Duration::from_secs(6);
 
-/// A process that is paused for no longer than this keeps its session.
+/// A process that is paused or delayed for no longer than this keeps its session.
 const HARMLESS_PAUSE: Duration = Duration::from_millis(500);
 
 /// The number of hosts that run clients.
@@ -431,6 +431,9 @@ impl Plan {
                 true
             }
             Action::Fault(Fault::Pause(_), _, duration) => *duration <= HARMLESS_PAUSE,
+            Action::Fault(Fault::Network(NetworkFault::Limited(.., speed)), ..) => {
+                speed.mbit_per_second >= 100 && speed.round_trip <= HARMLESS_PAUSE
+            }
             Action::Fault(..) => false,
         };
         // A shorter session may expire without a fault.
