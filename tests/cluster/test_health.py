@@ -120,7 +120,7 @@ def test_a_broker_that_lost_the_only_replicas_is_ready_and_its_advice_works(clus
     broker.wipe()
     broker.start()
 
-    warning = "no leader for deleted-0, elected-0: every replica that was in sync has lost its disk"
+    warning = "no leader for deleted-0, elected-0: the log is missing on broker 2"
     assert readiness(broker, f"ready\nwarning: {warning}")[0] == 200
     assert warning in health(broker, "--ready").stderr
     wait_for("the log line", lambda: warning in broker.log_text())
@@ -146,9 +146,9 @@ def test_the_advice_for_missing_logs_works(cluster, tmp_path):
     for name in ("deleted-0", "restored-0", "pair-0"):
         (first.data / name).rename(tmp_path / name)
     first.start()
-    assert readiness(first, "no leader for deleted-0, restored-0: the only replica is on this broker")[0] == 503
+    assert readiness(first, "no leader for deleted-0, pair-0, restored-0: the log is missing on broker 1")[0] == 503
     doctor.wait_named(cluster, "node 1 logged an error for .*restored-0.*: the directory of a replica is missing")
-    follow_advice(cluster, first, "no leader for pair-0: the last in-sync replica is on this broker")
+    succeed(cluster, "elect", "unclean", "pair:0")
     write_to_new_topic(second, "pair")
     wait_for("the node's findings", lambda: "warning: node 1 has logged errors" in health(first).stderr)
     delete(cluster, "deleted")

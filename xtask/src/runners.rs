@@ -72,14 +72,22 @@ pub fn simulator(selection: &Selection) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub fn long_elections() -> anyhow::Result<()> {
+    let mut tests = cargo();
+    run(tests
+        .args(["test", "--release", "--package=vltava-metadata", "outage_model::"])
+        .env("VLTAVA_MODEL_FAULTS", "3"))
+}
+
 pub fn long_sim_storage() -> anyhow::Result<()> {
     run(sim_tests().args(STORAGE_TESTS))
 }
 
 pub fn long_sim_features() -> anyhow::Result<()> {
     run(sim_tests()
-        .args(["mirror::", "planned_elections::", "share_groups::", "streams_groups::", "tiering::"])
+        .args(["mirror::", "outages::", "planned_elections::", "share_groups::", "streams_groups::", "tiering::"])
         .env("VLTAVA_MIRROR_SEEDS", "40")
+        .env("VLTAVA_OUTAGE_SEEDS", "60")
         .env("VLTAVA_PLANNED_SEEDS", "0..100")
         .env("VLTAVA_SHARE_SEEDS", "0..100")
         .env("VLTAVA_STREAMS_SEEDS", "0..100")

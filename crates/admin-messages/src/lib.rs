@@ -7,6 +7,7 @@ pub mod balancer;
 pub mod inventory;
 pub mod mirrors;
 pub mod redrive_checks;
+pub mod remedies;
 pub mod reports;
 pub mod rpc;
 pub mod tiering;

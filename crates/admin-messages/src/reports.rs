@@ -4,10 +4,14 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::remedies::Outage;
 use crate::rpc::Service;
 
 /// Needs DescribeConfigs on the cluster.
 pub const REPORTS: Service = Service::new(0x5652, "this node does not report its health");
+
+/// Bounds the lists in a [`Report`].
+pub const MAX_PARTITIONS: usize = 10_000;
 
 /// Returns a [`Report`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +35,12 @@ pub struct Report {
     /// Absent from the reports of older nodes.
     #[serde(default)]
     pub ignored_configs: Vec<IgnoredConfig>,
+    /// Those of the partitions without a leader. Each names at most [`MAX_PARTITIONS`].
+    #[serde(default)]
+    pub outages: Vec<Outage>,
+    /// The log end offsets of at most [`MAX_PARTITIONS`] partitions without a leader.
+    #[serde(default)]
+    pub log_ends: Vec<((String, i32), i64)>,
 }
 
 /// A dynamic broker config that is stored and has no effect.

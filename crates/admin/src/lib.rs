@@ -11,6 +11,8 @@ pub mod health;
 #[cfg(feature = "tools")]
 pub mod lag;
 pub mod lookup;
+#[cfg(feature = "tools")]
+pub mod losses;
 pub mod mirrors;
 #[cfg(feature = "tools")]
 pub mod moves;
@@ -39,4 +41,4 @@ pub mod tiering;
 pub mod topics;
 
 pub use notices::{Monitor, Notices};
-pub use vltava_admin_messages::{inventory, redrive_checks, reports};
+pub use vltava_admin_messages::{inventory, redrive_checks, remedies, reports};

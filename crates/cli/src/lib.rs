@@ -36,7 +36,7 @@ mod watchdog;
 mod writer;
 pub mod zookeeper;
 
-use vltava_admin::{failures, lookup};
+use vltava_admin::{failures, lookup, losses};
 
 #[allow(deprecated, reason = "exports the aliases at their released paths")]
 pub use compat::{connect, people};

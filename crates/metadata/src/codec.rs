@@ -25,7 +25,7 @@ use crate::controller::{
     CreatedTopicDetail, ElectionType, FullReplica, FullReplicas, Heartbeat, HeartbeatReply, LogEnd, LogEvidence,
     LogHistory, ProducerIdBlock, Reassignment, RegisterBroker, TopicSelector, VoterChange,
 };
-use crate::elections::ElectionState;
+use crate::elections::{ElectionState, OutageState};
 use crate::features::SupportedFeatures;
 use crate::record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};
 use wire::{Reader, Wire, wire_enum, wire_frames, wire_struct};
@@ -132,10 +132,11 @@ wire_frames! {
         20 => Voters { voters },
         21 => Mirror { 0: record },
         22 => Remote { 0: record },
-        23 => ElectionState { partition, state },
+        23 => ElectionState { partition, state } if state.outage == OutageState::default(),
         24 => IpQuota { 0: quota },
         25 => Balancer { 0: record },
         26 => PlannedElection { partition, successor },
+        27 version 2 => ElectionState { partition, state },
     }
 }
 
@@ -224,8 +225,9 @@ wire_struct! {
     ElectionState {
         unverified_epoch, missing_below, overruled, damaged, sole_copy, handover_epoch, deleted, unreported_fork,
         fork_points,
-    }
+    } unless default since 2 { outage }
 }
+wire_struct! { OutageState { lost, abandoned_epoch, is_loss_accepted, later_logs } }
 wire_enum! {
     ConfigResource {
         0 => Topic { 0: topic_id },

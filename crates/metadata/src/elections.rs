@@ -29,6 +29,29 @@ pub struct ElectionState {
     /// The replicas that have missed unverified elections, until their logs match a leader's. Each has the lowest
     /// position that a winner has reported. The partition may have abandoned the replica's records beyond it.
     pub fork_points: Vec<(BrokerId, Option<LogPosition>)>,
+    pub outage: OutageState,
+}
+
+/// What a partition needs to come back from an outage. It is recorded from `controller.version` 4 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutageState {
+    /// The candidates whose log is lost or has failed. Nothing has been committed since, so one whose log returns is a
+    /// candidate again.
+    pub lost: Vec<BrokerId>,
+    /// The last epoch whose leader went on without any candidate. A log that ends before it does not count as returned.
+    pub abandoned_epoch: LeaderEpoch,
+    /// An operator has asked for an unclean election, which waits for an empty log to replace a lost one.
+    pub is_loss_accepted: bool,
+    /// The replicas whose logs have later leader epochs than the partition, while the metadata may be stale.
+    pub later_logs: Vec<BrokerId>,
+}
+
+/// Whether a log's epoch can come from metadata that is newer than the partition's `current` one. The upper half of
+/// the range is more likely a flipped bit.
+#[must_use]
+pub const fn is_later_epoch(epoch: LeaderEpoch, current: LeaderEpoch) -> bool {
+    current.0 < epoch.0 && epoch.0 < i32::MAX / 2
 }
 
 /// The epoch of a record, and the offset after it.
@@ -42,6 +65,13 @@ impl ElectionState {
     #[must_use]
     pub fn is_recorded(image: &ClusterImage) -> bool {
         CONTROLLER_VERSION.level(image) >= 3
+    }
+
+    /// Whether the cluster has finalized the level at which [`ElectionState::outage`] is recorded, and at which a leader
+    /// confirms an ISR before it commits with it.
+    #[must_use]
+    pub fn has_outages(image: &ClusterImage) -> bool {
+        CONTROLLER_VERSION.level(image) >= 4
     }
 
     #[must_use]

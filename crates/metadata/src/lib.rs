@@ -23,7 +23,7 @@ pub mod recovery;
 pub mod remote;
 pub mod scram;
 
-pub use elections::{ElectionState, LogPosition};
+pub use elections::{ElectionState, LogPosition, OutageState, is_later_epoch};
 pub use image::{BrokerImage, ClusterImage, ConfigImage, PartitionImage, TopicImage};
 pub use map::{ImageMap, MapChange, MapIter, MapRange};
 pub use record::{BrokerRegistration, ConfigResource, Endpoint, MetadataRecord, PartitionChange, PartitionRecord};

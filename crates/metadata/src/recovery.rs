@@ -157,6 +157,7 @@ fn unverified_elections(image: &ClusterImage) -> Vec<MetadataRecord> {
     let records = image.partitions().map(|(partition, current)| {
         let known = ElectionState::of(image, partition);
         let mut state = ElectionState { unverified_epoch: current.leader_epoch, overruled: vec![], ..known };
+        (state.outage.later_logs, state.outage.is_loss_accepted) = (vec![], false);
         state.begin_fork(current.replicas.iter().copied(), None);
         MetadataRecord::ElectionState { partition, state }
     });

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::ServerState;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_host::random;
 use vltava_metadata::Endpoint;
@@ -28,6 +29,7 @@ use vltava_peer::raft::{JoinRequest, RaftClient};
 use vltava_types::{DirectoryId, Uuid};
 
 use crate::active_controller::LeaderContact;
+use crate::clones;
 use crate::discovery::{Answer, LocalNode, Step, decide};
 use crate::history::REMEDY;
 use crate::identity::Identity;
@@ -58,8 +60,14 @@ const REDIAL_INTERVAL: Duration = Duration::from_secs(10);
 /// A member without leader contact for this long asks to join again. Elections take less time.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
-/// Forms or joins the quorum, then keeps this node's entry in the membership up to date. Never returns.
-pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc<LeaderContact>) {
+/// Forms or joins the quorum, then keeps this node's entry in the membership up to date. Returns only if another
+/// process runs as this node, which stops Raft.
+pub(crate) async fn run(
+    identity: Arc<Identity>,
+    raft: Raft,
+    leader_contact: Arc<LeaderContact>,
+    stop_reason: watch::Sender<Option<String>>,
+) {
     let (mut configured, mut dialed_at) = (dial_configured(&identity), Instant::now());
     let mut reported: Option<(JoinRefusal, Instant)> = None;
     loop {
@@ -72,7 +80,12 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
         if dialed_at.elapsed() >= REDIAL_INTERVAL {
             (configured, dialed_at) = (dial_configured(&identity), Instant::now());
         }
-        let answers = describe([configured.clone(), other_voters(&identity, &configured)].concat()).await;
+        let others = describe([configured.clone(), other_voters(&identity, &configured)].concat());
+        let (answers, original) = tokio::join!(others, clones::find_original(&identity));
+        if original.is_some() {
+            stop_reason.send_replace(original);
+            return;
+        }
         announce_new_address(&identity, &raft, &answers).await;
         let own = LocalNode {
             node_id: identity.node_id,
@@ -90,7 +103,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
                 form(&identity, &raft, voters, with_id).await.map_err(JoinRefusal::Pending)
             }
             Step::Join(leader) => join(&identity, &leader).await,
-            Step::ForeignLeader(leader_id) => Err(JoinRefusal::HistoryConflict(format!(
+            Step::ForeignLeader(leader_id) => Err(JoinRefusal::Conflict(format!(
                 "node {leader_id} leads another cluster than the one in this node's log; {REMEDY}"
             ))),
             Step::Wait(reason) => Err(JoinRefusal::Pending(reason)),
@@ -99,7 +112,7 @@ pub(crate) async fn run(identity: Arc<Identity>, raft: Raft, leader_contact: Arc
             && reported.as_ref().is_none_or(|(last, at)| *last != refusal || at.elapsed() >= REPORT_INTERVAL)
         {
             match &refusal {
-                JoinRefusal::HistoryConflict(reason) => {
+                JoinRefusal::Conflict(reason) => {
                     tracing::error!(name: "every-30-seconds", "this node cannot join the metadata quorum: {reason}")
                 }
                 JoinRefusal::Pending(reason) => tracing::info!(reason, "waiting for the metadata quorum"),
@@ -153,7 +166,7 @@ async fn join(identity: &Identity, leader: &Endpoint) -> Result<(), JoinRefusal>
     let explain = |reason| format!("the leader at {}:{} has not added this node: {reason}", leader.host, leader.port);
     match RaftClient::new(leader).join(request, JOIN_DEADLINE).await {
         Ok(response) if response.accepted => Ok(()),
-        Ok(response) if response.is_history_conflict => Err(JoinRefusal::HistoryConflict(explain(response.message))),
+        Ok(response) if response.is_history_conflict => Err(JoinRefusal::Conflict(explain(response.message))),
         Ok(response) => Err(JoinRefusal::Pending(explain(response.message))),
         Err(error) => Err(JoinRefusal::Pending(explain(error.to_string()))),
     }

@@ -599,7 +599,7 @@ async fn start(
         leadership: Leadership::default(),
         started_at: Instant::now(),
     };
-    let forming = formation::run(identity.clone(), raft.clone(), leader_contact);
+    let forming = formation::run(identity.clone(), raft.clone(), leader_contact, stop_reason_sender.clone());
     tasks.spawn(critical("active controller", active_controller.run()));
     let duplicates = duplicate::run(identity.clone(), images.clone(), stop_reason_sender.clone());
     tasks.spawn(critical("duplicate recovery", duplicates));

@@ -21,12 +21,13 @@ use crate::types::{Entry, LogId, StoredMembership, TypeConfig, term_of};
 const FORMATION_ID_LEVEL: i16 = 2;
 
 /// The operator's remedy for a node whose log has another history than its quorum's.
-pub(crate) const REMEDY: &str = "if the quorum was recovered, or a majority of the voters runs after one was restored from \
-                                 a backup, run `vltava quorum rejoin` on the nodes that it shuts out. Otherwise a node \
-                                 probably formed a new cluster after it lost its disk. If a majority of the original \
+pub(crate) const REMEDY: &str = "if you have just run `vltava quorum recover`, run `vltava quorum rejoin` on the nodes that \
+                                 it shuts out. If a voter was restored from a backup, those nodes have the newer \
+                                 metadata: stop all nodes, and run `vltava quorum recover` on one of them. Otherwise a \
+                                 node probably formed a new cluster after it lost its disk. If a majority of the original \
                                  voters still has its logs, stop that node, empty its directories, and list all \
                                  controllers in its controller.quorum.bootstrap.servers. If not, delete nothing, and \
-                                 see `vltava quorum recover` in docs/operate/data-directories.md";
+                                 see docs/operate/data-directories.md";
 
 /// Identifies one formation of a cluster, whatever its cluster id.
 pub(crate) type FormationId = Uuid;

@@ -26,6 +26,7 @@ mod active_controller;
 mod activity;
 mod admission;
 mod balancing;
+mod clones;
 mod damage;
 mod discovery;
 mod election_delay;

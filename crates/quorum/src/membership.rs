@@ -21,14 +21,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use vltava_metadata::controller::QuorumMember;
 use vltava_metadata::features::CONTROLLER_VERSION;
 use vltava_metadata::{ClusterImage, MetadataRecord};
-use vltava_peer::client::FIRST_CALL_TIMEOUT;
-use vltava_peer::raft::{JoinResponse, RaftClient};
+use vltava_peer::raft::JoinResponse;
 use vltava_types::BrokerId;
 
+use crate::clones;
 use crate::history::{LogSummary, REMEDY};
-use crate::identity::{Identity, directory_from_wire};
+use crate::identity::Identity;
 use crate::metrics::current;
-use crate::peers::address;
 use crate::state_machine::Raft;
 use crate::types::{Member, RaftMetrics, broker_id};
 
@@ -109,7 +108,7 @@ pub(crate) async fn run(
                 asked_at.insert(node_id, Instant::now());
                 let image = images.borrow().clone();
                 let outcome = match check_join(&identity, &raft, &image, log) {
-                    Ok(()) => admit_member(&raft, node_id, member).await.map_err(JoinRefusal::Pending),
+                    Ok(()) => admit_member(&raft, node_id, member).await,
                     refused => refused,
                 };
                 let response = match outcome {
@@ -138,15 +137,16 @@ pub(crate) async fn run(
 pub(crate) enum JoinRefusal {
     /// A later attempt may succeed.
     Pending(String),
-    /// The node's log has another history than the leader's. Only an operator can resolve that.
-    HistoryConflict(String),
+    /// The node's log has another history than the leader's, or another process has its id. Only an operator can
+    /// resolve that.
+    Conflict(String),
 }
 
 impl From<JoinRefusal> for JoinResponse {
     fn from(refusal: JoinRefusal) -> Self {
         match refusal {
             JoinRefusal::Pending(message) => Self { accepted: false, message, is_history_conflict: false },
-            JoinRefusal::HistoryConflict(message) => Self { accepted: false, message, is_history_conflict: true },
+            JoinRefusal::Conflict(message) => Self { accepted: false, message, is_history_conflict: true },
         }
     }
 }
@@ -168,7 +168,7 @@ fn check_join(identity: &Identity, raft: &Raft, image: &ClusterImage, log: LogSu
     if voters.iter().filter(|id| is_live(&metrics, **id)).count() * 2 <= voters.len() {
         return Err(JoinRefusal::Pending("the leader has lost its majority".to_owned()));
     }
-    Err(JoinRefusal::HistoryConflict(format!(
+    Err(JoinRefusal::Conflict(format!(
         "the leader's log lacks entry {} of this node's log; {REMEDY}",
         missing.log_id.index
     )))
@@ -186,10 +186,16 @@ pub(crate) fn voters_to_record(identity: &Identity, image: &ClusterImage) -> Opt
     (voters.len() > 1 || identity.is_bootstrap_server()).then_some(MetadataRecord::Voters { voters })
 }
 
-async fn admit_member(raft: &Raft, node_id: u64, member: Member) -> Result<(), String> {
+async fn admit_member(raft: &Raft, node_id: u64, member: Member) -> Result<(), JoinRefusal> {
     let metrics = current(raft);
     let recorded = metrics.membership_config.get_node(&node_id).cloned();
-    match required_change(recorded.as_ref(), &member) {
+    let change = required_change(recorded.as_ref(), &member);
+    if let Some(recorded) = recorded.filter(|_| change != Change::None)
+        && clones::is_other_process(node_id, &recorded, &member.endpoint).await
+    {
+        return Err(JoinRefusal::Conflict(clones::conflict(node_id, &recorded)));
+    }
+    let admitted = match change {
         Change::None => Ok(()),
         Change::Add => add(raft, node_id, member).await,
         Change::Move => {
@@ -197,15 +203,12 @@ async fn admit_member(raft: &Raft, node_id: u64, member: Member) -> Result<(), S
             raft.change_membership(change, true).await.map(|_| ()).map_err(|error| error.to_string())
         }
         Change::Replace => {
-            let recorded = recorded.expect("only a recorded member is replaced");
-            if is_alive(node_id, &recorded).await {
-                return Err(format!("another process runs as node {node_id}"));
-            }
             tracing::warn!(node_id, directory_id = %member.directory_id, "a node came back with another directory");
-            remove(raft, &metrics, node_id).await?;
+            remove(raft, &metrics, node_id).await.map_err(JoinRefusal::Pending)?;
             add(raft, node_id, member).await
         }
-    }
+    };
+    admitted.map_err(JoinRefusal::Pending)
 }
 
 fn required_change(recorded: Option<&Member>, asking: &Member) -> Change {
@@ -232,15 +235,6 @@ async fn remove(raft: &Raft, metrics: &RaftMetrics, node_id: u64) -> Result<(), 
     raft.change_membership(change, false).await.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Whether the recorded member's process is still running. If so, the joining node is a second process with the same
-/// node id, and must not displace it.
-async fn is_alive(node_id: u64, recorded: &Member) -> bool {
-    match RaftClient::new(&address(node_id, &recorded.endpoint)).describe(FIRST_CALL_TIMEOUT).await {
-        Ok(description) => directory_from_wire(&description.directory_id) == Some(recorded.directory_id),
-        Err(_) => false,
-    }
-}
-
 async fn remove_unregistered(
     identity: &Identity,
     raft: &Raft,
@@ -249,7 +243,7 @@ async fn remove_unregistered(
 ) {
     let metrics = current(raft);
     for (node_id, member) in unregistered(&identity.intended_voters(), &metrics, image, asked_at) {
-        if is_alive(node_id, &member).await {
+        if clones::running_as(node_id, &member).await.is_some() {
             continue;
         }
         match remove(raft, &metrics, node_id).await {

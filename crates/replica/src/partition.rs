@@ -25,6 +25,7 @@ mod former_leaders;
 mod impaired;
 #[cfg(vltava_sim)]
 mod inspection;
+mod later_epochs;
 mod leader;
 mod lock;
 mod maintenance;
@@ -159,6 +160,8 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
+    /// The last epoch of a log that may have had unreplicated `acks=1` records at the last shutdown.
+    stopped_in: Option<LeaderEpoch>,
     /// Whether `acks=1` requests may be waiting for a planned election. They are woken if it does not come.
     was_handing_over: bool,
     /// Since when the log has had unflushed records, for `flush.ms`.
@@ -220,6 +223,8 @@ impl Partition {
         let checkpointed_log_start = log.missing_from().unwrap_or(offsets.log_start_offset);
         let mut completeness = Completeness::default();
         completeness.on_cleaning(disk.log_dir.cleaned_up_to(&name).unwrap_or_default());
+        let has_tail = offsets.high_watermark < offsets.log_end_offset && disk.log_dir.has_unreplicated_tails();
+        let stopped_in = log.epochs().epoch_of(offsets.log_end_offset.plus(-1)).filter(|_| has_tail);
         let state = State {
             log: Some(log),
             role,
@@ -242,6 +247,7 @@ impl Partition {
             matched_in: None,
             sole_copy_in: None,
             acknowledged_alone_below: offsets.log_end_offset,
+            stopped_in,
             was_handing_over: false,
             unflushed_since_ms: None,
         };

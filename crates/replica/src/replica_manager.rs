@@ -54,7 +54,7 @@ mod tasks;
 mod topic_recorder;
 mod unclaimed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -82,6 +82,7 @@ use disk_monitor::DiskMonitor;
 use dynamic_config::DynamicConfig;
 use handover::Handovers;
 use hosted_partitions::HostedPartitions;
+pub use hosted_partitions::OfflineCause;
 use isolation::IsolationDetector;
 use jobs::Jobs;
 use link_monitor::LinkMonitor;
@@ -399,6 +400,12 @@ impl ReplicaManager {
         self.partitions.offline()
     }
 
+    /// [`ReplicaManager::offline_partitions`], each with its cause.
+    #[must_use]
+    pub fn offline_causes(&self) -> BTreeMap<TopicPartition, OfflineCause> {
+        self.partitions.offline_causes()
+    }
+
     /// The log ends of leaderless partitions, for the next heartbeat. Those that do not fit follow in later heartbeats.
     #[must_use]
     pub fn log_ends(&self) -> Vec<LogEnd> {
@@ -460,6 +467,13 @@ impl ReplicaManager {
     #[must_use]
     pub fn may_be_replaced(&self) -> bool {
         self.context.may_be_replaced()
+    }
+
+    /// Whether the session ended so long ago that clients should be offered this broker's committed records again. The
+    /// other nodes may be switched off, which looks the same as a network partition.
+    #[must_use]
+    pub fn may_be_last_survivor(&self) -> bool {
+        self.context.may_be_last_survivor()
     }
 
     /// How long ago the session expired, if another node has been unreachable since. `None` if all of them answer

@@ -30,6 +30,8 @@ pub struct DiscardPolicy {
     pub fork_point: Option<(LeaderEpoch, Offset)>,
     /// The first unverified election whose fork point the controller does not know yet.
     pub unreported_fork: Option<LeaderEpoch>,
+    /// Whether the controller decides about a log with later epochs than the partition's.
+    pub may_keep_later_epochs: bool,
 }
 
 /// What must happen before a [`FollowerAction`] removes records.
@@ -164,6 +166,7 @@ mod tests {
         deleted: None,
         fork_point: None,
         unreported_fork: None,
+        may_keep_later_epochs: true,
     };
 
     /// The log has offsets 10 to 29 of epoch 3, and its high watermark is 20.

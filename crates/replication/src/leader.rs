@@ -14,10 +14,12 @@
 //! either ISR, so the leader waits for the members of both (KIP-497).
 //!
 //! # Eligible leader replicas (ELR, KIP-966)
-//! The high watermark does not advance while the committed ISR is smaller than `min.insync.replicas`. A replica that
-//! leaves such an ISR therefore still has every committed record. The controller keeps it in the ELR, and can elect it
-//! if the ISR becomes empty. The controller maintains the ELR. The leader's part is to hold back the high watermark,
-//! and to make DeleteRecords wait for ELR members.
+//! The high watermark does not advance while the committed ISR is smaller than `min.insync.replicas`, or while the
+//! controller has a candidate outside it. A replica that leaves the ISR therefore still has every committed record. The
+//! controller keeps it in the ELR, and can elect it if the ISR becomes empty. DeleteRecords waits for it too.
+//!
+//! The leader ends that by proposing an ISR that is large enough, even an unchanged one. The controller thus learns
+//! that the leader runs, and may commit without the other candidates (ADR 29).
 
 mod impaired;
 mod lost_start;
@@ -66,8 +68,8 @@ pub struct PartitionAssignment {
     pub partition_epoch: PartitionEpoch,
     pub replicas: Vec<BrokerId>,
     pub isr: Vec<BrokerId>,
-    /// The replicas outside the ISR that the controller may elect even if they never follow this leader: the ELR and
-    /// the last known ELR (KIP-966).
+    /// The replicas outside the ISR that the controller may elect even if they never follow this leader: the ELR, the
+    /// last known ELR (KIP-966), and the former members whose log may return.
     pub other_candidates: Vec<BrokerId>,
     /// The replicas that a reassignment removes as soon as they have subscribed to this leader.
     pub removing_replicas: Vec<BrokerId>,
@@ -715,6 +717,7 @@ impl LeaderState {
             && self.lost_start.is_none()
             && self.promises.is_empty()
             && !self.assignment.departure.is_due()
+            && !self.must_confirm_isr()
             && self.followers.iter().all(is_idle)
     }
 
@@ -746,6 +749,11 @@ impl LeaderState {
 
     fn required_in_sync_replicas(&self) -> usize {
         self.config.min_in_sync_replicas.min(self.assignment.filled_replicas)
+    }
+
+    /// Whether only the candidates outside the ISR keep this leader from committing.
+    fn must_confirm_isr(&self) -> bool {
+        !self.assignment.other_candidates.is_empty() && self.check_min_in_sync_replicas().is_ok()
     }
 
     fn initial_followers(&self, now_ms: i64) -> BTreeMap<BrokerId, FollowerProgress> {
@@ -812,9 +820,9 @@ impl LeaderState {
         if self.is_bound_by_promise() {
             return vec![];
         }
-        if self.check_min_in_sync_replicas().is_err() && !mutation::is_off("strict-min-isr") {
-            // Nothing is committed below `min.insync.replicas`, so ELR members keep having every committed record
-            // (KIP-966).
+        let has_other_candidates = self.check_min_in_sync_replicas().is_err() || self.must_confirm_isr();
+        if has_other_candidates && !mutation::is_off("strict-min-isr") {
+            // They keep having every committed record (KIP-966).
             return vec![];
         }
         let durability = self.config.durability;
@@ -887,7 +895,7 @@ impl LeaderState {
         let joining: BTreeSet<BrokerId> = self.followers.iter().filter_map(may_join).collect();
         // A leader that only waits to be replaced confirms its ISR instead.
         let is_due = self.assignment.departure.is_due();
-        if joining.is_empty() && (!is_due || now_ms < self.next_confirmation_ms) {
+        if joining.is_empty() && !self.must_confirm_isr() && (!is_due || now_ms < self.next_confirmation_ms) {
             // A delayed duplicate of a rejected confirmation can still elect a successor.
             self.handover_offset.take_if(|_| !is_due && !self.is_broker_stopping);
             return vec![];

@@ -51,6 +51,7 @@ pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 /// The failure marker: exists from an I/O error until a start has reread the directory from the disk. It need not be
 /// durable, because it only warns against the page cache, which a reboot clears too.
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
+const UNREPLICATED_TAILS_FILE: &str = "vltava-unreplicated-tails";
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
 pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
@@ -232,6 +233,18 @@ impl LogDir {
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         fs::write_atomically(&path, contents.as_bytes()).at(&path)
+    }
+
+    /// Records whether the broker stops as the leader of a log whose `acks=1` records a follower lacks.
+    pub fn set_unreplicated_tails(&self, has_any: bool) -> Result<(), StorageError> {
+        let path = self.path.join(UNREPLICATED_TAILS_FILE);
+        if has_any { fs::write_atomically(&path, b"") } else { fs::remove_if_present(&path) }.at(&path)
+    }
+
+    /// See [`LogDir::set_unreplicated_tails`].
+    #[must_use]
+    pub fn has_unreplicated_tails(&self) -> bool {
+        fs::metadata(self.path.join(UNREPLICATED_TAILS_FILE)).is_ok()
     }
 
     /// Records that a write or flush has failed. The next process must not trust the page cache, which may hold pages

@@ -90,16 +90,16 @@ fn recover(arguments: &RecoverArguments, console: &mut Console<'_>) -> anyhow::R
     }
     let lost_brokers = Vec::from_iter(arguments.lost_brokers.iter().copied().map(BrokerId));
     let plan = node.plan(arguments.from.as_deref(), &lost_brokers)?;
+    let node_id = node.config().node_id;
+    console.text(report::summary(node_id, &plan).show(arguments.output, console.colours))?;
+    console.complain(format_args!("\nWhat may be missing:\n- {}\n", report::risks(node_id, &plan).join("\n- ")))?;
     let next_steps = if arguments.dry_run {
         report::AFTER_DRY_RUN.to_owned()
     } else {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         report::kept(runtime.block_on(node.recover(&plan))?) + &report::next_steps(node.config(), &plan)
     };
-    let node_id = node.config().node_id;
-    console.text(report::summary(node_id, &plan).show(arguments.output, console.colours))?;
-    let risks = report::risks(node_id, &plan).join("\n- ");
-    Ok(console.complain(format_args!("\nWhat may be missing:\n- {risks}\n\n{next_steps}"))?)
+    Ok(console.complain(next_steps)?)
 }
 
 fn rejoin(arguments: &NodeArguments, console: &mut Console<'_>) -> anyhow::Result<()> {

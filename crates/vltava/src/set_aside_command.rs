@@ -157,6 +157,9 @@ async fn adopt(arguments: &Adopt, console: &mut Console<'_>) -> Outcome {
 fn drop_items(paths: &[PathBuf], console: &mut Console<'_>) -> Outcome {
     // A wrong path stops the command before it deletes anything.
     for item in paths.iter().map(|path| SetAsideItem::at(path)).collect::<Result<Vec<_>, _>>()? {
+        for (log, (first, last)) in contents::offsets(&item.path) {
+            console.complain(format_args!("deleting {log}: offsets {first} to {last}"))?;
+        }
         item.delete()?;
         console.line(format_args!("Dropped {}.", item.path.display()))?;
     }

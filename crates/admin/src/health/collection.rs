@@ -84,14 +84,16 @@ pub async fn collect(connected: Result<&mut Admin, String>, target: &Target) -> 
     let tiering = Box::pin(tiering(admin.fork()));
     let reports = Box::pin(reports::Survey::new(admin.fork(), &facts).run(target));
     let balancer = Box::pin(balancer(admin.fork(), matches!(facts.quorum, Quorum::Available(_))));
-    let (visits, mirrors, tiering, reports, balancer, ()) =
-        tokio::join!(visits, mirrors, tiering, reports, balancer, async {
+    let cut_off = Box::pin(broker::find_cut_off(&facts));
+    let (visits, mirrors, tiering, reports, balancer, cut_off, ()) =
+        tokio::join!(visits, mirrors, tiering, reports, balancer, cut_off, async {
             reassignments(admin, &mut facts).await;
             configs(admin, &mut facts).await;
             schemas(admin, &mut facts).await;
         });
     (facts.servers, facts.controllers) = (reports.servers, reports.controllers);
     facts.gaps.extend(reports.gaps);
+    facts.brokers.iter_mut().for_each(|(id, broker)| broker.is_cut_off = cut_off.contains(id));
     match mirrors {
         Ok(mirrors) => facts.mirrors = mirrors,
         Err(cause) => facts.add_gap(Check::Mirrors, "", cause),

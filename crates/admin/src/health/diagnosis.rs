@@ -33,6 +33,7 @@ pub fn diagnose(facts: &Facts) -> Vec<Finding> {
         reports::problems,
         reports::clocks,
         reports::ignored_configs,
+        partitions::outages,
         partitions::replication,
         redundancy::single_copies,
         redundancy::racks,
@@ -86,7 +87,7 @@ fn defer_to_quorum(finding: &mut Finding, quorum: &Quorum) {
         | Check::Throttles
         | Check::Upgrade => "",
     };
-    (finding.fix, finding.command) = (format!("{harmless}{restore}"), None);
+    (finding.fix, finding.command, finding.remedy) = (format!("{harmless}{restore}"), None, None);
 }
 
 fn connection(facts: &Facts) -> Vec<Finding> {

@@ -119,6 +119,8 @@ pub struct Broker {
     pub address: String,
     pub rack: Option<String>,
     pub is_fenced: bool,
+    /// Whether it is fenced, and its address accepts connections all the same.
+    pub is_cut_off: bool,
     /// Why the address does not lead to this broker. A fenced broker is not tried.
     pub address_failure: Option<String>,
     /// Whether that is because nothing answers there.
@@ -183,6 +185,10 @@ pub struct Transaction {
 impl Facts {
     pub fn add_gap(&mut self, check: Check, subject: impl Into<String>, cause: Cause) {
         self.gaps.push(Gap { check, subject: subject.into(), cause });
+    }
+
+    pub fn is_cut_off(&self, id: i32) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| broker.is_cut_off)
     }
 
     /// Fenced, or not registered although the brokers are known.

@@ -1,6 +1,7 @@
 //! One entry of the doctor's list.
 
 use super::facts::Check;
+use crate::remedies::Remedy;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
@@ -11,6 +12,8 @@ pub struct Finding {
     pub fix: String,
     /// The arguments of `vltava`, without those of the connection.
     pub command: Option<Vec<String>>,
+    /// What `fix` says, for a finding about a partition or a node that does not serve.
+    pub remedy: Option<Remedy>,
 }
 
 /// Worst first.
@@ -27,7 +30,7 @@ pub enum Severity {
 
 impl Finding {
     pub fn new(severity: Severity, check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { severity, check, problem: problem.into(), fix: fix.into(), command: None }
+        Self { severity, check, problem: problem.into(), fix: fix.into(), command: None, remedy: None }
     }
 
     pub fn critical(check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
@@ -36,6 +39,10 @@ impl Finding {
 
     pub fn warning(check: Check, problem: impl Into<String>, fix: impl Into<String>) -> Self {
         Self::new(Severity::Warning, check, problem, fix)
+    }
+
+    pub(super) fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { remedy: Some(remedy), ..self }
     }
 
     pub fn with_command(mut self, words: impl IntoIterator<Item = impl ToString>) -> Self {

@@ -83,9 +83,7 @@ async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> R
     let timeout = ControllerTimeout::start(request.timeout_ms);
     match timeout.call(context.broker, asked).await {
         Ok(ControllerResponse::ElectLeaders(mut elected)) => {
-            if election_type == ElectionType::Preferred {
-                wait_for_planned_elections(context, &mut elected, timeout.deadline).await;
-            }
+            wait_for_planned_elections(context, election_type, &mut elected, timeout.deadline).await;
             for (partition, outcome) in elected {
                 let (topic, index) = named(context, partition);
                 outcomes.entry(topic).or_default().insert(index, outcome);
@@ -97,9 +95,11 @@ async fn elect(context: &RequestContext<'_>, request: &ElectLeadersRequest) -> R
     }
 }
 
-/// The controller only plans to replace a working leader. Replaces each success with the outcome of that plan.
+/// The controller only plans to replace a working leader, or to elect the empty log that replaces a lost one. Replaces
+/// each success with the outcome of that plan.
 async fn wait_for_planned_elections(
     context: &RequestContext<'_>,
+    election_type: ElectionType,
     elected: &mut [(TopicPartition, Result<(), ControllerError>)],
     deadline: Instant,
 ) {
@@ -112,6 +112,9 @@ async fn wait_for_planned_elections(
             let is_planned = image.successors.contains_key(id);
             *was_planned |= is_planned;
             let Some(partition) = image.partition(id.topic_id, id.partition) else { return false };
+            if election_type == ElectionType::Unclean {
+                return partition.leader.is_none();
+            }
             let is_elected = partition.leader == partition.preferred_leader();
             if is_planned || !(is_elected || *was_planned) {
                 return true;

@@ -58,8 +58,8 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
     let image = image_after_failover(context.broker, image, |image, id| wanted.has_leader(image, id)).await;
 
     let (broker, listener) = (&**context.broker, context.connection.listener.as_str());
-    let view =
-        View { broker, image: &image, listener, version: context.version, hidden: presumed_fenced(broker, &image) };
+    let hidden = presumed_fenced(broker, &image).filter(|_| !broker.replicas.may_be_last_survivor());
+    let view = View { broker, image: &image, listener, version: context.version, hidden };
     let mut topics: Vec<MetadataResponseTopic> = match wanted {
         Wanted::All => {
             let visible =

@@ -81,10 +81,21 @@ impl Entity {
         if matches!(self.kind, Kind::Broker | Kind::BrokerLogger) { self.entity.parse().ok() } else { None }
     }
 
+    async fn announce_losses(&self, changes: &[ConfigChange], admin: &mut Admin, console: &mut Console<'_>) -> Outcome {
+        if self.kind == Kind::Topic && changes.iter().any(|change| RETENTION.contains(&change.name.as_str())) {
+            let topic = std::slice::from_ref(&self.entity);
+            crate::losses::of_topics(admin, topic, "changing the retention of", console).await?;
+        }
+        Ok(())
+    }
+
     async fn alter(&self, changes: &[ConfigChange], admin: &mut Admin) -> Result<(), AdminError> {
         admin.alter_configs(self.broker(), self.resource_type(), self.name(), changes).await
     }
 }
+
+/// The topic configs that decide which records are deleted.
+const RETENTION: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     match command {
@@ -105,6 +116,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
             let set = |(name, value)| ConfigChange { name, value: Some(value) };
             let changes: Vec<ConfigChange> = configs.into_iter().map(set).collect();
             let mut admin = common.admin(console).await?;
+            entity.announce_losses(&changes, &mut admin, console).await?;
             entity.alter(&changes, &mut admin).await.map_err(cannot(format!("set configs of {}", entity.entity)))?;
             let resource = (entity.resource_type(), entity.name());
             ignored_configs::warn(&mut admin, entity.broker(), resource, &changes, console).await?;
@@ -113,7 +125,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
         Command::Unset { common, entity, names } => {
             let unset = |name| ConfigChange { name, value: None };
             let changes: Vec<ConfigChange> = names.into_iter().map(unset).collect();
-            let outcome = entity.alter(&changes, &mut common.admin(console).await?).await;
+            let mut admin = common.admin(console).await?;
+            entity.announce_losses(&changes, &mut admin, console).await?;
+            let outcome = entity.alter(&changes, &mut admin).await;
             outcome.map_err(cannot(format!("unset configs of {}", entity.entity)))?;
             Ok(console.complain(format_args!("unset {} of {}", list(&changes), entity.entity))?)
         }

@@ -7,6 +7,7 @@ use anstyle::{AnsiColor, Style};
 use clap::Args;
 use serde_json::json;
 use vltava_admin::health::{self, Finding, Severity, Verdict};
+use vltava_admin::remedies::Remedy;
 
 use super::Common;
 use super::report::{Format, Report};
@@ -59,7 +60,7 @@ const fn exit_code(worst: Severity) -> u8 {
 }
 
 fn report(findings: &[Finding], connection: &[String]) -> Report {
-    let mut report = Report::new(&["severity", "check", "problem", "fix", "command"]);
+    let mut report = Report::new(&["severity", "check", "problem", "fix", "command", "remedy"]);
     for finding in findings {
         report.push(vec![
             json!(finding.severity.name()),
@@ -67,6 +68,7 @@ fn report(findings: &[Finding], connection: &[String]) -> Report {
             json!(finding.problem),
             json!(finding.fix),
             json!(finding.command_line(connection)),
+            json!(finding.remedy.as_ref().map(Remedy::name)),
         ]);
     }
     report

@@ -208,6 +208,9 @@ pub async fn elect(arguments: ElectArguments, console: &mut Console<'_>) -> Outc
         Election::Unclean => ElectionType::Unclean,
     };
     let scope = (!wanted.is_empty()).then_some(&wanted[..]);
+    if arguments.election == Election::Unclean {
+        crate::losses::of_unclean_election(&mut admin, scope, console).await?;
+    }
     let outcomes = admin.elect_leaders(election, scope).await.map_err(cannot("elect leaders"))?;
     let mut report = Report::new(&["topic", "partition", "outcome"])
         .with_alarm(|name, value| name == "outcome" && *value != json!("elected") && *value != json!("not needed"));

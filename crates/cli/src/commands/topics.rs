@@ -112,7 +112,9 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
                     "_schemas holds the schema registry, and without it records cannot be decoded; to delete it anyway, add --delete-schemas"
                 );
             }
-            let outcomes = topics::delete(&mut common.admin(console).await?, &topics, delete_schemas).await;
+            let mut admin = common.admin(console).await?;
+            crate::losses::of_topics(&mut admin, &topics, "deleting", console).await?;
+            let outcomes = topics::delete(&mut admin, &topics, delete_schemas).await;
             let mut failures = Failures::to("delete");
             for (topic, outcome) in outcomes.map_err(cannot(format!("delete {}", topics.join(", "))))? {
                 if failures.check(&topic, outcome).is_some() {

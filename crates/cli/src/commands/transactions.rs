@@ -51,7 +51,7 @@ pub async fn run(command: Command, console: &mut Console<'_>) -> Outcome {
     let report = match &command {
         Command::List { open, .. } => list(admin, *open).await?,
         Command::Describe { transactional_id, .. } => describe(admin, transactional_id).await?,
-        Command::Abort { transactional_id, .. } => abort(admin, transactional_id).await?,
+        Command::Abort { transactional_id, .. } => abort(admin, transactional_id, console).await?,
     };
     common.show(&report, console)
 }
@@ -94,10 +94,14 @@ async fn describe(admin: &mut Admin, id: &str) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-async fn abort(admin: &mut Admin, id: &str) -> anyhow::Result<Report> {
+async fn abort(admin: &mut Admin, id: &str, console: &mut Console<'_>) -> anyhow::Result<Report> {
     let (_, transaction) = look_up(admin, id).await?;
     let state = transaction.transaction_state.as_str();
     ensure!(state == "Ongoing", "{id} has no transaction to abort: its state is {state}");
+    let topics = transaction.topics.iter();
+    let partitions = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.to_string(), *index)));
+    let partitions = Vec::from_iter(partitions);
+    crate::losses::of_abort(admin, transaction.producer_id, &partitions, console).await?;
     admin.fence_producer(id).await.map_err(cannot(format!("abort the transaction of {id}")))?;
     let mut report = Report::new(&["transactional_id", "fenced_producer_id", "partitions"]);
     report.push(vec![json!(id), json!(transaction.producer_id), json!(partition_names(&transaction))]);

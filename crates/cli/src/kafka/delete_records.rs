@@ -40,6 +40,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let text = json::read_file(options.value("offset-json-file")?.unwrap_or_default())?;
     let wanted = parse(&text).map_err(Failure::Message)?;
     let mut admin = reach(&connection, console).await?;
+    crate::losses::of_deletion(&mut admin, &wanted, console).await?;
     console.line("Executing records delete operation")?;
     let outcomes = admin.delete_records(&wanted).await.map_err(|error| Failure::Message(java_text(&error)))?;
     console.line("Records delete operation completed:")?;

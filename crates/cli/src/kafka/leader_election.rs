@@ -60,6 +60,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     fail_if_refused(bootstrap, connection.limit, console).await?;
     connection.limit = connection.limit.min(std::time::Duration::from_secs(30));
     let mut admin = reach(&connection, console).await?;
+    if election == ElectionType::Unclean {
+        crate::losses::of_unclean_election(&mut admin, partitions.as_deref(), console).await?;
+    }
     let outcomes = match admin.elect_leaders(election, partitions.as_deref()).await {
         Ok(outcomes) => outcomes,
         Err(AdminError::Api(ApiError { code: ErrorCode::RequestTimedOut, .. })) => {

@@ -137,6 +137,7 @@ async fn act(options: &Options, connection: &Target, console: &mut Console<'_>) 
         return Err(missing(options));
     }
     if options.has("delete") {
+        crate::losses::of_topics(&mut admin, &names, "deleting", console).await?;
         return Ok(admin.delete_topics(&names).await?);
     }
     let count = options.number("partitions")?.unwrap_or_default();

@@ -342,23 +342,34 @@ macro_rules! wire_struct {
     (
         $name:ident { $($field:ident),* $(,)? }
         $(since $version:literal { $($later:ident = $absent:expr),* $(,)? })*
+        $(unless default since $optional_version:literal { $optional:ident })?
     ) => {
         impl Wire for $name {
             fn write(&self, out: &mut Vec<u8>) {
-                let Self { $($field,)* $($($later,)*)* } = self;
+                let Self { $($field,)* $($($later,)*)* $($optional)? } = self;
                 $($field.write(out);)*
                 $($($later.write(out);)*)*
+                // The frame's guard chooses the version that matches.
+                $(if *$optional != Default::default() {
+                    $optional.write(out);
+                })?
             }
 
             fn read(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
                 $(let $field = Wire::read(input)?;)*
                 $($(let $later = if input.version() < $version { $absent } else { Wire::read(input)? };)*)*
-                Ok(Self { $($field,)* $($($later,)*)* })
+                $(let $optional =
+                    if input.version() < $optional_version { Default::default() } else { Wire::read(input)? };)?
+                Ok(Self { $($field,)* $($($later,)*)* $($optional)? })
             }
 
             #[cfg(test)]
             fn sample(entropy: &mut wire::Entropy<'_>) -> Self {
-                Self { $($field: Wire::sample(entropy),)* $($($later: Wire::sample(entropy),)*)* }
+                Self {
+                    $($field: Wire::sample(entropy),)*
+                    $($($later: Wire::sample(entropy),)*)*
+                    $($optional: Wire::sample(entropy))?
+                }
             }
         }
     };

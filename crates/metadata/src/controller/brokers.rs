@@ -4,7 +4,7 @@
 //! - After a clean shutdown, with all its log directories, it keeps its ELR memberships.
 //! - After an unclean shutdown, or with a directory missing, it moves to the last known ELR. If it cannot show
 //!   that its disks are those of its last run, its logs also count as damaged.
-//! - If all its directories were replaced, its logs are lost and it leaves both sets.
+//! - If all its directories were replaced, its logs are lost and it leaves both sets, until they return.
 
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 

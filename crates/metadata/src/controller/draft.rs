@@ -151,6 +151,16 @@ impl<'a> Draft<'a> {
         self.sessions.is_offline(broker_id, partition)
     }
 
+    /// Whether the broker runs, and has reported that it has no log of the partition.
+    pub(super) fn has_lost(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.image.is_active(broker_id) && self.sessions.is_lost(broker_id, partition)
+    }
+
+    /// The active brokers that report any log with a later leader epoch than its partition's.
+    pub(super) fn brokers_with_later_epochs(&self) -> impl Iterator<Item = BrokerId> {
+        self.sessions.brokers_with_later_epochs().filter(|id| self.image.is_active(*id))
+    }
+
     /// The topic's `min.insync.replicas`, capped at [`PartitionImage::filled_replicas`].
     pub(super) fn min_insync_replicas(&self, topic_id: TopicId, partition: &PartitionImage) -> usize {
         let configured = self

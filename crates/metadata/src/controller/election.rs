@@ -9,6 +9,7 @@ use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 use super::draft::{Draft, error};
 use super::partition_update::Election;
 use super::{Controller, ControllerError, Decision, ElectionType};
+use crate::elections::ElectionState;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::MetadataRecord;
 
@@ -128,6 +129,9 @@ fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPar
     if is_planned || !is_needed(election_type, image) {
         return Ok(());
     }
+    if election_type == ElectionType::Unclean && accept_loss(draft, partition) {
+        return Ok(());
+    }
     Err(match election_type {
         ElectionType::Preferred => {
             error(ErrorCode::PreferredLeaderNotAvailable, "The preferred leader was not available.")
@@ -136,6 +140,20 @@ fn elect(draft: &mut Draft<'_>, election_type: ElectionType, partition: TopicPar
             error(ErrorCode::EligibleLeadersNotAvailable, "Eligible topic partition leaders are not available.")
         }
     })
+}
+
+/// Lets the running brokers that have lost the partition's log start with an empty one, which is then elected. Returns
+/// whether there is any.
+fn accept_loss(draft: &mut Draft<'_>, partition: TopicPartition) -> bool {
+    let mut update = draft.update(partition);
+    let lost = Vec::from_iter(update.target.replicas.iter().copied().filter(|id| draft.has_lost(*id, partition)));
+    if lost.is_empty() || !ElectionState::has_outages(&draft.image) {
+        return false;
+    }
+    lost.into_iter().for_each(|id| update.on_log_lost(id));
+    update.state.outage.is_loss_accepted = true;
+    draft.apply(update);
+    true
 }
 
 fn is_needed(election_type: ElectionType, partition: &PartitionImage) -> bool {

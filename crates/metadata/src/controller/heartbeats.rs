@@ -52,6 +52,8 @@ impl Controller {
                 new_ends.insert(end.partition);
             }
         }
+        session.has_later_epochs = session.log_ends.values().any(|log| log.later.is_some());
+        session.lost = request.evidence.lost.iter().copied().collect();
         // Unfence a broker only after it has applied its own fencing. Until then it may act on its former leaderships.
         session.fenced_at = broker.fenced.then(|| session.fenced_at.unwrap_or(image.offset));
         let is_caught_up = session.applied >= session.registered_at.max(session.fenced_at.unwrap_or_default());
@@ -202,7 +204,7 @@ fn handle_evidence(draft: &mut Draft<'_>, request: &Heartbeat) {
         if let Some(mut update) = begin(draft, id).filter(|update| update.target.leader_epoch == leader_epoch)
             && draft.may_lead(broker_id, id)
         {
-            update.on_refused_truncation();
+            update.on_refusal(broker_id);
             draft.apply(update);
         }
     }

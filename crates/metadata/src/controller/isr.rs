@@ -57,6 +57,7 @@ fn alter_partition(
     // A leader that is to be replaced proposes its ISR, or a larger one, only when it is ready.
     update.is_leader_ready = update.target.isr.iter().all(|member| isr.contains(member));
     update.target.isr = isr;
+    update.is_proposal = true;
     update.target.leader_recovering &= !proposal.leader_recovered;
     draft.apply(update);
 

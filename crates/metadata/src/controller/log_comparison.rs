@@ -1,10 +1,11 @@
 //! The election by log end, for a partition without an available member of the ISR or ELR (ADR 20).
 //!
-//! A *member* is a replica of the ELR or the last known ELR. It had every committed record when it left the ISR. Its
-//! broker cannot prove that it still has them: a disk snapshot from the same run looks exactly like a crash. So no log
-//! is elected on its own word while another can be compared with it.
+//! A *member* is a replica of the ELR or the last known ELR, or one whose lost log has returned. It had every committed
+//! record when it left the ISR. Its broker cannot prove that it still has them: a disk snapshot from the same run looks
+//! exactly like a crash. So no log is elected on its own word while another can be compared with it.
 //!
-//! [`Comparison::can_decide`] says whom the election waits for, and [`Comparison::best`] who wins.
+//! [`Comparison::can_decide`] says whom the election waits for, and [`Comparison::best`] who wins. The table in
+//! `docs/reference/durability.md` states both.
 
 use std::cmp::Ordering;
 
@@ -21,6 +22,7 @@ pub(super) struct Comparison<'a> {
     replicas: Vec<Replica<'a>>,
     unverified_epoch: LeaderEpoch,
     is_replaceable: bool,
+    later_logs: Vec<BrokerId>,
 }
 
 struct Replica<'a> {
@@ -63,10 +65,19 @@ impl<'a> Comparison<'a> {
                 Presence::Absent
             }
         };
+        let has_returned = |replica: BrokerId| {
+            let is_same_log = |log: &ReportedLog| {
+                let latest_epoch = log.latest_epoch().unwrap_or(LeaderEpoch(0));
+                log.history.is_original && log.later.is_none() && state.outage.abandoned_epoch <= latest_epoch
+            };
+            state.outage.lost.contains(&replica)
+                && matches!(presence(replica), Presence::Reported(log) if is_same_log(log))
+        };
         let replicas = partition.replicas.iter().rev().map(|&replica| Replica {
             id: replica,
             is_member: partition.eligible_leader_replicas.contains(&replica)
-                || partition.last_known_eligible_replicas.contains(&replica),
+                || partition.last_known_eligible_replicas.contains(&replica)
+                || has_returned(replica),
             is_last_leader: partition.last_known_leader == Some(replica),
             is_damaged: state.damaged.contains(&replica),
             is_overruled: state.overruled.contains(&replica),
@@ -74,10 +85,14 @@ impl<'a> Comparison<'a> {
         });
         let is_recorded = ElectionState::is_recorded(&draft.image);
         let is_replaceable = is_recorded && state.is_replaceable(partition);
-        let mut comparison =
-            Self { replicas: replicas.collect(), unverified_epoch: state.unverified_epoch, is_replaceable };
+        let (replicas, unverified_epoch) = (replicas.collect(), state.unverified_epoch);
+        let mut comparison = Self { replicas, unverified_epoch, is_replaceable, later_logs: vec![] };
+        if ElectionState::has_outages(&draft.image) {
+            comparison.weigh_later_epochs(draft, &state.outage.later_logs);
+        }
         let may_be_abandoned = |(_, log): &Candidate<'_>| {
-            !is_recorded || log.latest_epoch().unwrap_or(LeaderEpoch(0)) < state.unverified_epoch
+            let is_old = !is_recorded || log.latest_epoch().unwrap_or(LeaderEpoch(0)) < state.unverified_epoch;
+            is_old && !comparison.is_metadata_stale()
         };
         let abandoned = comparison.reported().filter(|log| may_be_abandoned(log) && comparison.is_abandoned(*log));
         let abandoned: Vec<BrokerId> = abandoned.map(|(replica, _)| replica.id).collect();
@@ -85,6 +100,48 @@ impl<'a> Comparison<'a> {
             (replica.presence, replica.is_overruled) = (Presence::Reported(&BLANK_LOG), true);
         }
         comparison
+    }
+
+    /// Decides whether logs with later epochs than the partition's may show stale metadata. `known` have reported such
+    /// logs before. If only one broker has any, its disk may as well be foreign or corrupt. That takes evidence: two
+    /// other logs, or committed records that it does not continue.
+    fn weigh_later_epochs(&mut self, draft: &Draft<'_>, known: &[BrokerId]) {
+        let is_later = |replica: &&Replica<'_>| match replica.presence {
+            Presence::Reported(log) => log.later.is_some(),
+            Presence::Gone => false,
+            _ => known.contains(&replica.id),
+        };
+        self.later_logs = self.replicas.iter().filter(is_later).map(|replica| replica.id).collect();
+        let [suspect] = self.later_logs[..] else { return };
+        // The replacement of a lost log knows nothing.
+        let is_witness = |(replica, log): &Candidate<'_>| replica.id != suspect && log.history.is_original;
+        let later = self.reported().find_map(|(_, log)| log.later.as_deref());
+        let is_outvoted = self.reported().filter(is_witness).count() >= 2;
+        let refutes =
+            |(_, log): Candidate<'_>| is_outvoted || later.is_some_and(|later| !later.contains_committed(log));
+        let is_refuted = self.reported_members().filter(is_witness).any(refutes);
+        if is_refuted && draft.brokers_with_later_epochs().all(|id| id == suspect) {
+            self.later_logs.clear();
+            for replica in self.replicas.iter_mut().filter(|replica| replica.id == suspect) {
+                (replica.is_member, replica.is_overruled) = (false, true);
+                replica.presence = replica.log().map_or(Presence::Gone, |_| Presence::Reported(&BLANK_LOG));
+            }
+        }
+    }
+
+    /// The replicas whose logs suggest that the metadata is stale.
+    pub(super) fn later_logs(&self) -> &[BrokerId] {
+        &self.later_logs
+    }
+
+    /// Whether only an operator can elect a leader, because the metadata may be older than the logs.
+    pub(super) const fn is_metadata_stale(&self) -> bool {
+        !self.later_logs.is_empty()
+    }
+
+    /// The latest epoch of any log, if it is later than the partition's.
+    pub(super) fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        self.reported().filter_map(|(_, log)| Some(log.later.as_ref()?.end.last_epoch)).max()
     }
 
     /// Whether another log shows that an unverified election has abandoned this one's history. Only pairs with an emptied
@@ -107,6 +164,9 @@ impl<'a> Comparison<'a> {
 
     /// The winner, if the election can be decided yet.
     pub(super) fn winner(&self) -> Option<BrokerId> {
+        if self.is_metadata_stale() {
+            return None;
+        }
         if let [only] = &self.replicas[..] {
             return (only.is_member && only.is_available()).then_some(only.id);
         }
@@ -125,7 +185,10 @@ impl<'a> Comparison<'a> {
         let likeliest = available.max_by_key(|replica| {
             (replica.is_member, replica.is_last_leader, replica.log().map(ReportedLog::position))
         });
-        self.best().filter(|_| self.have_all_reported()).or(likeliest.map(|replica| replica.id))
+        let latest =
+            self.reported().filter_map(|(replica, log)| Some((log.later.as_ref()?.position(), replica.id))).max();
+        let best = latest.map(|(_, id)| id).or_else(|| self.best().filter(|_| self.have_all_reported()));
+        best.or(likeliest.map(|replica| replica.id))
     }
 
     /// Whether an unclean election may run unasked. The replacement of a lost log would erase the whole partition, so it
@@ -134,11 +197,12 @@ impl<'a> Comparison<'a> {
         let is_blank = |log: &ReportedLog| log.end.log_end_offset == Offset(0) && !log.history.is_original;
         let is_wiped = |replica: &Replica<'_>| !replica.is_member && replica.log().map_or(replica.is_damaged, is_blank);
         let has_log = |replica: &Replica<'_>| replica.is_available() && !is_wiped(replica);
-        self.have_all_reported() && (self.replicas.iter().any(has_log) || !self.has_members())
+        let is_complete = self.have_all_reported() && !self.is_metadata_stale();
+        is_complete && (self.replicas.iter().any(has_log) || !self.has_members())
     }
 
     /// Whether all available replicas have reported their logs. A single one need not report.
-    fn have_all_reported(&self) -> bool {
+    pub(super) fn have_all_reported(&self) -> bool {
         !self.has(Presence::Available) || self.replicas.iter().filter(|replica| replica.is_available()).count() == 1
     }
 

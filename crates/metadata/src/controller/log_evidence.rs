@@ -3,7 +3,7 @@
 use vltava_types::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use super::LogEnd;
-use crate::elections::LogPosition;
+use crate::elections::{LogPosition, is_later_epoch};
 
 /// The part of a heartbeat that protects intact replicas from a damaged one. Each list but `successors` has at
 /// most [`LogEnd::MAX_IN_HEARTBEAT`] entries.
@@ -14,7 +14,7 @@ pub struct LogEvidence {
     pub histories: Vec<LogHistory>,
     /// The replicas that refuse to truncate for the leader of this epoch, because the records may be committed.
     pub refusals: Vec<(TopicPartition, LeaderEpoch)>,
-    /// The offline replicas whose log is on none of the broker's disks.
+    /// The offline replicas whose log is on none of the broker's disks, or cannot be opened.
     pub lost: Vec<TopicPartition>,
     /// The replicas that have committed records which no other replica has.
     pub sole_copies: Vec<TopicPartition>,
@@ -59,6 +59,8 @@ impl LogHistory {
 pub(super) struct ReportedLog {
     pub(super) end: LogEnd,
     pub(super) history: LogHistory,
+    /// The report as it was made, if the log has a later epoch than the partition.
+    pub(super) later: Option<Box<Self>>,
 }
 
 /// Stands in for a report that an election disregards.
@@ -79,19 +81,22 @@ pub(super) static BLANK_LOG: ReportedLog = ReportedLog {
         is_original: false,
         has_refused: false,
     },
+    later: None,
 };
 
 impl ReportedLog {
-    /// A last epoch above the partition's was never assigned. It is corruption, which goes unnoticed because no CRC
-    /// covers a batch's epoch, and is treated as no epoch.
+    /// A last epoch above the partition's comes from newer metadata, from another cluster, or from corruption, because no
+    /// CRC covers a batch's epoch. It cannot be compared with the others, and is treated as no epoch.
     pub(super) fn new(mut end: LogEnd, history: Option<&LogHistory>) -> Self {
         let mut history = history.cloned().unwrap_or_default();
+        let later = is_later_epoch(end.last_epoch, end.leader_epoch)
+            .then(|| Box::new(Self { end, history: history.clone(), later: None }));
         if end.leader_epoch < end.last_epoch {
             end.last_epoch = LeaderEpoch::NONE;
             history = LogHistory { epochs: vec![], committed: None, ..history };
         }
         history.start_epoch.take_if(|epoch| end.leader_epoch < *epoch);
-        Self { end, history }
+        Self { end, history, later }
     }
 
     /// The last epoch and the end offset. A greater position is more up to date, as in a Raft election.

@@ -5,17 +5,19 @@
 //!
 //! # The three sets
 //!
-//! - **ISR.** Its members hold every committed record. It contains the leader, and no fenced or stopping broker.
-//! - **ELR** (eligible leader replicas). The high watermark does not advance while the ISR is below
-//!   `min.insync.replicas`. A replica that leaves such an ISR therefore still holds every committed record, and moves
-//!   to the ELR.
-//! - **Last known ELR.** A member of the ISR or ELR moves here if it restarts after an unclean shutdown while the ISR
-//!   is below `min.insync.replicas`. It holds every committed record, unless the shutdown cost it the tail of its log.
-//!   A replica whose log has failed is kept here only if all three sets would otherwise be empty.
+//! Together they are the *candidates*: the last ISR that could have committed a record, and the replicas that have
+//! joined it since.
 //!
-//! The sets are disjoint subsets of the replicas. Once the ISR has `min.insync.replicas` members, the high watermark
-//! can advance without the other replicas, so the ELR and the last known ELR are cleared. All three are empty only if
-//! the last copy is known to be lost.
+//! - **ISR.** Its members hold every committed record. It contains the leader, and no fenced or stopping broker.
+//! - **ELR** (eligible leader replicas). A replica that leaves the ISR moves here. The high watermark does not advance
+//!   while there is a candidate outside the ISR, so the replica still holds every committed record.
+//! - **Last known ELR.** A member of the ISR or ELR moves here if it restarts after an unclean shutdown. It holds every
+//!   committed record, unless the shutdown cost it the tail of its log. A replica whose log has failed is kept here only
+//!   if all three sets would otherwise be empty.
+//!
+//! The sets are disjoint subsets of the replicas. The ELR and the last known ELR are cleared when the leader proposes an
+//! ISR of at least `min.insync.replicas` members, which shows that it runs (ADR 29). Below `controller.version` 4 any
+//! such ISR clears them. A candidate whose log is lost leaves the sets for [`crate::OutageState::lost`].
 //!
 //! # Order of election
 //!
@@ -35,7 +37,7 @@ use vltava_types::{BrokerId, LeaderEpoch, Offset, TopicPartition, mutation};
 use super::draft::Draft;
 use super::log_comparison::Comparison;
 use super::planned_elections;
-use crate::elections::ElectionState;
+use crate::elections::{ElectionState, OutageState};
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionChange};
@@ -62,6 +64,8 @@ pub(super) struct PartitionUpdate {
     /// Whether the leader has proposed its ISR or a larger one. If it knows that it is to be replaced, that confirms
     /// that its successors have all its `acks=1` records.
     pub(super) is_leader_ready: bool,
+    /// Whether the leader has proposed the new ISR, and may therefore commit with it.
+    pub(super) is_proposal: bool,
     partition: TopicPartition,
     before: Arc<PartitionImage>,
     /// The replicas that may lead only after a comparison of the logs.
@@ -79,6 +83,7 @@ impl PartitionUpdate {
             state: ElectionState::of(image, partition),
             successor: image.successors.get(&partition).copied(),
             is_leader_ready: false,
+            is_proposal: false,
             partition,
             before: Arc::clone(before),
             to_compare: vec![],
@@ -108,8 +113,11 @@ impl PartitionUpdate {
         self.state.damaged.push(broker_id);
     }
 
-    /// A follower has records that the leader lacks. No replica stays eligible, so that all logs are compared.
-    pub(super) fn on_refused_truncation(&mut self) {
+    /// A follower has records that the leader lacks, or a replica has later epochs than the partition. No replica stays
+    /// eligible, so that all logs are compared.
+    pub(super) fn on_refusal(&mut self, broker_id: BrokerId) {
+        // A leader refuses for no other reason.
+        self.state.outage.later_logs.extend(self.before.leader.filter(|leader| *leader == broker_id));
         self.target.isr.clear();
         self.to_compare.clone_from(&self.target.replicas);
     }
@@ -126,7 +134,7 @@ impl PartitionUpdate {
         let replicas = &self.target.replicas;
         self.target.isr.retain(|member| replicas.contains(member) && may_lead(*member));
         self.complete_reassignment(|broker_id| draft.is_stopping(broker_id));
-        self.update_elr(draft.min_insync_replicas(partition.topic_id, &self.target));
+        self.update_candidates(draft);
         let chosen = self.eligible_leader(draft);
         let successor = chosen.filter(|chosen| self.needs_confirmation(*chosen, &draft.image));
         if successor.is_none() {
@@ -148,10 +156,14 @@ impl PartitionUpdate {
             self.state.begin_fork(absent, target.leader.filter(|_| is_new_isr));
         }
         self.remember_last_leader();
-        let election_record = self.election_record(&draft.image);
+        let was_lost = ElectionState::of(&draft.image, partition).outage.lost;
+        let election_record = self.changed_state(&draft.image);
+        // The leader waits for the lost candidates too, and takes them with the partition's other changes.
+        let has_new_losses = election_record.as_ref().is_some_and(|state| state.outage.lost != was_lost);
+        let election_record = election_record.map(|state| MetadataRecord::ElectionState { partition, state });
         let has_new_plan = successor != draft.image.successors.get(&partition).copied();
         let plan = has_new_plan.then_some(MetadataRecord::PlannedElection { partition, successor });
-        let has_changed = has_new_plan || *self.before != self.target;
+        let has_changed = has_new_plan || has_new_losses || *self.before != self.target;
         let change = has_changed.then(|| MetadataRecord::PartitionChange(self.into_change(has_skipped)));
         [election_record, plan, change].into_iter().flatten().collect()
     }
@@ -187,14 +199,22 @@ impl PartitionUpdate {
         target.removing_replicas.clear();
     }
 
-    /// Recomputes the ELR and the last known ELR for the new ISR.
-    fn update_elr(&mut self, min_isr: usize) {
-        let (before, target) = (&self.before, &mut self.target);
+    /// Whether the leader may commit with the new ISR, which then has the only candidates.
+    fn may_commit(&self, draft: &Draft<'_>) -> bool {
+        let is_confirmed = self.is_proposal || !ElectionState::has_outages(&draft.image);
+        is_confirmed && self.target.isr.len() >= draft.min_insync_replicas(self.partition.topic_id, &self.target)
+    }
+
+    /// Recomputes the candidates outside the new ISR.
+    fn update_candidates(&mut self, draft: &Draft<'_>) {
+        let may_commit = self.may_commit(draft);
+        let (before, target, lost) = (&self.before, &mut self.target, &mut self.state.outage.lost);
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
-        if target.isr.len() >= min_isr {
-            return;
+        if may_commit {
+            return lost.clear();
         }
+        lost.extend(self.lost.iter().chain(&self.failed).filter(|id| before.is_leader_candidate(**id)));
         let mut failed = vec![];
         let elr_and_isr = before.eligible_leader_replicas.iter().chain(&before.isr);
         // The three sets are disjoint, so no candidate is visited twice.
@@ -251,18 +271,25 @@ impl PartitionUpdate {
         let (target, state) = (&mut self.target, &mut self.state);
         let comparison = Comparison::new(draft, self.partition, target, state);
         let leader_epoch = LeaderEpoch(target.leader_epoch.value() + 1);
+        state.outage.later_logs = comparison.later_logs().to_vec();
         if let Some(leader) = comparison.winner() {
             comparison.record(leader, leader_epoch, state);
-            target.leader_recovering |= !comparison.has_members();
+            if !comparison.has_members() {
+                target.leader_recovering = true;
+                state.outage.abandoned_epoch = leader_epoch;
+            }
             return Some(leader);
         }
         let may_be_unclean = self.election == Election::Unclean
+            || (state.outage.is_loss_accepted && comparison.have_all_reported() && !comparison.is_metadata_stale())
             || (draft.allows_unclean_election(self.partition.topic_id) && comparison.is_ready_for_unclean_election())
             || mutation::is_off("clean-election");
         let leader = comparison.best_available().filter(|_| may_be_unclean)?;
         // The new leader may lack committed records, so the other replicas' eligibility ends.
         comparison.record(leader, leader_epoch, state);
-        state.unverified_epoch = leader_epoch;
+        // The image continues at this epoch.
+        state.unverified_epoch = comparison.latest_epoch().map_or(leader_epoch, |epoch| LeaderEpoch(epoch.value() + 1));
+        state.outage = OutageState { abandoned_epoch: state.unverified_epoch, ..OutageState::default() };
         state.overruled.clone_from(&target.replicas);
         target.eligible_leader_replicas.clear();
         target.last_known_eligible_replicas.clear();
@@ -272,12 +299,12 @@ impl PartitionUpdate {
 
     /// Makes a leader from outside the ISR its only member.
     fn start_isr(&mut self, leader: BrokerId, draft: &Draft<'_>) {
-        let target = &mut self.target;
-        target.leader = Some(leader);
-        target.isr.push(leader);
-        let can_commit = draft.min_insync_replicas(self.partition.topic_id, target) == 1;
-        target.eligible_leader_replicas.retain(|replica| *replica != leader && !can_commit);
-        target.last_known_eligible_replicas.retain(|replica| *replica != leader && !can_commit);
+        self.target.leader = Some(leader);
+        self.target.isr.push(leader);
+        (self.state.outage.is_loss_accepted, self.state.outage.later_logs) = (false, vec![]);
+        let (may_commit, target) = (self.may_commit(draft), &mut self.target);
+        target.eligible_leader_replicas.retain(|replica| *replica != leader && !may_commit);
+        target.last_known_eligible_replicas.retain(|replica| *replica != leader && !may_commit);
     }
 
     /// Before the partition continues without a replica, skips the epochs that a forgotten history may have given to it.
@@ -289,16 +316,22 @@ impl PartitionUpdate {
         // The upper half is left to ordinary elections.
         let has_room = target.leader_epoch.value() < i32::MAX / 2;
         let Some(margin) = margin.filter(|_| has_changed && has_room && target.leader.is_some()) else { return false };
-        self.state.unverified_epoch = LeaderEpoch(target.leader_epoch.value() + margin);
+        self.state.unverified_epoch =
+            self.state.unverified_epoch.max(LeaderEpoch(target.leader_epoch.value() + margin));
         true
     }
 
-    /// Drops what the new ISR has made obsolete. Returns the election state as a record if it has changed.
-    fn election_record(&mut self, image: &ClusterImage) -> Option<MetadataRecord> {
+    /// Drops what the new ISR has made obsolete. Returns the election state if it has changed.
+    fn changed_state(&mut self, image: &ClusterImage) -> Option<ElectionState> {
         let (target, mut state) = (&self.target, std::mem::take(&mut self.state));
         let out_of_sync = || target.replicas.iter().copied().filter(|replica| !target.isr.contains(replica));
         state.overruled = out_of_sync().filter(|replica| state.overruled.contains(replica)).collect();
         state.damaged = out_of_sync().filter(|replica| state.damaged.contains(replica)).collect();
+        let is_lost = |replica: &BrokerId| state.outage.lost.contains(replica) && !target.is_leader_candidate(*replica);
+        state.outage.lost = out_of_sync().filter(is_lost).collect();
+        if !ElectionState::has_outages(image) {
+            state.outage = OutageState::default();
+        }
         state.sole_copy.take_if(|sole| target.isr.iter().any(|member| member != sole));
         // The leader that lacked these records has handed over and fetched them.
         if out_of_sync().next().is_none() && state.unverified_epoch < target.leader_epoch {
@@ -310,13 +343,15 @@ impl PartitionUpdate {
         state.fork_points.retain(|(id, known)| target.leader != Some(*id) || (is_unreported && known.is_some()));
         state.unreported_fork.take_if(|_| state.fork_points.is_empty());
         if target.replicas.len() == 1 {
-            let ElectionState { unverified_epoch, unreported_fork, fork_points, .. } = std::mem::take(&mut state);
-            if !fork_points.is_empty() {
+            let ElectionState { unverified_epoch, unreported_fork, fork_points, outage, .. } = state;
+            state = ElectionState { outage, ..ElectionState::default() };
+            let skips_epochs = target.leader_epoch.value() + 1 < unverified_epoch.value();
+            if !fork_points.is_empty() || skips_epochs {
                 state = ElectionState { unverified_epoch, unreported_fork, fork_points, ..state };
             }
         }
         let has_changed = ElectionState::is_recorded(image) && state != ElectionState::of(image, self.partition);
-        has_changed.then_some(MetadataRecord::ElectionState { partition: self.partition, state })
+        has_changed.then_some(state)
     }
 
     fn remember_last_leader(&mut self) {

@@ -50,6 +50,10 @@ pub(super) struct Session {
     pub(super) offline: Option<BTreeSet<TopicPartition>>,
     /// The log ends that the broker has reported for leaderless partitions.
     pub(super) log_ends: BTreeMap<TopicPartition, ReportedLog>,
+    /// Whether any of `log_ends` has a later epoch than its partition.
+    pub(super) has_later_epochs: bool,
+    /// The offline partitions that have no log on this broker.
+    pub(super) lost: BTreeSet<TopicPartition>,
     /// The partitions whose log directory on this broker was full at `full_reported_ms`.
     pub(super) full: BTreeSet<TopicPartition>,
     pub(super) full_reported_ms: i64,
@@ -115,6 +119,8 @@ impl Sessions {
             shutdown_at: None,
             offline: None,
             log_ends: BTreeMap::new(),
+            has_later_epochs: false,
+            lost: BTreeSet::new(),
             full: BTreeSet::new(),
             full_reported_ms: now_ms,
             load: None,
@@ -166,6 +172,14 @@ impl Sessions {
 
     pub(super) fn is_offline(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
         self.offline(broker_id).is_some_and(|offline| offline.contains(&partition))
+    }
+
+    pub(super) fn is_lost(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {
+        self.is_offline(broker_id, partition) && self.sessions[&broker_id].lost.contains(&partition)
+    }
+
+    pub(super) fn brokers_with_later_epochs(&self) -> impl Iterator<Item = BrokerId> {
+        self.sessions.iter().filter(|(_, session)| session.has_later_epochs).map(|(id, _)| *id)
     }
 
     pub(super) fn is_full(&self, broker_id: BrokerId, partition: TopicPartition) -> bool {

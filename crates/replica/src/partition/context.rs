@@ -23,6 +23,9 @@ use crate::follower_links::FollowerLinks;
 use crate::isr::IsrProposals;
 use crate::validator::Validator;
 
+/// This long after its session has ended, a broker's clients have found any new leaders.
+const REDIRECTION_MS: i64 = 10_000;
+
 /// The state that all partitions of a broker share.
 pub struct PartitionContext {
     pub node_id: BrokerId,
@@ -168,6 +171,13 @@ impl PartitionContext {
     /// Whether clients should ask other brokers, because this one is fenced or cut off.
     pub(crate) fn may_be_replaced(&self) -> bool {
         self.is_known_fenced() || self.may_miss_elections() && !self.serves_without_session()
+    }
+
+    /// Whether this broker has been without a session for so long that it may be the only one left. Unless it knows that
+    /// it is fenced, new consumers may then read its committed records.
+    pub(crate) fn may_be_last_survivor(&self) -> bool {
+        let expired_for_ms = self.now_ms().saturating_sub(self.lease_end_ms.load(Ordering::Acquire));
+        expired_for_ms >= REDIRECTION_MS && !self.is_known_fenced()
     }
 
     /// Extends the lease until `end`.

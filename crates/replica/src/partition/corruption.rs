@@ -18,18 +18,15 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use vltava_host::task::block_in_place;
-use vltava_replication::FollowerAction;
-use vltava_storage::{ReadLimits, SetAsideReason, StorageError};
-use vltava_types::{BrokerId, LeaderEpoch, MetadataOffset, Offset};
+use vltava_storage::{SetAsideReason, StorageError};
+use vltava_types::{BrokerId, MetadataOffset, Offset};
 
 use super::status::{Event, Integrity};
-use super::{LeaderUpdateError, Partition, Role, State};
+use super::{Partition, Role};
 
 /// How long a coordinator waits for another copy of records that it cannot read. Elections wait just as long for an
 /// absent replica.
 const MAX_COPY_WAIT_MS: i64 = 60_000;
-
-const UNASSIGNED_EPOCH: &str = "it has a leader epoch that was never assigned";
 
 /// What a replica does with its corrupt log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,42 +101,6 @@ impl Partition {
         self.schedule_tick();
     }
 
-    /// Leaves no record with an epoch newer than `current`. The controller has assigned no such epoch, because roles come
-    /// only from images that are newer than this broker's registration.
-    pub(super) fn repair_last_epoch(&self, state: &mut State, current: LeaderEpoch) {
-        if self.set_aside_unassigned_epochs(state, current).is_err() {
-            return self.record_corruption(CorruptionResponse::GiveUp, &UNASSIGNED_EPOCH);
-        }
-        if let Some(log) = &mut state.log
-            && let Err(error) = log.repair_last_epoch(current)
-        {
-            self.on_write_failed(&error);
-        }
-    }
-
-    /// Several batches with such epochs come from a forgotten history of the metadata, and are removed. A single one may
-    /// only have a flipped bit, and stays. It could pass for another record once its epoch is repaired, so the log counts
-    /// as corrupt.
-    fn set_aside_unassigned_epochs(&self, state: &mut State, current: LeaderEpoch) -> Result<(), LeaderUpdateError> {
-        let Some(log) = &state.log else { return Ok(()) };
-        let end_offset = log.log_end_offset();
-        let unassigned = log.epochs().entries().iter().rev().take_while(|entry| current < entry.epoch).last();
-        let Some(from) = unassigned.map(|entry| entry.start_offset).filter(|from| *from < end_offset) else {
-            return Ok(());
-        };
-        self.set_aside_diverged(log, from..end_offset)?;
-        let limits = ReadLimits { max_bytes: 1, end_offset, at_least_one_batch: true };
-        // A read fails if the batch has another epoch than the cache.
-        let read = |offset| block_in_place(|| log.reader().read(offset, limits)).ok();
-        if read(from).zip(read(end_offset.plus(-1))).is_some_and(|(first, last)| first != last) {
-            self.mark_possibly_incomplete()?;
-            return self.execute(state, FollowerAction::TruncateTo(from));
-        }
-        block_in_place(|| log.mark_corrupt()).inspect_err(|error| self.on_write_failed(error))?;
-        self.record_corruption(CorruptionResponse::GiveUp, &UNASSIGNED_EPOCH);
-        Ok(())
-    }
-
     /// A leader decides by its ISR. A follower always goes offline, and [`Partition::serve_as_last_copy`] reverts that
     /// if there is no other copy.
     fn choose_response(&self) -> CorruptionResponse {
@@ -185,6 +146,13 @@ impl Partition {
     pub(crate) fn on_missing_log_replaced(&self) {
         self.transition(Event::Emptied);
         self.schedule_tick();
+    }
+
+    /// Brings an emptied replica online, because no leader is left that could count its former records.
+    pub(crate) fn on_leaderless(&self) {
+        if self.transition(Event::LeaderResponded) {
+            self.context.offline_changed.notify_one();
+        }
     }
 
     /// Resets a corrupt log, if the partition has a leader to fetch from. The caller has checked that the controller no

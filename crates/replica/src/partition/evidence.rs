@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use vltava_host::task::block_in_place;
 use vltava_metadata::controller::{LogEnd, LogHistory};
-use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets};
+use vltava_replication::{Discard, DiscardPolicy, FirstRecords, FollowerAction, LogOffsets, Succession};
 use vltava_storage::{Log, SetAsideReason, StorageError};
 use vltava_types::{LeaderEpoch, Offset};
 
@@ -66,6 +66,20 @@ impl Partition {
     /// Call this before the same image's tier and role are set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
         self.state.lock().discard_policy = policy;
+    }
+
+    /// Whether a follower may lack `acks=1` records of this run or the last. Call it while the broker stops.
+    pub(crate) fn has_unreplicated_tail(&self) -> bool {
+        let state = &mut *self.state.lock();
+        let offsets = state.role.offsets();
+        match &mut state.role {
+            Role::Leader(leader) if leader.on_stopping() != Succession::Any => true,
+            _ => state.stopped_in.is_some_and(|epoch| {
+                let first_uncommitted =
+                    state.log.as_ref().and_then(|log| log.epochs().epoch_of(offsets.high_watermark));
+                offsets.high_watermark < offsets.log_end_offset && first_uncommitted.is_some_and(|it| it <= epoch)
+            }),
+        }
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
@@ -248,7 +262,8 @@ impl State {
     /// Whether this replica may have acknowledged the record at `offset` with acks=1 before a handover.
     pub(super) fn has_acknowledged_alone(&self, offset: Offset) -> bool {
         let epoch = self.log.as_ref().and_then(|log| log.epochs().epoch_of(offset));
-        offset < self.acknowledged_alone_below && epoch.is_some_and(|epoch| epoch < self.discard_policy.handover_epoch)
+        let is_kept = |epoch| epoch < self.discard_policy.handover_epoch || Some(epoch) <= self.stopped_in;
+        offset < self.acknowledged_alone_below && epoch.is_some_and(is_kept)
     }
 
     fn missing_below(&self) -> Offset {

@@ -299,7 +299,8 @@ impl Partition {
     ) -> Result<(Offset, LeaderEpoch), ErrorCode> {
         let state = self.state.lock();
         // New consumers need this offset to reach the committed records.
-        let may_read = self.is_serving() || self.context.is_quorum_down() && self.serves_committed_records();
+        let may_be_alone = || self.context.is_quorum_down() || self.context.may_be_last_survivor();
+        let may_read = self.is_serving() || may_be_alone() && self.serves_committed_records();
         let log = self.readable_if(may_read, &state, current_leader_epoch, false)?;
         Ok(state.with_epoch(log, state.log_start_offset()))
     }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, RwLock};
 use vltava_metadata::controller::FullReplica;
+use vltava_storage::StorageError;
 use vltava_types::{PartitionIndex, TopicId, TopicPartition};
 
 use crate::partition::Partition;
@@ -16,6 +18,36 @@ pub(super) struct HostedPartitions {
     partitions: RwLock<BTreeMap<TopicPartition, Arc<Partition>>>,
     /// Assigned replicas without a log. Where both locks are held, this one is taken second.
     not_opened: Mutex<BTreeMap<TopicPartition, NotOpened>>,
+    /// What is known about those.
+    causes: Mutex<BTreeMap<TopicPartition, OfflineCause>>,
+}
+
+/// Why a replica is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OfflineCause {
+    /// The log is on none of the disks.
+    Missing,
+    /// Its directory cannot be opened as this partition's log, or another file has its name.
+    Unreadable,
+    FailedDisk,
+    FullDisk,
+    TooManyFiles,
+    /// For example, the log is corrupt or its disk hangs.
+    Other,
+}
+
+impl OfflineCause {
+    pub(super) const fn of(error: &StorageError) -> Self {
+        match error {
+            StorageError::Full { .. } => Self::FullDisk,
+            StorageError::TooManyFiles { .. } => Self::TooManyFiles,
+            StorageError::Corrupt { .. } | StorageError::Foreign { .. } | StorageError::Exists { .. } => {
+                Self::Unreadable
+            }
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Why an assigned replica has no log.
@@ -70,6 +102,20 @@ impl HostedPartitions {
         offline.chain(self.not_opened.lock().keys().copied()).collect()
     }
 
+    pub fn offline_causes(&self) -> BTreeMap<TopicPartition, OfflineCause> {
+        let cause = |id| match self.get(id) {
+            Some(partition) if partition.disk().has_failed.load(Ordering::Acquire) => OfflineCause::FailedDisk,
+            Some(_) => OfflineCause::Other,
+            None => self.causes.lock().get(&id).copied().unwrap_or(OfflineCause::Other),
+        };
+        self.offline().into_iter().map(|id| (id, cause(id))).collect()
+    }
+
+    /// Remembers why a replica's log cannot be opened, until it is.
+    pub fn record_cause(&self, id: TopicPartition, cause: OfflineCause) {
+        self.causes.lock().insert(id, cause);
+    }
+
     /// The replicas whose log directory is too full for producers, ordered by partition.
     pub fn full_replicas(&self) -> Vec<FullReplica> {
         let partitions = self.partitions.read();
@@ -108,6 +154,7 @@ impl HostedPartitions {
         match outcome {
             Ok(partition) => {
                 self.not_opened.lock().remove(&id);
+                self.causes.lock().remove(&id);
                 self.partitions.write().insert(id, partition);
             }
             Err(reason) => {
@@ -123,6 +170,7 @@ impl HostedPartitions {
             ids.iter().filter_map(|id| partitions.remove(id)).collect()
         };
         self.not_opened.lock().retain(|id, _| !ids.contains(id));
+        self.causes.lock().retain(|id, _| !ids.contains(id));
         removed
     }
 }

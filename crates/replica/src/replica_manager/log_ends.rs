@@ -84,7 +84,7 @@ impl LogEndReporter {
 
     /// Each entry is repeated until an image shows that the controller has acted on it.
     fn pending_evidence(&self) -> LogEvidence {
-        let absent = self.partitions.absent();
+        let mut lost = self.partitions.absent();
         let (mut refusals, mut sole_copies) = (self.context.refusals.lock(), self.context.sole_copies.lock());
         let (mut matches, mut deletions) = (self.context.matches.lock(), self.context.deletions.lock());
         let mut fork_points = self.context.fork_points.lock();
@@ -108,10 +108,9 @@ impl LogEndReporter {
         deletions.retain(|id, deletion| {
             assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).lacks_deletion(partition, *deletion))
         });
-        let is_lost = |id: &TopicPartition| {
-            !self.log_dirs.has_unloaded_directories()
-                && assigned(id).is_some_and(|partition| ElectionState::of(&image, *id).is_replaceable(partition))
-        };
+        lost.retain(|_| !self.log_dirs.has_unloaded_directories());
+        // The others wait for an operator, and may fill every heartbeat until then.
+        lost.sort_by_cached_key(|id| assigned(id).is_none_or(|it| !ElectionState::of(&image, *id).is_replaceable(it)));
         let max = if ElectionState::is_recorded(&image) { LogEnd::MAX_IN_HEARTBEAT } else { 0 };
         let mut evidence = LogEvidence::default();
         evidence.refusals = refusals.iter().map(|(id, epoch)| (*id, *epoch)).take(max).collect();
@@ -119,7 +118,7 @@ impl LogEndReporter {
         evidence.sole_copies = sole_copies.iter().copied().take(max).collect();
         evidence.deletions = deletions.iter().map(|(id, deletion)| (*id, *deletion)).take(max).collect();
         evidence.fork_points = fork_points.iter().map(|(id, report)| (*id, *report)).take(max).collect();
-        evidence.lost = absent.into_iter().filter(is_lost).take(max).collect();
+        evidence.lost = lost.into_iter().take(max).collect();
         evidence.successors.clone_from(&self.context.successors.lock());
         evidence
     }

@@ -18,7 +18,7 @@ use vltava_storage::{LoadedLog, Log, LogDir, PartitionName, StorageError, Unsync
 use vltava_types::{DirectoryId, LeaderEpoch, Offset, TopicId, TopicPartition, Uuid, mutation};
 
 use super::absent::{Absent, MissingLogAction, MissingLogCause, action_for};
-use super::hosted_partitions::{HostedPartitions, NotOpened};
+use super::hosted_partitions::{HostedPartitions, NotOpened, OfflineCause};
 use super::image_diff::changed_partitions;
 use super::loading::{FoundLogs, add_or_resolve_duplicate};
 use super::local_broker::LocalBroker;
@@ -297,6 +297,7 @@ impl LogOpener {
                 if error.is_io() {
                     disk.on_error(&error);
                 }
+                self.partitions.record_cause(replica.id, OfflineCause::of(&error));
                 failure.error = error;
                 self.absent.lock().insert(name, Absent::Unreadable(failure));
                 Err(replica.not_created())
@@ -342,6 +343,12 @@ impl LogOpener {
                     name: "until-repaired",
                     partition = %name, ?cause, is_leader_candidate, "the replica is offline: it has no log"
                 );
+                let cause = match self.absent.lock().get(name) {
+                    Some(Absent::Unreadable(_)) => OfflineCause::Unreadable,
+                    _ if cause == MissingLogCause::OfflineLogDir => OfflineCause::FailedDisk,
+                    _ => OfflineCause::Missing,
+                };
+                self.partitions.record_cause(replica.id, cause);
                 Err(NotOpened::Absent)
             }
             action => Ok(action),
@@ -388,6 +395,7 @@ impl LogOpener {
         if let Some(disk) = self.log_dirs.disk_of(log_dir) {
             disk.on_error(error);
         }
+        self.partitions.record_cause(replica.id, OfflineCause::of(error));
         let is_retry = matches!(self.partitions.why_not_opened(replica.id), Some(NotOpened::NotCreated { .. }));
         if !is_retry {
             tracing::error!(name: "until-repaired", partition = %replica.name, %error, "cannot create the log");

@@ -151,14 +151,18 @@ impl RoleAssigner {
         image: &ClusterImage,
         config: Option<&Arc<PartitionConfig>>,
     ) {
+        if partition.keep_later_epochs(state.leader_epoch, state.leader.is_some()) {
+            return self.fetchers.unfollow(partition.id());
+        }
         if self.broker.is_leader_candidate(state) {
             // The controller relies on this log for lack of a better one, so it is kept even if it is stale.
             partition.set_stale(false);
         }
         if state.leader == Some(self.broker.id()) {
             self.fetchers.unfollow(partition.id());
-            let other_candidates =
-                state.eligible_leader_replicas.iter().chain(&state.last_known_eligible_replicas).copied().collect();
+            let lost = image.elections.get(&partition.id()).into_iter().flat_map(|election| &election.outage.lost);
+            let eligible = state.eligible_leader_replicas.iter().chain(&state.last_known_eligible_replicas);
+            let other_candidates = eligible.chain(lost).copied().collect();
             let assignment = PartitionAssignment {
                 leader_epoch: state.leader_epoch,
                 partition_epoch: state.partition_epoch,
@@ -175,7 +179,10 @@ impl RoleAssigner {
         partition.follow(state.leader, state.leader_epoch);
         match state.leader {
             Some(leader) => self.fetchers.follow(leader, partition),
-            None => self.fetchers.unfollow(partition.id()),
+            None => {
+                self.fetchers.unfollow(partition.id());
+                partition.on_leaderless();
+            }
         }
     }
 
@@ -254,6 +261,7 @@ pub(super) fn discard_policy(image: &ClusterImage, id: TopicPartition, replica: 
     policy.fork_point = state.fork_point(replica);
     policy.unreported_fork = state.unreported_fork;
     policy.may_refuse = ElectionState::is_recorded(image);
+    policy.may_keep_later_epochs = ElectionState::has_outages(image);
     policy.is_overruled = state.overruled.contains(&replica);
     policy
 }

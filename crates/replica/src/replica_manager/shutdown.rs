@@ -70,6 +70,7 @@ impl LogCloser {
         let closer = Arc::clone(self);
         let (mut closed, to_delete, offsets) = task::blocking(move || {
             let (closed, to_delete) = closer.close_unhosted_logs();
+            closer.mark_unreplicated_tails();
             closer.checkpointer.checkpoint_logs();
             closer.checkpointer.mark_in_sync_logs_complete();
             (closed, to_delete, closer.final_offsets())
@@ -91,6 +92,17 @@ impl LogCloser {
             is_clean
         })
         .await
+    }
+
+    /// Without a controlled shutdown, no controller knows that a successor may lack this broker's `acks=1` records.
+    fn mark_unreplicated_tails(&self) {
+        let mut partitions = self.partitions.all();
+        partitions.retain(|partition| partition.has_unreplicated_tail());
+        // A run that took no roles has settled nothing.
+        for disk in self.log_dirs.healthy_disks().filter(|_| self.partitions.count() > 0) {
+            let has_any = partitions.iter().any(|partition| Arc::ptr_eq(&partition.disk(), disk));
+            report_to_disk(disk, &disk.log_dir.set_unreplicated_tails(has_any));
+        }
     }
 
     /// Closes the logs that no image has claimed and those that are queued for removal. Also returns the logs to

@@ -148,6 +148,8 @@ pub struct History {
     pub latest: BTreeMap<PartitionKey, i64>,
     /// The log start offsets that DeleteRecords returned.
     pub earliest: BTreeMap<PartitionKey, i64>,
+    /// When a broker was last cut off for so long that it reports its earliest offset unconfirmed.
+    pub last_survivor_at: Option<Duration>,
     /// The highest offset in any DeleteRecords request.
     pub deleted_to: BTreeMap<PartitionKey, i64>,
     pub partitions: BTreeMap<String, i32>,
@@ -363,7 +365,8 @@ impl History {
     /// Checks a listed log start offset. `floor` comes only from acknowledged DeleteRecords requests, because a new
     /// leader may not have applied retention or an unacknowledged deletion.
     pub fn listed_earliest(&mut self, key: &PartitionKey, offset: i64, floor: i64, now: Duration) {
-        if offset < floor {
+        let may_be_stale = self.last_survivor_at.is_some_and(|at| now < at + Duration::from_secs(1));
+        if offset < floor && !may_be_stale {
             let detail = format!("{}-{}: the earliest offset went back from {floor} to {offset}", key.0, key.1);
             self.violate(now, "log-start-went-back", detail);
         }

@@ -232,6 +232,10 @@ impl Run {
                 self.next_check = now + CHECK_INTERVAL;
                 let violations = self.invariants.check(&self.cluster, &self.context.plan, now);
                 self.context.history().violations.extend(violations);
+                let mut views = (1..=i32::from(self.context.plan.nodes())).filter_map(|id| self.cluster.view(id));
+                if views.any(|view| view.broker().is_some_and(|broker| broker.replicas.may_be_last_survivor())) {
+                    self.context.history().last_survivor_at = Some(now);
+                }
                 self.advance(now);
             }
             if !self.context.history().violations.is_empty() {

@@ -6,7 +6,7 @@
 mod audit;
 mod cases;
 mod clients;
-mod files;
+pub mod files;
 mod run;
 
 use std::collections::BTreeMap;

@@ -1,17 +1,17 @@
 //! What a client's requests meet while brokers die, stop and return. Times are simulated, so their bounds are exact.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use vltava_client::{Client, Connection, Options};
 use vltava_protocol::make;
 use vltava_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
-use vltava_sim::{Cluster, ClusterOptions, Exit, find_controller, find_leader, show_events, wait_until_in_sync};
+use vltava_sim::{ClusterOptions, find_controller, find_leader, show_events, wait_until_in_sync};
 use vltava_testing::alone;
 use vltava_types::Offset;
+
+use crate::operator::{self, Operator};
 
 const BOOTSTRAP: &str = "broker-1:9092,broker-2:9092,broker-3:9092";
 const SECOND: Duration = Duration::from_secs(1);
@@ -19,44 +19,19 @@ const SECOND: Duration = Duration::from_secs(1);
 /// More than a round trip, and less than an election.
 const AT_ONCE: Duration = Duration::from_millis(15);
 
-/// What a scenario does to the cluster between two steps.
-#[derive(Default)]
-struct Operator(RefCell<Vec<Action>>);
-
-type Action = Box<dyn FnOnce(&mut Cluster)>;
-
-impl Operator {
-    async fn act<T: 'static>(&self, action: impl FnOnce(&mut Cluster) -> T + 'static) -> T {
-        let (sender, result) = oneshot::channel();
-        self.0.borrow_mut().push(Box::new(move |cluster| drop(sender.send(action(cluster)))));
-        result.await.expect("the cluster runs")
-    }
-
-    async fn until_exited(&self, broker: i32) {
-        while self.act(move |cluster| cluster.exit_status(broker)).await != Some(Exit::Clean) {}
-        self.act(move |cluster| cluster.kill(broker)).await;
-    }
-}
-
 /// Runs the scenario on three brokers. Each of them leads a partition of the topic `t`.
 fn check<F: Future<Output = turmoil::Result> + 'static>(seeds: u64, scenario: fn(Rc<Operator>, u64) -> F) {
     show_events();
     for seed in 0..seeds {
         let properties = [("offsets.topic.num.partitions".to_owned(), "3".to_owned())].into();
-        let mut cluster = Cluster::new(&ClusterOptions { properties, ..ClusterOptions::new(seed) });
-        let operator = Rc::<Operator>::default();
-        let scenario = scenario(Rc::clone(&operator), seed);
-        cluster.client("client", async move {
+        operator::run(&ClusterOptions { properties, ..ClusterOptions::new(seed) }, |operator| async move {
             while Client::new(BOOTSTRAP, Options::default()).create_topic("t", 3, 3, &[]).await.is_err() {
                 sleep(SECOND / 10).await;
             }
             wait_until_in_sync(BOOTSTRAP, "t").await?;
             sleep(SECOND).await;
-            scenario.await
+            scenario(operator, seed).await
         });
-        while !cluster.step().unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
-            operator.0.take().into_iter().for_each(|action| action(&mut cluster));
-        }
     }
 }
 

@@ -12,6 +12,8 @@ mod long_run;
 mod long_run_determinism;
 mod mirror;
 mod nemesis;
+mod operator;
+mod outages;
 mod planned_elections;
 mod quorum_changes;
 mod raft_storage;

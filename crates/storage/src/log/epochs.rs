@@ -12,6 +12,12 @@ use crate::epoch_checkpoint::EpochsVersion;
 use crate::log_dir::StartEpoch;
 
 impl Log {
+    /// False if only the header of the last batch has its epoch, which may therefore be corrupt.
+    #[must_use]
+    pub const fn is_last_epoch_checkpointed(&self) -> bool {
+        self.checkpointed_last_epoch.is_none()
+    }
+
     /// A new leader's epoch begins at the log end (KIP-101). Does nothing if the epoch is known.
     pub fn begin_leader_epoch(&mut self, epoch: LeaderEpoch) {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {

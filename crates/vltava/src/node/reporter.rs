@@ -4,16 +4,18 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vltava_admin::reports::{IgnoredConfig, Problem, Report};
+use vltava_admin::remedies::Outage;
+use vltava_admin::reports::{IgnoredConfig, MAX_PARTITIONS, Problem, Report};
 use vltava_admin::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_peer::reports::ReportsHandler;
 use vltava_storage::PartitionName;
-use vltava_types::{IncarnationId, TopicPartition};
+use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
 use super::logged_errors::{self, Conditions, ReplicaState};
+use super::stuck_replicas;
 use super::view::NodeView;
 
 pub(super) struct Reporter {
@@ -52,6 +54,8 @@ impl Reporter {
             unready: view.health().problem,
             problems,
             ignored_configs: ignored_configs(view, &image),
+            outages: replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default(),
+            log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),
         }
     }
 }
@@ -85,6 +89,23 @@ fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
     };
     let state = |name: &str| replica_state(view, image, name).unwrap_or(ReplicaState::NotHosted);
     logged_errors::problems(Instant::now(), conditions, state)
+}
+
+fn outages(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) -> Vec<Outage> {
+    let mut outages = stuck_replicas::outages(image, node_id, &replicas.offline_causes());
+    outages.retain(|outage| !outage.has_leader);
+    outages.iter_mut().for_each(|outage| outage.partitions.truncate(MAX_PARTITIONS));
+    outages
+}
+
+fn log_ends(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) -> Vec<((String, i32), i64)> {
+    let leaderless = image.partitions_hosted_by(node_id).filter(|(_, partition)| partition.leader.is_none());
+    let online = leaderless.filter_map(|(id, _)| replicas.partition(id)).filter(|replica| replica.is_online());
+    let ends = online.take(MAX_PARTITIONS).map(|replica| {
+        let PartitionName { topic, partition } = replica.name();
+        ((topic.clone(), partition.value()), replica.log_end_offset().value())
+    });
+    ends.collect()
 }
 
 fn ignored_configs(view: &NodeView, image: &ClusterImage) -> Vec<IgnoredConfig> {

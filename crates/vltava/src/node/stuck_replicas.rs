@@ -6,61 +6,90 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use vltava_broker::replica_manager::ReplicaManager;
-use vltava_metadata::{ClusterImage, PartitionImage};
+use vltava_admin::remedies::{Cause, Outage};
+use vltava_broker::replica_manager::{OfflineCause, ReplicaManager};
+use vltava_metadata::{ClusterImage, ElectionState, PartitionImage};
 use vltava_types::{BrokerId, TopicPartition};
-
-/// The maximum number of partitions that one warning names.
-const MAX_NAMED: usize = 5;
 
 /// A warning is logged only if it persists this long, so that a restart or an election causes none.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Cause {
-    /// The partition has no leader, and every replica that had all committed records has lost its disk.
-    CopiesLost,
-    /// The partition has no leader, and this broker's replica is a candidate but is offline. Even an unclean election
-    /// does not choose an offline replica, so it helps only if there are other replicas.
-    LastCopyOffline { has_other_replicas: bool },
-    /// The partition has no leader, and the controller waits for these brokers.
-    AwaitsBrokers(BTreeSet<BrokerId>),
-    /// The partition has a leader, but this broker's replica is offline.
-    Offline,
-}
-
-/// Whether only an unclean election can give the partition a leader, because no candidate is left to wait for.
+/// Whether the partition has no leader, and no candidate is left to wait for.
 pub(super) fn has_lost_its_copies(partition: &PartitionImage) -> bool {
-    partition.leader.is_none() && candidates(partition).next().is_none()
+    partition.leader.is_none() && !partition.replicas.iter().any(|replica| partition.is_leader_candidate(*replica))
 }
 
-/// One warning for each cause. `offline` lists this broker's offline replicas.
-pub(super) fn warnings(image: &ClusterImage, node_id: BrokerId, offline: Vec<TopicPartition>) -> Vec<String> {
-    let offline = BTreeSet::from_iter(offline);
-    let mut stuck: BTreeMap<Cause, Vec<(&str, i32)>> = BTreeMap::new();
+/// One for each cause. `offline` has this broker's offline replicas.
+pub(super) fn outages(
+    image: &ClusterImage,
+    node_id: BrokerId,
+    offline: &BTreeMap<TopicPartition, OfflineCause>,
+) -> Vec<Outage> {
+    let mut stuck: BTreeMap<(bool, Cause), Vec<(String, i32)>> = BTreeMap::new();
     for (id, partition) in image.partitions_hosted_by(node_id) {
-        let is_offline = offline.contains(&id);
-        let cause = if partition.leader.is_some() {
-            is_offline.then_some(Cause::Offline)
-        } else if has_lost_its_copies(partition) {
-            Some(Cause::CopiesLost)
-        } else {
-            let down: BTreeSet<_> = candidates(partition).filter(|id| *id != node_id && !image.is_live(*id)).collect();
-            if !down.is_empty() {
-                Some(Cause::AwaitsBrokers(down))
-            } else if is_offline && candidates(partition).any(|id| id == node_id) {
-                Some(Cause::LastCopyOffline { has_other_replicas: partition.replicas.len() > 1 })
-            } else {
-                let others: BTreeSet<_> = candidates(partition).filter(|id| *id != node_id).collect();
-                (!others.is_empty()).then_some(Cause::AwaitsBrokers(others))
-            }
-        };
+        let own = offline.get(&id).map(|cause| local_cause(*cause, node_id.value()));
+        let cause =
+            if partition.leader.is_some() { own } else { Some(why_leaderless(image, id, partition, node_id, own)) };
         if let Some(cause) = cause {
-            let topic = image.topic_name(id.topic_id).unwrap_or_default();
-            stuck.entry(cause).or_default().push((topic, id.partition.value()));
+            let topic = image.topic_name(id.topic_id).unwrap_or_default().to_owned();
+            stuck.entry((partition.leader.is_some(), cause)).or_default().push((topic, id.partition.value()));
         }
     }
-    stuck.into_iter().map(|(cause, partitions)| explain(&cause, partitions)).collect()
+    let outages = stuck.into_iter().map(|((has_leader, cause), mut partitions)| {
+        partitions.sort_unstable();
+        Outage { cause, has_leader, partitions }
+    });
+    outages.collect()
+}
+
+pub(super) fn warnings(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) -> Vec<String> {
+    outages(image, node_id, &replicas.offline_causes()).iter().map(Outage::to_string).collect()
+}
+
+/// `own` is why this broker's replica is offline, if it is.
+fn why_leaderless(
+    image: &ClusterImage,
+    id: TopicPartition,
+    partition: &PartitionImage,
+    node_id: BrokerId,
+    own: Option<Cause>,
+) -> Cause {
+    let state = ElectionState::of(image, id);
+    let replicas = |is_wanted: &dyn Fn(BrokerId) -> bool| -> BTreeSet<i32> {
+        partition.replicas.iter().filter(|replica| is_wanted(**replica)).map(|replica| replica.value()).collect()
+    };
+    let is_down = |replica| replica != node_id && !image.is_live(replica);
+    let is_needed = |replica| partition.is_leader_candidate(replica) || state.outage.lost.contains(&replica);
+    let (awaited, down) = (replicas(&|replica| is_down(replica) && is_needed(replica)), replicas(&is_down));
+    let own = own.filter(|_| is_needed(node_id) || has_lost_its_copies(partition));
+    // The remedy of a missing log may end with an election, which would lose what a stopped broker holds.
+    let own = own.filter(|own| down.is_empty() || !matches!(own, Cause::MissingLogs { .. }));
+    if !state.outage.later_logs.is_empty() {
+        Cause::StaleMetadata { brokers: replicas(&|replica| state.outage.later_logs.contains(&replica)) }
+    } else if !awaited.is_empty() {
+        Cause::BrokersDown { brokers: awaited }
+    } else if let Some(own) = own {
+        own
+    } else if !down.is_empty() {
+        Cause::BrokersDown { brokers: down }
+    } else if has_lost_its_copies(partition) {
+        // Below `controller.version` 4 the metadata does not say whose log is missing.
+        let brokers = replicas(&|replica| state.outage.lost.is_empty() || is_needed(replica));
+        Cause::MissingLogs { brokers }
+    } else {
+        Cause::Unknown
+    }
+}
+
+fn local_cause(cause: OfflineCause, broker: i32) -> Cause {
+    match cause {
+        OfflineCause::Missing => Cause::MissingLogs { brokers: [broker].into() },
+        OfflineCause::Unreadable => Cause::UnreadableLog { broker },
+        OfflineCause::FailedDisk => Cause::FailedDisk { broker },
+        OfflineCause::FullDisk => Cause::FullDisk { broker },
+        OfflineCause::TooManyFiles => Cause::TooManyFiles { broker },
+        _ => Cause::OfflineReplica { broker },
+    }
 }
 
 /// Logs each new warning, until the quorum member or the replica manager stops.
@@ -72,9 +101,8 @@ pub(super) async fn log_warnings(
     let (mut previous, mut logged) = (vec![], vec![]);
     loop {
         tokio::time::sleep(SETTLE_TIME).await;
-        let Some(offline) = replicas.upgrade().map(|replicas| replicas.offline_partitions()) else { return };
         let image = images.borrow_and_update().clone();
-        let current = warnings(&image, node_id, offline);
+        let Some(current) = replicas.upgrade().map(|replicas| warnings(&image, node_id, &replicas)) else { return };
         let settled: Vec<String> = current.iter().filter(|warning| previous.contains(*warning)).cloned().collect();
         settled.iter().filter(|warning| !logged.contains(*warning)).for_each(|warning| tracing::warn!("{warning}"));
         (previous, logged) = (current, settled);
@@ -82,45 +110,5 @@ pub(super) async fn log_warnings(
         if previous == logged && images.changed().await.is_err() {
             return;
         }
-    }
-}
-
-/// The replicas that the controller may elect without losing committed records.
-fn candidates(partition: &PartitionImage) -> impl Iterator<Item = BrokerId> {
-    let PartitionImage { isr, eligible_leader_replicas, last_known_eligible_replicas, .. } = partition;
-    isr.iter().chain(eligible_leader_replicas).chain(last_known_eligible_replicas).copied()
-}
-
-fn explain(cause: &Cause, mut partitions: Vec<(&str, i32)>) -> String {
-    partitions.sort_unstable();
-    let named = || partitions.iter().take(MAX_NAMED);
-    let mut names = named().map(|(topic, index)| format!("{topic}-{index}")).collect::<Vec<_>>().join(", ");
-    if partitions.len() > MAX_NAMED {
-        names = format!("{names} and {} more", partitions.len() - MAX_NAMED);
-    }
-    let arguments: String = named().map(|(topic, index)| format!(" {topic}:{index}")).collect();
-    let elect = format!("`vltava elect unclean{arguments}`");
-    match cause {
-        Cause::CopiesLost => format!(
-            "no leader for {names}: every replica that was in sync has lost its disk. \
-             Run {elect} to continue without the lost records, or delete the topic"
-        ),
-        Cause::LastCopyOffline { has_other_replicas: true } => format!(
-            "no leader for {names}: the last in-sync replica is on this broker, and its log or topic id is missing or its disk has failed or is full. \
-             Free space and inodes, restore the log and restart the broker, or run {elect} to continue from a replica that may lack records"
-        ),
-        Cause::LastCopyOffline { has_other_replicas: false } => format!(
-            "no leader for {names}: the only replica is on this broker, and its log or topic id is missing or its disk has failed or is full. \
-             Free space and inodes, or restore the log and restart the broker"
-        ),
-        Cause::AwaitsBrokers(brokers) => format!(
-            "no leader for {names}: the controller waits for the replica on broker {}. \
-             Start or repair that broker, or run {elect}, which may lose records",
-            brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
-        ),
-        Cause::Offline => format!(
-            "this broker's replica of {names} is offline: its log directory has failed, hangs or is full, or its log is corrupt. \
-             Check `vltava log-dirs` and the broker's log"
-        ),
     }
 }

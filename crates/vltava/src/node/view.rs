@@ -137,7 +137,7 @@ impl NodeView {
             return health;
         }
         let image = self.quorum.images().borrow().clone();
-        health.warnings = stuck_replicas::warnings(&image, self.node_id, replicas.offline_partitions());
+        health.warnings = stuck_replicas::warnings(&image, self.node_id, replicas);
         health
     }
 

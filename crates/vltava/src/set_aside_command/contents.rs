@@ -75,6 +75,16 @@ impl Contents {
     }
 }
 
+/// The first and last offset of each log in an item, as far as it can be read.
+pub fn offsets(path: &Path) -> BTreeMap<String, (Offset, Offset)> {
+    let mut logs = BTreeMap::new();
+    for SalvagedBatch { log, header, .. } in Salvage::of(path).into_iter().flatten().map_while(Result::ok) {
+        let (first, last) = logs.entry(log).or_insert((header.base_offset, header.base_offset));
+        (*first, *last) = (header.base_offset.min(*first), header.next_offset().plus(-1).max(*last));
+    }
+    logs
+}
+
 /// `None` unless the batch is a transaction marker.
 fn outcome_of(batch: &SalvagedBatch) -> anyhow::Result<Option<Transaction>> {
     if !batch.header.is_control() {

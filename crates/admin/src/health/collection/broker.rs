@@ -1,8 +1,12 @@
 //! The facts that only one broker has, asked for at its advertised address.
 
+use std::time::Duration;
+
+use futures::future::join_all;
 use tokio::time::timeout;
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, AdminError, ApiError, ClientError, Connection};
+use vltava_host::net;
 use vltava_protocol::make;
 use vltava_protocol::messages::DescribeClusterRequest;
 use vltava_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
@@ -15,7 +19,7 @@ use super::{
     value,
 };
 use crate::health::Target;
-use crate::health::facts::{Broker, Cause, Check, Directory, Gap};
+use crate::health::facts::{Broker, Cause, Check, Directory, Facts, Gap};
 use crate::moves::name;
 
 /// The checks that need every live broker to answer.
@@ -23,6 +27,9 @@ pub const CHECKS: [Check; 6] =
     [Check::Disks, Check::Queues, Check::Streams, Check::Certificates, Check::Throttles, Check::Upgrade];
 
 const DESCRIBE_CLUSTER_VERSION: i16 = 1;
+
+/// How long the address of a fenced broker may take to accept a connection.
+const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
 const DESCRIBE_GROUPS: &str = "Describe on all groups";
 const READ_TOPICS: &str = "Read on all topics";
@@ -91,6 +98,21 @@ pub async fn visit(
     visit.find_queues(&mut admin).await;
     visit.find_unready_streams_groups(&mut admin).await;
     visit
+}
+
+/// The fenced brokers that still run. They may answer no request, for example with an expired certificate.
+pub fn find_cut_off(facts: &Facts) -> impl Future<Output = Vec<i32>> + use<> {
+    let live = |address: &String| facts.brokers.values().any(|other| !other.is_fenced && other.address == *address);
+    let fenced = facts.brokers.iter().filter(|(_, broker)| broker.is_fenced && !live(&broker.address));
+    let probes = fenced.map(|(&id, broker)| {
+        let address = broker.address.clone();
+        async move {
+            let (host, port) = address.rsplit_once(':')?;
+            timeout(FENCED_TIMEOUT, net::connect(host, port.parse().ok()?)).await.ok()?.ok().map(|_| id)
+        }
+    });
+    let probes = join_all(Vec::from_iter(probes));
+    async { probes.await.into_iter().flatten().collect() }
 }
 
 impl Visit {

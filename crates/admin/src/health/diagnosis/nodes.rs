@@ -5,6 +5,7 @@ use indicatif::HumanBytes;
 use super::balancer::{repair_outlook, voter_outlook};
 use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
 use crate::health::finding::{Finding, Severity};
+use crate::remedies::Remedy;
 
 /// A voter that lacks more committed entries than this is lagging.
 const MAX_VOTER_LAG: i64 = 1_000;
@@ -33,9 +34,13 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
         let id = voter.id;
         if voter.is_down {
             let margin = if spare == 0 { "; one more failure stops the cluster" } else { "" };
-            let fix = format!("{} remove it and add another voter:", start_it(voter_outlook(id, facts)));
-            let finding = Finding::warning(Check::Quorum, format!("voter {id} is down{margin}"), fix);
-            findings.push(finding.with_command(remove_voter(voter)));
+            let problem = format!("voter {id} is down{margin}");
+            findings.push(if facts.is_cut_off(id) {
+                reconnect(id, Check::Quorum, problem)
+            } else {
+                let fix = format!("{} remove it and add another voter:", start_it(voter_outlook(id, facts)));
+                Finding::warning(Check::Quorum, problem, fix).with_command(remove_voter(voter))
+            });
         } else if voter.lag > MAX_VOTER_LAG {
             let problem = format!("voter {id} is {} entries behind the metadata log", voter.lag);
             let fix = "A voter that has just started catches up by itself. If the lag does not shrink, free or replace \
@@ -102,6 +107,9 @@ pub fn brokers(facts: &Facts) -> Vec<Finding> {
 
 fn fenced(id: i32, facts: &Facts) -> Finding {
     let problem = format!("broker {id} is fenced: it is stopped, starting, or isolated from the quorum");
+    if facts.is_cut_off(id) {
+        return reconnect(id, Check::Brokers, problem);
+    }
     let start = start_it(repair_outlook(id, facts));
     let id_text = id.to_string();
     if !can_move_all(id, facts) {
@@ -114,6 +122,11 @@ fn fenced(id: i32, facts: &Facts) -> Finding {
     }
     let fix = format!("{start} unregister it:");
     Finding::warning(Check::Brokers, problem, fix).with_command(["kafka-cluster", "unregister", "--id", &id_text])
+}
+
+fn reconnect(id: i32, check: Check, problem: String) -> Finding {
+    let remedy = Remedy::Reconnect([id].into());
+    Finding::warning(check, problem, remedy.to_string()).with_remedy(remedy)
 }
 
 /// The advice for a node that is down, up to the step to take by hand. `outlook` is what the balancer will do.

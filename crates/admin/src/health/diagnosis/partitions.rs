@@ -6,10 +6,12 @@ use vltava_client::admin::Partition;
 
 use super::balancer::repair_outlook;
 use super::nodes::has_disk_problem;
+use super::reports::nodes;
 use crate::failures::brokers;
 use crate::health::facts::{Check, Facts, PartitionState, Transaction};
 use crate::health::finding::{Finding, Severity};
 use crate::moves::{name, names};
+use crate::remedies::{Cause, Remedy};
 
 /// A command names at most this many partitions. The next run of the doctor names the next ones.
 const MAX_OPERANDS: usize = 50;
@@ -17,7 +19,6 @@ const MAX_OPERANDS: usize = 50;
 /// Worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Condition {
-    Offline,
     UnderMinIsr,
     UnderReplicated,
 }
@@ -34,6 +35,49 @@ struct Group {
     lone_leader: Option<i32>,
 }
 
+/// The partitions without a leader, by cause.
+pub fn outages(facts: &Facts) -> Vec<Finding> {
+    let mut reported: BTreeMap<&Partition, &Cause> = BTreeMap::new();
+    for outage in nodes(facts).into_values().flat_map(|node| &node.report.outages) {
+        for partition in &outage.partitions {
+            reported.entry(partition).and_modify(|known| *known = (*known).min(&outage.cause)).or_insert(&outage.cause);
+        }
+    }
+    let mut groups: BTreeMap<Cause, Vec<&Partition>> = BTreeMap::new();
+    for (partition, state) in facts.partitions.iter().filter(|(_, state)| state.leader.is_none()) {
+        groups.entry(cause(state, reported.get(partition).copied(), facts)).or_default().push(partition);
+    }
+    groups.iter().map(|(cause, partitions)| outage(cause, partitions)).collect()
+}
+
+fn cause(state: &PartitionState, reported: Option<&Cause>, facts: &Facts) -> Cause {
+    let down = match reported {
+        Some(Cause::BrokersDown { brokers }) => brokers.clone(),
+        None | Some(Cause::Unknown) => state.replicas.iter().copied().filter(|id| facts.is_down(*id)).collect(),
+        Some(cause) => return cause.clone(),
+    };
+    let cut_off = BTreeSet::from_iter(down.iter().copied().filter(|id| facts.is_cut_off(*id)));
+    if !cut_off.is_empty() {
+        Cause::BrokersCutOff { brokers: cut_off }
+    } else if down.is_empty() {
+        Cause::Unknown
+    } else {
+        Cause::BrokersDown { brokers: down }
+    }
+}
+
+fn outage(cause: &Cause, partitions: &[&Partition]) -> Finding {
+    let problem = format!("offline, without a leader: {}; {cause}", names(partitions.iter().copied()));
+    let remedy = cause.remedy();
+    let mut finding = Finding::critical(Check::Partitions, problem, remedy.with_last_resort("TOPIC:PARTITION"));
+    if matches!(remedy, Remedy::RestoreLogs(_)) {
+        let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));
+        finding = finding.with_command(["elect", "unclean"]).with_operands(operands);
+    }
+    finding.with_remedy(remedy)
+}
+
+/// The partitions with a leader and too few replicas in sync.
 pub fn replication(facts: &Facts) -> Vec<Finding> {
     let mut groups: BTreeMap<Group, Vec<&Partition>> = BTreeMap::new();
     for (partition, state) in &facts.partitions {
@@ -47,14 +91,12 @@ pub fn replication(facts: &Facts) -> Vec<Finding> {
 
 fn group(state: &PartitionState, min_isr: usize, facts: &Facts) -> Option<Group> {
     // A replica that a reassignment is still filling is not missing.
-    let is_missing = |id: &i32| !state.adding.contains(id) && (state.leader.is_none() || !state.isr.contains(id));
+    let is_missing = |id: &i32| !state.adding.contains(id) && !state.isr.contains(id);
     let missing: Vec<i32> = state.replicas.iter().copied().filter(is_missing).collect();
-    let condition = match state.leader {
-        None => Condition::Offline,
-        Some(_) if missing.is_empty() => return None,
-        Some(_) if state.isr.len() < min_isr => Condition::UnderMinIsr,
-        Some(_) => Condition::UnderReplicated,
-    };
+    if state.leader.is_none() || missing.is_empty() {
+        return None;
+    }
+    let condition = if state.isr.len() < min_isr { Condition::UnderMinIsr } else { Condition::UnderReplicated };
     let (down, behind): (BTreeSet<i32>, _) = missing.into_iter().partition(|id| facts.is_down(*id));
     let is_alone = state.isr.len() == 1 && behind.iter().filter(|id| !has_disk_problem(**id, facts)).count() > 1;
     Some(Group { condition, down, behind, lone_leader: state.leader.filter(|_| is_alone) })
@@ -66,38 +108,19 @@ fn finding(
     facts: &Facts,
 ) -> Finding {
     let (severity, state) = match condition {
-        Condition::Offline => (Severity::Critical, "offline, without a leader"),
         Condition::UnderMinIsr => (Severity::Critical, "under min.insync.replicas, refusing acks=all writes"),
         Condition::UnderReplicated => (Severity::Warning, "under-replicated"),
     };
     let problem = format!("{state}: {}", names(partitions.iter().copied()));
     let finding = |fix: String| Finding::new(severity, Check::Partitions, &problem, fix);
     if !down.is_empty() {
-        let last_resort = match (condition, behind.is_empty()) {
-            (Condition::Offline, true) => {
-                " Only if the data is gone for good, start a new broker with the same node.id and an empty directory, and \
-                 run `vltava elect unclean TOPIC:PARTITION`, which LOSES all records of the partition."
-            }
-            (Condition::Offline, false) => {
-                " Only if the data is gone for good, run `vltava elect unclean TOPIC:PARTITION`, which LOSES the records \
-                 that the remaining replicas lack."
-            }
-            _ => "",
-        };
+        let are_cut_off = down.iter().all(|id| facts.is_cut_off(*id));
+        let remedy = if are_cut_off { Remedy::Reconnect(down.clone()) } else { Remedy::StartBrokers(down.clone()) };
         // A registered broker has a finding of its own.
-        let unregistered = down.iter().filter(|id| *condition != Condition::Offline && !facts.brokers.contains_key(id));
+        let unregistered = down.iter().filter(|id| !facts.brokers.contains_key(id));
         let outlooks = unregistered.filter_map(|id| repair_outlook(*id, facts));
-        let start = format!("Start {} with `vltava serve FILE`.{last_resort}", brokers(down));
-        return finding(Vec::from_iter(std::iter::once(start).chain(outlooks)).join(" "));
-    }
-    if *condition == Condition::Offline {
-        let fix = format!(
-            "No replica is known to have all records. Restore the disk of {} if you can. Otherwise elect a replica anyway, \
-             which LOSES the records that it lacks:",
-            brokers(behind)
-        );
-        let operands = partitions.iter().take(MAX_OPERANDS).map(|(topic, index)| format!("{topic}:{index}"));
-        return finding(fix).with_command(["elect", "unclean"]).with_operands(operands);
+        let sentences = Vec::from_iter(std::iter::once(remedy.to_string()).chain(outlooks));
+        return finding(sentences.join(" ")).with_remedy(remedy);
     }
     if let Some(leader) = lone_leader {
         return finding(format!(

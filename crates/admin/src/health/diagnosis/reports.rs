@@ -98,7 +98,7 @@ pub fn clocks(facts: &Facts) -> Vec<Finding> {
 }
 
 /// Several addresses may lead to one node.
-fn nodes(facts: &Facts) -> BTreeMap<i32, &NodeReport> {
+pub fn nodes(facts: &Facts) -> BTreeMap<i32, &NodeReport> {
     let reports = facts.servers.iter().flat_map(|server| &server.report).chain(&facts.controllers);
     reports.map(|node| (node.report.node_id, node)).collect()
 }

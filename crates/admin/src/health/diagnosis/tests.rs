@@ -6,9 +6,11 @@ use vltava_types::TimestampMs;
 use super::{Finding, Severity, diagnose};
 use crate::balancer::messages;
 use crate::health::facts::{
-    Broker, Cause, Check, Directory, Facts, PartitionState, Quorum, TopicConfig, Transaction, Voter,
+    Broker, Cause, Check, Directory, Facts, NodeReport, PartitionState, Quorum, TopicConfig, Transaction, Voter,
 };
 use crate::mirrors::status::MirrorStatus;
+use crate::remedies::{self, Outage};
+use crate::reports::Report;
 use crate::tiering::{PartitionStatus, Status};
 
 const GIB: i64 = 1 << 30;
@@ -147,12 +149,23 @@ fn the_worst_comes_first_and_unknowns_last() {
 
 #[test]
 fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
-    check(
-        |facts| partition(facts).leader = None,
-        expect![[r#"
-        critical partitions: offline, without a leader: t-0
-          $ elect unclean t:0
-    "#]],
+    let with_causes = |causes: &[remedies::Cause]| {
+        let mut found = findings(|facts| {
+            partition(facts).leader = None;
+            let outage = |cause| Outage { cause, has_leader: false, partitions: vec![("t".to_owned(), 0)] };
+            let report = Report { outages: causes.iter().cloned().map(outage).collect(), ..Report::default() };
+            facts.controllers.push(NodeReport { report, clock_ahead_ms: 0 });
+        });
+        let finding = found.remove(0);
+        assert_eq!(finding.command.is_some(), finding.fix.contains("LOSES"), "{finding:?}");
+        (finding.remedy.unwrap().name(), finding.command.unwrap_or_default().join(" "))
+    };
+    let missing = remedies::Cause::MissingLogs { brokers: [1].into() };
+    assert_eq!(with_causes(&[]), ("read-logs", String::new()));
+    assert_eq!(with_causes(std::slice::from_ref(&missing)), ("restore-logs", "elect unclean t:0".to_owned()));
+    assert_eq!(
+        with_causes(&[missing, remedies::Cause::TooManyFiles { broker: 2 }]),
+        ("raise-file-limit", String::new())
     );
     let change = |facts: &mut Facts| {
         partition(facts).leader = None;
@@ -161,7 +174,7 @@ fn an_unclean_election_is_advised_only_when_no_replica_can_return() {
     check(
         change,
         expect![[r#"
-        critical partitions: offline, without a leader: t-0
+        critical partitions: offline, without a leader: t-0; the controller waits for the replica on broker 3
         warning brokers: broker 3 is fenced: it is stopped, starting, or isolated from the quorum
     "#]],
     );
@@ -332,6 +345,19 @@ fn a_silent_broker_has_probably_stopped() {
 }
 
 #[test]
+fn a_fenced_broker_that_still_runs_is_not_removed() {
+    let found = findings(|facts| {
+        (broker(facts, 3).is_fenced, broker(facts, 3).is_cut_off) = (true, true);
+        *partition(facts) = PartitionState { replicas: vec![3], ..PartitionState::default() };
+        let Quorum::Available(voters) = &mut facts.quorum else { unreachable!() };
+        voters[2].is_down = true;
+    });
+    let advice = found.iter().filter(|finding| finding.severity != Severity::Note);
+    let advice = Vec::from_iter(advice.map(|finding| (finding.remedy.as_ref().unwrap().name(), &finding.command)));
+    assert_eq!(advice, [("reconnect", &None); 3]);
+}
+
+#[test]
 fn a_drain_is_advised_only_if_it_can_complete() {
     let advice = |replicas: &[i32], leader| {
         findings(|facts| {
@@ -344,7 +370,7 @@ fn a_drain_is_advised_only_if_it_can_complete() {
     for finding in [advice(&[1, 2, 3], Some(1)), advice(&[3], None)].map(of_broker) {
         assert!(finding.command.is_none() && finding.fix.contains("a new broker with node.id=3"), "{finding:?}");
     }
-    assert!(advice(&[3], None)[0].fix.contains("LOSES all records"));
+    assert!(advice(&[3], None)[0].fix.contains("start a new broker with the same node.id"));
     assert!(advice(&[1, 3], None)[0].fix.contains("LOSES the records that the remaining replicas lack"));
 }
 

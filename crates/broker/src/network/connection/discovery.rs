@@ -11,6 +11,7 @@
 use std::mem;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use vltava_protocol::versions::ApiKey;
 
 use crate::Broker;
@@ -19,11 +20,18 @@ use crate::api::routing::presumed_fenced;
 /// How long after its session expires an isolated broker rejects new connections.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(10);
 
+/// A dying process closes its sockets one at a time, so a client may notice first. A Metadata request that follows a
+/// [`QUIET_PERIOD`] waits this long for the broker to notice too.
+const HEAD_START: Duration = Duration::from_millis(4);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+
 /// The discovery requests that one connection may still send to an isolated broker.
 pub(super) struct Discovery {
     is_refused: bool,
     may_ask_metadata: bool,
     may_ask_coordinator: bool,
+    /// When the connection was opened, or last asked for metadata.
+    asked_at: Instant,
 }
 
 impl Discovery {
@@ -35,6 +43,7 @@ impl Discovery {
             is_refused: isolated_for.is_some_and(|elapsed| elapsed < REFUSAL_PERIOD),
             may_ask_metadata: may_ask,
             may_ask_coordinator: may_ask,
+            asked_at: Instant::now(),
         }
     }
 
@@ -46,6 +55,11 @@ impl Discovery {
             ApiKey::FindCoordinator => &mut self.may_ask_coordinator,
             _ => return true,
         };
+        let is_sudden =
+            api == ApiKey::Metadata && mem::replace(&mut self.asked_at, Instant::now()).elapsed() >= QUIET_PERIOD;
+        if is_sudden && broker.image().brokers.len() > 1 {
+            sleep(HEAD_START).await;
+        }
         // After a stale response a client backs off; franz-go does so for five seconds.
         broker.replicas.wait_for_first_probes().await;
         mem::take(may_ask) || isolated_for(broker).or_else(|| broker.replicas.split_for()).is_none()

@@ -252,9 +252,9 @@ fn an_unregistered_broker_is_rejected_until_it_registers_again() {
                 t-0: 1,2 leader 2 epoch 1 isr 2
             unregister 1 -> BROKER_ID_NOT_REGISTERED: Broker ID 1 is not currently registered
             heartbeat 1 epoch=2 -> BROKER_ID_NOT_REGISTERED
-            register 1 run=2 -> epoch 8
+            register 1 run=2 -> epoch 9
             heartbeat 1 -> unfenced
-            isr t-0 2,1 -> isr 2,1 at 2
+            isr t-0 2,1 -> isr 2,1 at 3
                 t-0: 1,2 leader 2 epoch 1 isr 2,1
         "#]],
     );

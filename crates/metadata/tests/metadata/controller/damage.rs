@@ -264,3 +264,33 @@ fn restart_all(world: &mut World, reports: [&str; 3]) -> Option<i32> {
 fn emptied(offset: i64) -> String {
     format!("end=t-0:-1:{offset}:complete epochs= committed=-1@{offset} start={offset} emptied=0@{offset}")
 }
+
+#[test]
+fn later_epochs_on_two_brokers_wait_for_an_operator() {
+    let mut world = after_outage(2);
+    assert_eq!(start(&mut world, 1, "end=t-0:9:80 epochs=0@0,9@50"), None);
+    assert_eq!(start(&mut world, 2, "end=t-0:9:90 epochs=0@0,9@50"), None);
+    assert_eq!(start(&mut world, 3, INTACT), None);
+    world.run("config topic:t unclean.leader.election.enable=true");
+    leader_after(&mut world, &format!("down 1; down 2; controller; heartbeat 3 {INTACT}"));
+    assert_eq!(wait_a_minute(&mut world), None, "the evidence outlasts its brokers");
+
+    leader_after(&mut world, "register 2 run=3; heartbeat 2 end=t-0:9:90 epochs=0@0,9@50");
+    assert_eq!(leader_after(&mut world, "elect unclean t-0"), Some(2));
+    assert_eq!(world.image.partitions().next().expect("t-0").1.leader_epoch.value(), 10);
+}
+
+#[test]
+fn later_epochs_on_one_broker_are_overruled_only_with_evidence() {
+    let mut world = after_outage(3);
+    start(&mut world, 1, "end=t-0:9:900 epochs=0@0,9@500");
+    start(&mut world, 2, INTACT);
+    assert_eq!(wait_a_minute(&mut world), None, "it may be the continuation of the other log");
+    assert_eq!(start(&mut world, 3, INTACT), Some(3));
+    assert_eq!(state(&world).overruled, [BrokerId(1)]);
+
+    let mut world = after_outage(2);
+    start(&mut world, 1, "end=t-0:9:900 epochs=0@0,9@10");
+    start(&mut world, 2, "end=t-0:0:50:complete epochs=0@0 committed=0@40");
+    assert_eq!(wait_a_minute(&mut world), Some(2), "it lacks committed records");
+}

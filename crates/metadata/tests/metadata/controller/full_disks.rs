@@ -40,7 +40,7 @@ fn a_full_replica_leads_only_if_no_other_can() {
             down 3
                 t-0: 1,2,3 leader 1 epoch 3 isr 1
             heartbeat 2 -> unfenced
-            isr t-0 1,2 -> isr 1,2 at 5
+            isr t-0 1,2 -> isr 1,2 at 7
                 t-0: 1,2,3 leader 1 epoch 3 isr 1,2 successor 2
             confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2,3 leader 2 epoch 4 isr 1,2

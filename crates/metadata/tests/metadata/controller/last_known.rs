@@ -123,17 +123,17 @@ fn a_higher_leader_epoch_outranks_a_longer_log() {
             down 1
                 t-0: 1,2 leader 2 epoch 1 isr 2
             up 1
-            isr t-0 2,1 -> isr 2,1 at 2
+            isr t-0 2,1 -> isr 2,1 at 3
                 t-0: 1,2 leader 2 epoch 1 isr 2,1
             config topic:t min.insync.replicas=2 -> min.insync.replicas=2
             down 1
                 t-0: 1,2 leader 2 epoch 1 isr 2 elr 1
             down 2
                 t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
-            register 1 run=3 previous=none -> epoch 15
+            register 1 run=3 previous=none -> epoch 16
                 t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
             heartbeat 1 end=t-0:0:100 -> unfenced
-            register 2 run=2 previous=none -> epoch 17
+            register 2 run=2 previous=none -> epoch 18
                 t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
             heartbeat 2 end=t-0:1:90 -> unfenced
                 t-0: 1,2 leader 2 epoch 3 isr 2 last known elr 1
@@ -379,14 +379,14 @@ fn an_unclean_election_prefers_the_most_up_to_date_last_known_member() {
                 t-0: 1,2,3,4 leader 4 epoch 3 isr 4 elr 2,3
             down 4
                 t-0: 1,2,3,4 no leader, epoch 4 isr - elr 2,3,4 last leader 4
-            register 2 run=2 previous=none -> epoch 15
+            register 2 run=2 previous=none -> epoch 16
                 t-0: 1,2,3,4 no leader, epoch 4 isr - elr 3,4 last known elr 2 last leader 4
             heartbeat 2 end=t-0:1:90 -> unfenced
-            register 3 run=2 previous=none -> epoch 17
+            register 3 run=2 previous=none -> epoch 18
                 t-0: 1,2,3,4 no leader, epoch 4 isr - elr 4 last known elr 3,2 last leader 4
             heartbeat 3 end=t-0:1:100 -> unfenced
             up 1
-            register 4 run=2 previous=none -> epoch 21
+            register 4 run=2 previous=none -> epoch 22
                 t-0: 1,2,3,4 no leader, epoch 4 isr - last known elr 4,3,2 last leader 4
             elect unclean t-0 -> t-0 NONE
                 t-0: 1,2,3,4 leader 3 epoch 5 isr 3 recovering
@@ -647,7 +647,7 @@ fn an_unclean_election_elects_the_most_up_to_date_available_replica() {
                 t-0: 1,2,3 leader 1 epoch 0 isr 1,2,3
             down 1
                 t-0: 1,2,3 leader 2 epoch 1 isr 2,3
-            register 1 run=2 wiped -> epoch 10
+            register 1 run=2 wiped -> epoch 11
             heartbeat 1 -> unfenced
             down 2
                 t-0: 1,2,3 leader 3 epoch 2 isr 3
@@ -753,9 +753,9 @@ fn a_sole_member_outranks_a_shorter_log_with_a_higher_epoch() {
                 t-0: 2,1 leader 1 epoch 2 isr 1
             down 1
                 t-0: 2,1 no leader, epoch 3 isr - elr 1 last leader 1
-            register 1 run=2 previous=none -> epoch 12
+            register 1 run=2 previous=none -> epoch 13
                 t-0: 2,1 no leader, epoch 3 isr - last known elr 1 last leader 1
-            register 2 run=2 previous=none -> epoch 13
+            register 2 run=2 previous=none -> epoch 14
             heartbeat 2 end=t-0:1:96 -> unfenced
             heartbeat 1 end=t-0:0:100 -> unfenced
                 t-0: 2,1 leader 1 epoch 4 isr 1

@@ -41,14 +41,14 @@ fn elections_on_request() {
             elect unclean t-0 -> t-0 ELECTION_NOT_NEEDED
             heartbeat 1 -> unfenced
             elect preferred t-0 -> t-0 PREFERRED_LEADER_NOT_AVAILABLE
-            isr t-0 2,1 -> isr 2,1 at 2
+            isr t-0 2,1 -> isr 2,1 at 3
                 t-0: 1,2 leader 2 epoch 1 isr 2,1
             elect preferred -> t-0 NONE
                 t-0: 1,2 leader 2 epoch 1 isr 2,1 successor 1
             confirm t-0 -> NEW_LEADER_ELECTED
                 t-0: 1,2 leader 1 epoch 2 isr 2,1
             elect preferred nope-0 -> ?-0 UNKNOWN_TOPIC_OR_PARTITION
-            isr t-0 1 -> isr 1 at 5
+            isr t-0 1 -> isr 1 at 6
                 t-0: 1,2 leader 1 epoch 2 isr 1
             down 1
                 t-0: 1,2 no leader, epoch 3 isr - elr 1 last leader 1
@@ -86,7 +86,7 @@ fn preferred_leaders_are_restored_after_the_imbalance_check_interval() {
             down 1
                 t-0: 1,2 leader 2 epoch 1 isr 2
             heartbeat 1 -> unfenced
-            isr t-0 2,1 -> isr 2,1 at 2
+            isr t-0 2,1 -> isr 2,1 at 3
                 t-0: 1,2 leader 2 epoch 1 isr 2,1
             away 300000
             heartbeat 1 -> unfenced
@@ -223,7 +223,7 @@ fn a_reassignment_waits_until_a_stopping_removed_replica_is_fenced() {
                 t-0: 2,1 leader 2 epoch 1 isr 1,2 adding 2 removing 1
             heartbeat 1 shutdown -> unfenced
                 t-0: 2,1 leader 2 epoch 1 isr 2 adding 2 removing 1
-            isr t-0 2 -> isr 2 at 3
+            isr t-0 2 -> isr 2 at 4
             heartbeat 2 -> unfenced
             heartbeat 3 -> unfenced
             heartbeat 1 shutdown -> fenced, may exit
@@ -256,7 +256,7 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
                 t-0: 1,2 leader 1 epoch 0 isr 1
             reassign t-0 3,2 -> ok
                 t-0: 3,2,1 leader 1 epoch 0 isr 1 adding 3 removing 1
-            isr t-0 1,3 -> isr 1,3 at 3
+            isr t-0 1,3 -> isr 1,3 at 4
                 t-0: 3,2,1 leader 1 epoch 0 isr 1,3 adding 3 removing 1
             elect preferred t-0 -> t-0 NONE
                 t-0: 3,2,1 leader 1 epoch 0 isr 1,3 adding 3 removing 1 successor 3
@@ -266,7 +266,7 @@ fn a_cancellation_waits_until_the_removed_leader_follows() {
                 t-0: 2,1,3 leader 3 epoch 1 isr 1,3 adding 3 removing 3
             isr t-0 1,3 -> NEW_LEADER_ELECTED
                 t-0: 2,1,3 leader 1 epoch 2 isr 1,3 adding 3 removing 3
-            isr t-0 1 -> isr 1 at 8
+            isr t-0 1 -> isr 1 at 9
                 t-0: 2,1 leader 1 epoch 3 isr 1
         "#]],
     );
@@ -409,7 +409,7 @@ fn reassigning_to_the_original_replicas_needs_only_one_of_them_in_sync() {
                 t-0: 3,4,1,2 leader 1 epoch 0 isr 1,3 adding 3,4 removing 1,2
             reassign t-0 1,2 -> ok
                 t-0: 1,2,3 leader 1 epoch 1 isr 1,3 adding 3 removing 3
-            isr t-0 1 -> isr 1 at 5
+            isr t-0 1 -> isr 1 at 6
                 t-0: 1,2 leader 1 epoch 2 isr 1
         "#]],
     );
@@ -475,7 +475,7 @@ fn a_cancellation_that_would_lose_records_is_refused() {
                 t-0: 3,2,1 leader 3 epoch 1 isr 3 adding 3 removing 1
             cancel t-0 -> INVALID_REPLICA_ASSIGNMENT: Unable to revert partition assignment for t-0 because it would require an unclean leader election
             heartbeat 1 -> unfenced
-            isr t-0 3,1 -> isr 3,1 at 4
+            isr t-0 3,1 -> isr 3,1 at 5
                 t-0: 3,2,1 leader 3 epoch 1 isr 3,1 adding 3 removing 1
             cancel t-0 -> ok
                 t-0: 2,1,3 leader 3 epoch 1 isr 3,1 adding 3 removing 3
@@ -522,19 +522,19 @@ fn a_cancellation_needs_an_original_replica_as_eligible_as_the_removed_ones() {
             down 2
                 t-0: 3,4,1,2 leader 3 epoch 1 isr 3 elr 2 adding 3,4 removing 1,2
             cancel t-0 -> INVALID_REPLICA_ASSIGNMENT: Unable to revert partition assignment for t-0 because it would require an unclean leader election
-            register 2 run=2 previous=none -> epoch 15
+            register 2 run=2 previous=none -> epoch 16
                 t-0: 3,4,1,2 leader 3 epoch 1 isr 3 last known elr 2 adding 3,4 removing 1,2
             down 3
                 t-0: 3,4,1,2 no leader, epoch 2 isr - elr 3 last known elr 2 adding 3,4 removing 1,2 last leader 3
             cancel t-0 -> INVALID_REPLICA_ASSIGNMENT: Unable to revert partition assignment for t-0 because it would require an unclean leader election
-            register 3 run=2 previous=none -> epoch 17
+            register 3 run=2 previous=none -> epoch 18
                 t-0: 3,4,1,2 no leader, epoch 2 isr - last known elr 3,2 adding 3,4 removing 1,2 last leader 3
             cancel t-0 -> INVALID_REPLICA_ASSIGNMENT: Unable to revert partition assignment for t-0 because it would require an unclean leader election
             heartbeat 4 end=t-0:0:10 -> unfenced
             heartbeat 2 end=t-0:0:70 -> unfenced
             heartbeat 3 end=t-0:0:100 -> unfenced
                 t-0: 3,4,1,2 leader 3 epoch 3 isr 3 last known elr 2 adding 3,4 removing 1,2
-            isr t-0 3,2 -> isr 3,2 at 9
+            isr t-0 3,2 -> isr 3,2 at 10
                 t-0: 3,4,1,2 leader 3 epoch 3 isr 3,2 adding 3,4 removing 1,2
             cancel t-0 -> ok
                 t-0: 1,2,3,4 leader 3 epoch 3 isr 3,2 adding 3,4 removing 3,4

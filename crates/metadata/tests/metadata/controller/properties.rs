@@ -331,6 +331,10 @@ impl Cluster {
                 let broker = BrokerId(broker);
                 if self.world.partition(partition).replicas.contains(&broker) && self.world.image.is_live(broker) {
                     self.logs.insert((partition, broker), log);
+                    if self.world.image.elections.get(&partition).is_some_and(|it| it.overruled.contains(&broker)) {
+                        let topic = self.world.image.topic_name(partition.topic_id).expect("the topic was just picked");
+                        self.world.heartbeat(broker, &[&format!("match={topic}-{}", partition.partition)]);
+                    }
                     self.advance(partition);
                 }
             }
@@ -459,6 +463,7 @@ impl Cluster {
 
     /// Advances the high watermark to the shortest log in the ISR, if the ISR has `min.insync.replicas` members.
     fn advance(&mut self, partition: TopicPartition) {
+        self.world.confirm_isrs();
         let Some(image) = self.world.image.partition(partition.topic_id, partition.partition) else { return };
         let Some((_, log)) = self.leader_log(partition) else { return };
         if image.isr.len() < self.world.min_isr(partition) {

@@ -39,7 +39,7 @@ fn isr_changes_are_compare_and_set() {
             down 1
                 t-0: 1,2,3 leader 2 epoch 1 isr 2
             isr t-0 2 by=2 leader-epoch=0 -> FENCED_LEADER_EPOCH
-            isr t-0 2,3 -> isr 2,3 at 3
+            isr t-0 2,3 -> isr 2,3 at 4
                 t-0: 1,2,3 leader 2 epoch 1 isr 2,3
         "#]],
     );
@@ -54,9 +54,9 @@ fn a_rejected_isr_change_is_not_accepted_later() {
         up 1 2
         create t on=1,2
         down 2
-        isr t-0 1,2 partition-epoch=1
+        isr t-0 1,2 partition-epoch=2
         heartbeat 2
-        isr t-0 1,2 partition-epoch=1
+        isr t-0 1,2 partition-epoch=2
         isr t-0 1,2
         ",
         expect![[r#"
@@ -65,11 +65,11 @@ fn a_rejected_isr_change_is_not_accepted_later() {
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
             down 2
                 t-0: 1,2 leader 1 epoch 0 isr 1
-            isr t-0 1,2 partition-epoch=1 -> INELIGIBLE_REPLICA
+            isr t-0 1,2 partition-epoch=2 -> INELIGIBLE_REPLICA
                 t-0: 1,2 leader 1 epoch 0 isr 1
             heartbeat 2 -> unfenced
-            isr t-0 1,2 partition-epoch=1 -> INVALID_UPDATE_VERSION
-            isr t-0 1,2 -> isr 1,2 at 3
+            isr t-0 1,2 partition-epoch=2 -> INVALID_UPDATE_VERSION
+            isr t-0 1,2 -> isr 1,2 at 4
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
         "#]],
     );
@@ -102,7 +102,7 @@ fn fenced_replicas_do_not_join_an_isr() {
             isr t-0 1,2 -> INELIGIBLE_REPLICA
                 t-0: 1,2,3 leader 1 epoch 0 isr 1
             heartbeat 3 -> unfenced
-            isr t-0 1,3 -> isr 1,3 at 5
+            isr t-0 1,3 -> isr 1,3 at 7
                 t-0: 1,2,3 leader 1 epoch 0 isr 1,3
         "#]],
     );
@@ -128,11 +128,11 @@ fn a_restarted_broker_does_not_join_an_isr_under_its_old_epoch() {
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
             down 2
                 t-0: 1,2 leader 1 epoch 0 isr 1
-            register 2 run=2 -> epoch 8
+            register 2 run=2 -> epoch 9
             heartbeat 2 -> unfenced
             isr t-0 1,2 epoch-of-2=3 -> INELIGIBLE_REPLICA
                 t-0: 1,2 leader 1 epoch 0 isr 1
-            isr t-0 1,2 -> isr 1,2 at 3
+            isr t-0 1,2 -> isr 1,2 at 4
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
             isr t-0 1 epoch-of-1=1 -> STALE_BROKER_EPOCH
         "#]],
@@ -165,13 +165,13 @@ fn the_last_replica_standing_is_not_elected_after_an_unclean_shutdown() {
                 t-0: 1,2,3 leader 1 epoch 0 isr 1 elr 2
             down 1
                 t-0: 1,2,3 no leader, epoch 1 isr - elr 2,1 last leader 1
-            register 1 run=2 previous=none -> epoch 12
+            register 1 run=2 previous=none -> epoch 13
                 t-0: 1,2,3 no leader, epoch 1 isr - elr 2 last known elr 1 last leader 1
             heartbeat 1 -> unfenced
-            register 2 run=2 previous=clean -> epoch 14
+            register 2 run=2 previous=clean -> epoch 15
             heartbeat 2 -> unfenced
                 t-0: 1,2,3 leader 2 epoch 2 isr 2 last known elr 1
-            isr t-0 2,1 -> isr 2,1 at 6
+            isr t-0 2,1 -> isr 2,1 at 7
                 t-0: 1,2,3 leader 2 epoch 2 isr 2,1
         "#]],
     );
@@ -269,7 +269,7 @@ fn a_wiped_last_copy_needs_an_unclean_election() {
             down 1
                 t-0: 1 no leader, epoch 1 isr - elr 1 last leader 1
                 u-0: 1,2 leader 2 epoch 1 isr 2
-            register 1 run=2 wiped -> epoch 9
+            register 1 run=2 wiped -> epoch 10
                 t-0: 1 no leader, epoch 1 isr -
             heartbeat 1 -> unfenced
             elect unclean t-0 -> t-0 NONE
@@ -374,7 +374,7 @@ fn a_delayed_heartbeat_does_not_bring_a_failed_log_back_online() {
             isr t-0 1,2 -> INELIGIBLE_REPLICA
                 t-0: 1,2 leader 1 epoch 0 isr 1
             heartbeat 2 sequence=3 -> unfenced
-            isr t-0 1,2 -> isr 1,2 at 3
+            isr t-0 1,2 -> isr 1,2 at 4
                 t-0: 1,2 leader 1 epoch 0 isr 1,2
         "#]],
     );
@@ -456,7 +456,7 @@ fn a_stopping_broker_waits_until_all_brokers_know_the_new_leaders() {
             heartbeat 1 shutdown -> unfenced
             heartbeat 3 -> unfenced
             heartbeat 1 shutdown -> fenced, may exit
-            register 1 run=2 previous=clean -> epoch 12
+            register 1 run=2 previous=clean -> epoch 13
             heartbeat 1 -> unfenced
                 u-0: 1 leader 1 epoch 2 isr 1
         "#]],

@@ -14,7 +14,7 @@ use vltava_metadata::controller::{
     ControllerRequest, ControllerResponse, CreatePartitionsTopic, CreateTopic, CreateTopics, ElectionType, FullReplica,
     FullReplicas, Heartbeat, LogEnd, LogEvidence, LogHistory, Reassignment, RegisterBroker, TopicSelector,
 };
-use vltava_metadata::{ClusterImage, ConfigResource, Endpoint, MetadataRecord, PartitionImage};
+use vltava_metadata::{ClusterImage, ConfigResource, ElectionState, Endpoint, MetadataRecord, PartitionImage};
 use vltava_types::{
     BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId, LeaderEpoch, MetadataOffset, Offset, PartitionEpoch,
     PartitionIndex, TopicId, TopicPartition,
@@ -142,7 +142,7 @@ impl World {
             let isr_and_elr = [&image.isr[..], &image.eligible_leader_replicas].concat();
             let is_disjoint = isr_and_elr.iter().all(|member| !last_known.contains(member));
             assert!(is_disjoint, "the last known elr is disjoint from isr and elr: {state}");
-            if image.isr.len() >= self.min_isr(partition) {
+            if image.isr.len() >= self.min_isr(partition) && !ElectionState::has_outages(&self.image) {
                 assert!(image.eligible_leader_replicas.is_empty(), "a full isr needs no elr: {state}");
                 assert!(last_known.is_empty(), "a full isr needs no last known elr: {state}");
             }
@@ -170,8 +170,26 @@ impl World {
         }
     }
 
-    /// Runs one command and returns its output. The tests show the syntax.
+    /// Runs one command and returns its output. The tests show the syntax. Leaders then confirm their ISRs, as running
+    /// ones do; `outage_model` has those that do not.
     pub fn run(&mut self, line: &str) -> String {
+        let output = self.run_command(line);
+        self.confirm_isrs();
+        output
+    }
+
+    pub fn confirm_isrs(&mut self) {
+        let unconfirmed = self.image.partitions().filter(|(id, partition)| {
+            let lost = ElectionState::of(&self.image, *id).outage.lost;
+            let others = [&partition.eligible_leader_replicas, &partition.last_known_eligible_replicas, &lost];
+            partition.isr.len() >= self.min_isr(*id).max(1) && others.iter().any(|others| !others.is_empty())
+        });
+        for name in Vec::from_iter(unconfirmed.map(|(id, _)| name(&self.image, id))) {
+            self.run_command(&format!("confirm {name}"));
+        }
+    }
+
+    fn run_command(&mut self, line: &str) -> String {
         let mut words = line.split_whitespace();
         let command = words.next().expect("a command");
         let words: Vec<&str> = words.collect();

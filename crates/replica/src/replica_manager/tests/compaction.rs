@@ -288,7 +288,9 @@ fn truncation_count(partition: &Partition) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caught_up_replica_keeps_its_log_while_the_reassignment_waits_for_others() {
     let mut cluster = Cluster::start(4, &[]).await;
-    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &[("cleanup.policy", "compact")]));
+    // Below the minimum, the next leader confirms no ISR. Broker 3 could take two changes in one image for a removal.
+    let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "2")];
+    let id = partition_of(cluster.create_topic("t", &[&[1, 2]], &configs));
     write(&cluster.leader(id).await, &record_of_deleted_key(Some(b"value"))).await;
     cluster.kill_and_fence(4).await;
     cluster.reassign(id, &[1, 2, 3, 4]);
@@ -306,11 +308,11 @@ async fn a_caught_up_replica_keeps_its_log_while_the_reassignment_waits_for_othe
 
     cluster.quorum.fence(BrokerId(3));
     let images = cluster.broker(3).manager.assigned_images();
-    let is_in_isr = || {
+    let is_candidate = || {
         let image = images.borrow();
-        image.partition(id.topic_id, id.partition).is_some_and(|partition| partition.isr.contains(&BrokerId(3)))
+        image.partition(id.topic_id, id.partition).is_some_and(|partition| partition.is_leader_candidate(BrokerId(3)))
     };
-    until("broker 3 knows that it left the isr", || !is_in_isr()).await;
+    until("broker 3 knows that it left the isr", || !is_candidate()).await;
     cluster.quorum.fence(BrokerId(1));
     until("broker 3 follows the next leader", || replica.leadership().leader == Some(BrokerId(2))).await;
     cluster.unfence(3);

@@ -1,6 +1,6 @@
 //! The invariants of a partition's metadata (KIP-966), which must hold in every image.
 
-use vltava_metadata::{ClusterImage, ConfigResource, PartitionImage};
+use vltava_metadata::{ClusterImage, PartitionImage};
 use vltava_types::{LeaderEpoch, PartitionEpoch, TopicPartition};
 
 /// Checks a partition's metadata, both on its own and against its previous state. Returns the first violation.
@@ -28,12 +28,6 @@ pub fn check_partition(
     }
     if let Some(fenced) = isr.iter().find(|member| !image.is_unfenced(**member)) {
         return violation(&format!("fenced broker {fenced} is in the ISR"));
-    }
-    // This check applies only to topics that set the value explicitly.
-    let configured = image.config(&ConfigResource::Topic(id.topic_id), "min.insync.replicas");
-    let required = configured.and_then(|value| value.parse::<usize>().ok()).map(|least| least.min(replicas.len()));
-    if required.is_some_and(|required| isr.len() >= required) && !(elr.is_empty() && last_known.is_empty()) {
-        return violation("the ISR meets min.insync.replicas, but the ELR or last known ELR is not empty");
     }
     let (leader_epoch, partition_epoch): (LeaderEpoch, PartitionEpoch) = match before {
         Some(before) => (before.leader_epoch, before.partition_epoch),

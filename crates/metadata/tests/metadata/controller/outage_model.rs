@@ -1,0 +1,538 @@
+//! A model checker for one partition's elections. It drives the real controller and the real [`LeaderState`] through every
+//! order of crashes, stops, fencing, returns, writes and one damaged disk.
+//!
+//! Any broker can be fenced, also one that keeps running and leading, as after a refused probe. Each step has a new
+//! controller, so that a state is only the image and the disks. `VLTAVA_MODEL_FAULTS` sets the number of faults.
+
+#![allow(clippy::unwrap_used, reason = "the model has one partition, and all its brokers are registered")]
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use vltava_metadata::controller::{
+    AlterPartition, AlterPartitions, Controller, ControllerConfig, ControllerRequest, Heartbeat, LogEnd, LogEvidence,
+    LogHistory, RegisterBroker,
+};
+use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord, PartitionImage};
+use vltava_replication::{
+    BrokerStatus, Departure, Durability, EpochCache, FollowerSubscription, LeaderAction, LeaderState, LogOffsets,
+    PartitionAssignment, ReplicationConfig,
+};
+use vltava_types::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Offset, TopicPartition};
+
+use super::world::{World, registration};
+
+const MINUTE_MS: i64 = 60_000;
+
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    replicas: usize,
+    min_isr: usize,
+    durability: Durability,
+    faults: u8,
+    has_damage: bool,
+    /// `controller.version`.
+    level: i16,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Crash(usize),
+    Stop(usize),
+    Fence(usize),
+    Start(usize),
+    /// A broker that was fenced while it ran reaches the controller again.
+    Reconnect(usize),
+    Write(usize),
+    /// The followers catch up, and the leader proposes an ISR if it wants to.
+    Propose,
+    WaitAMinute,
+    Damage(usize, Damage),
+    Remount(usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Damage {
+    /// The log loses its last record. A flushed one looks intact, as a snapshot does.
+    Tail,
+    /// An empty disk takes the place of the disk, which may return.
+    Unmount,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Disk {
+    directory: u8,
+    /// The epoch of each record. An epoch and an offset identify a record.
+    log: Vec<i32>,
+    high_watermark: usize,
+    is_whole: bool,
+    is_original: bool,
+    has_clean_marker: bool,
+    is_of_last_run: bool,
+}
+
+#[derive(Clone)]
+struct Broker {
+    disk: Disk,
+    unmounted: Option<Disk>,
+    is_running: bool,
+    /// The image that it acts on while it runs and is fenced.
+    stale_image: Option<ClusterImage>,
+}
+
+#[derive(Clone)]
+struct State {
+    setup: Setup,
+    id: TopicPartition,
+    image: ClusterImage,
+    brokers: Vec<Broker>,
+    committed: Vec<i32>,
+    /// The last ISR that could have committed a record, as only the model knows it.
+    committers: Vec<BrokerId>,
+    damaged: Option<(usize, Damage)>,
+    faults: u8,
+    has_written: bool,
+    /// A leader has committed a record alone, and has not told the controller.
+    unreported_sole_copy: Option<usize>,
+    /// A leader has gone on without committed records that it could not have known of.
+    has_lost_records: bool,
+    steps: Vec<Step>,
+}
+
+fn broker_id(index: usize) -> BrokerId {
+    BrokerId(index as i32 + 1)
+}
+
+fn offset(length: usize) -> Offset {
+    Offset(length as i64)
+}
+
+impl State {
+    fn new(setup: Setup) -> Self {
+        let mut world = World::new(ControllerConfig::default());
+        world.commit(&[MetadataRecord::FeatureLevel { name: "controller.version".to_owned(), level: setup.level }]);
+        let ids = Vec::from_iter((1..=setup.replicas).map(|id| id.to_string()));
+        world.run(&format!("up {}", ids.join(" ")));
+        world.run(&format!("create t on={} min.insync.replicas={}", ids.join(","), setup.min_isr));
+        let (id, partition) = world.image.partitions().next().unwrap();
+        let disk = Disk {
+            directory: 7,
+            log: vec![0],
+            high_watermark: 1,
+            is_whole: true,
+            is_original: true,
+            has_clean_marker: false,
+            is_of_last_run: true,
+        };
+        Self {
+            setup,
+            id,
+            committers: partition.isr.clone(),
+            image: world.image.clone(),
+            brokers: vec![Broker { disk, unmounted: None, is_running: true, stale_image: None }; setup.replicas],
+            committed: vec![0],
+            damaged: None,
+            faults: 0,
+            has_written: false,
+            unreported_sole_copy: None,
+            has_lost_records: false,
+            steps: vec![],
+        }
+    }
+
+    fn partition(&self) -> &PartitionImage {
+        self.image.partition(self.id.topic_id, self.id.partition).unwrap()
+    }
+
+    fn is_connected(&self, index: usize) -> bool {
+        self.brokers[index].is_running && self.brokers[index].stale_image.is_none()
+    }
+
+    fn running_leader(&self) -> Option<usize> {
+        (0..self.brokers.len())
+            .find(|index| self.partition().leader == Some(broker_id(*index)) && self.is_connected(*index))
+    }
+
+    fn steps(&self) -> Vec<Step> {
+        let mut steps = vec![if self.partition().leader.is_some() { Step::Propose } else { Step::WaitAMinute }];
+        let may_fail = self.faults < self.setup.faults;
+        for (index, broker) in self.brokers.iter().enumerate() {
+            let (is_running, is_connected) = (broker.is_running, self.is_connected(index));
+            let may_damage = self.setup.has_damage && !is_running && self.damaged.is_none();
+            let possible = [
+                (Step::Crash(index), is_running && may_fail),
+                (Step::Stop(index), is_connected && may_fail),
+                (Step::Fence(index), self.image.is_unfenced(broker_id(index)) && (may_fail || !is_running)),
+                (Step::Start(index), !is_running),
+                (Step::Reconnect(index), is_running && !is_connected),
+                (Step::Write(index), is_running && !self.has_written),
+                // A clean-shutdown marker is written last, so no earlier state of the disk has it.
+                (Step::Damage(index, Damage::Tail), may_damage && !broker.disk.has_clean_marker),
+                (Step::Damage(index, Damage::Unmount), may_damage),
+                (Step::Remount(index), !is_running && broker.unmounted.is_some()),
+            ];
+            steps.extend(possible.into_iter().filter_map(|(step, is_possible)| is_possible.then_some(step)));
+        }
+        steps
+    }
+
+    /// Fails if the step breaks safety.
+    fn after(&self, step: Step) -> Result<Self, String> {
+        let mut next = self.clone();
+        next.steps.push(step);
+        let mut controller = Controller::new(ControllerConfig::default());
+        controller.on_elected(&next.image, 0);
+        next.take(step, &mut controller)?;
+        let now_ms = if matches!(step, Step::WaitAMinute) { MINUTE_MS } else { 0 };
+        for index in (0..next.brokers.len()).cycle().take(2 * next.brokers.len()) {
+            let has_news = next.partition().leader.is_none()
+                || !next.image.is_unfenced(broker_id(index))
+                || next.unreported_sole_copy == Some(index);
+            if next.is_connected(index) && has_news {
+                next.heartbeat(index, &mut controller, now_ms);
+            }
+        }
+        next.check_leader(now_ms == MINUTE_MS)?;
+        if let Some(leader) = next.running_leader() {
+            next.committers = next.isr_that_may_commit(leader, &next.image).unwrap_or(next.committers);
+        }
+        Ok(next)
+    }
+
+    fn take(&mut self, step: Step, controller: &mut Controller) -> Result<(), String> {
+        match step {
+            Step::Crash(index) | Step::Stop(index) => {
+                let (broker, is_clean) = (&mut self.brokers[index], matches!(step, Step::Stop(_)));
+                (broker.is_running, broker.stale_image, broker.disk.has_clean_marker) = (false, None, is_clean);
+                broker.disk.is_whole &= is_clean || self.setup.durability == Durability::Flush;
+                self.faults += 1;
+                if is_clean {
+                    self.fence(index, controller);
+                } else {
+                    broker.disk.high_watermark = 0;
+                }
+            }
+            Step::Fence(index) => {
+                if self.brokers[index].is_running {
+                    self.brokers[index].stale_image = Some(self.image.clone());
+                    self.faults += 1;
+                }
+                self.fence(index, controller);
+            }
+            Step::Start(index) => self.start(index, controller),
+            Step::Reconnect(index) => self.brokers[index].stale_image = None,
+            Step::Write(index) => self.write(index)?,
+            Step::Propose => self.propose(controller),
+            Step::WaitAMinute => {}
+            Step::Damage(index, damage) => {
+                let Broker { disk, unmounted, .. } = &mut self.brokers[index];
+                self.damaged = Some((index, damage));
+                if damage == Damage::Tail {
+                    disk.log.pop();
+                } else {
+                    *unmounted = Some(Disk { is_of_last_run: false, has_clean_marker: false, ..disk.clone() });
+                    let empty = Disk { directory: 8, log: vec![], high_watermark: 0, ..unmounted.clone().unwrap() };
+                    *disk = Disk { is_whole: false, is_original: false, ..empty };
+                }
+            }
+            Step::Remount(index) => self.brokers[index].disk = self.brokers[index].unmounted.take().unwrap(),
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, records: &[MetadataRecord]) {
+        self.image.replay_all(records);
+        self.image.offset.0 += i64::from(!records.is_empty());
+    }
+
+    fn call(&mut self, controller: &mut Controller, request: &ControllerRequest, now_ms: i64) {
+        let records = controller.handle(&self.image, request, now_ms).records;
+        self.commit(&records);
+    }
+
+    fn epoch_of(&self, index: usize) -> BrokerEpoch {
+        self.image.broker(broker_id(index)).unwrap().broker_epoch
+    }
+
+    fn fence(&mut self, index: usize, controller: &mut Controller) {
+        let records = controller.on_broker_down(&self.image, broker_id(index), self.epoch_of(index));
+        self.commit(&records);
+    }
+
+    fn start(&mut self, index: usize, controller: &mut Controller) {
+        self.fence(index, controller);
+        let (epoch, broker) = (self.epoch_of(index), &mut self.brokers[index]);
+        let epoch_if = |is_known: bool| if is_known { epoch } else { BrokerEpoch::NONE };
+        let request = RegisterBroker {
+            log_dirs: vec![DirectoryId::from_random([broker.disk.directory; 16])],
+            last_broker_epoch: epoch_if(broker.disk.is_of_last_run),
+            ..registration(broker_id(index), 1 + self.steps.len() as u8, epoch_if(broker.disk.has_clean_marker))
+        };
+        (broker.is_running, broker.disk.has_clean_marker, broker.disk.is_of_last_run) = (true, false, true);
+        self.call(controller, &ControllerRequest::RegisterBroker(request), 0);
+    }
+
+    fn heartbeat(&mut self, index: usize, controller: &mut Controller, now_ms: i64) {
+        let disk = &self.brokers[index].disk;
+        let epoch_below = |end: usize| end.checked_sub(1).map_or(LeaderEpoch::NONE, |last| LeaderEpoch(disk.log[last]));
+        let starts = (0..disk.log.len()).filter(|at| epoch_below(*at) != epoch_below(at + 1));
+        let mut history = LogHistory::default();
+        history.epochs = starts.map(|at| (epoch_below(at + 1), offset(at))).collect();
+        history.committed = Some((epoch_below(disk.high_watermark), offset(disk.high_watermark)));
+        history.is_original = disk.is_original;
+        let mut evidence = LogEvidence::default();
+        evidence.histories.push(history);
+        if disk.is_original && self.unreported_sole_copy.take_if(|sole| *sole == index).is_some() {
+            evidence.sole_copies.push(self.id);
+        }
+        let end = LogEnd {
+            partition: self.id,
+            leader_epoch: self.partition().leader_epoch,
+            last_epoch: epoch_below(disk.log.len()),
+            log_end_offset: offset(disk.log.len()),
+            is_whole: disk.is_whole,
+        };
+        let heartbeat = Heartbeat {
+            broker_id: broker_id(index),
+            broker_epoch: self.epoch_of(index),
+            applied: self.image.offset,
+            want_fence: false,
+            want_shutdown: false,
+            offline_log_dirs: vec![],
+            offline_partitions: vec![],
+            log_ends: vec![end],
+            evidence,
+            sequence: 0,
+        };
+        self.call(controller, &ControllerRequest::Heartbeat(heartbeat), now_ms);
+    }
+
+    /// What the leader does in `image` with a log of `length` records, once `followers` have all of them.
+    fn lead(&self, index: usize, image: &ClusterImage, length: usize, followers: &[BrokerId]) -> Vec<LeaderAction> {
+        let partition = image.partition(self.id.topic_id, self.id.partition).unwrap();
+        let eligible = [&partition.eligible_leader_replicas[..], &partition.last_known_eligible_replicas].concat();
+        let assignment = PartitionAssignment {
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            replicas: partition.replicas.clone(),
+            isr: partition.isr.clone(),
+            other_candidates: [eligible, ElectionState::of(image, self.id).outage.lost].concat(),
+            removing_replicas: vec![],
+            departure: Departure::None,
+            filled_replicas: partition.replicas.len(),
+        };
+        let statuses = BTreeMap::from_iter(image.brokers.values().map(|it| {
+            (
+                it.broker_id,
+                BrokerStatus { broker_epoch: it.broker_epoch, fenced: it.fenced, in_controlled_shutdown: false },
+            )
+        }));
+        let Setup { durability, min_isr, .. } = self.setup;
+        let config =
+            ReplicationConfig { durability, min_in_sync_replicas: min_isr, lag_time_max_ms: 1, session_timeout_ms: 1 };
+        let end = offset(length);
+        let offsets = LogOffsets { durable_offset: end, log_end_offset: end, ..LogOffsets::default() };
+        let mut leader = LeaderState::new(broker_id(index), assignment, statuses.clone(), offsets, config, 0);
+        let mut actions = vec![];
+        for &follower in followers.iter().filter(|id| **id != broker_id(index)) {
+            let subscription = FollowerSubscription {
+                follower,
+                broker_epoch: statuses[&follower].broker_epoch,
+                stream: 0,
+                leader_epoch: partition.leader_epoch,
+                fetch_offset: end,
+                last_fetched_epoch: LeaderEpoch::NONE,
+                durable_offset: end,
+                log_start_offset: Offset(0),
+                missing_below: Offset(0),
+            };
+            actions.extend(leader.on_subscribe(&subscription, &EpochCache::default(), 0).unwrap().1);
+        }
+        actions.extend(leader.on_tick(0));
+        actions
+    }
+
+    fn commits(actions: &[LeaderAction]) -> bool {
+        actions.iter().any(|action| matches!(action, LeaderAction::AdvanceHighWatermark(_)))
+    }
+
+    fn isr_that_may_commit(&self, index: usize, image: &ClusterImage) -> Option<Vec<BrokerId>> {
+        let isr = &image.partition(self.id.topic_id, self.id.partition).unwrap().isr;
+        Self::commits(&self.lead(index, image, 1, isr)).then(|| isr.clone())
+    }
+
+    /// Copies the leader's log to the connected brokers among `wanted`, and returns them.
+    fn replicate(&mut self, leader: usize, wanted: &[BrokerId]) -> Vec<BrokerId> {
+        let Disk { log, high_watermark, .. } = self.brokers[leader].disk.clone();
+        let reached =
+            (0..self.brokers.len()).filter(|index| self.is_connected(*index) && wanted.contains(&broker_id(*index)));
+        let reached = Vec::from_iter(reached);
+        for &index in &reached {
+            (self.brokers[index].disk.log, self.brokers[index].disk.high_watermark) = (log.clone(), high_watermark);
+        }
+        reached.into_iter().map(broker_id).collect()
+    }
+
+    fn write(&mut self, index: usize) -> Result<(), String> {
+        let image = self.brokers[index].stale_image.clone().unwrap_or_else(|| self.image.clone());
+        let partition = image.partition(self.id.topic_id, self.id.partition).unwrap();
+        if partition.leader != Some(broker_id(index)) {
+            return Ok(());
+        }
+        self.has_written = true;
+        self.brokers[index].disk.log.push(partition.leader_epoch.0);
+        // Followers refuse a leader of an earlier epoch.
+        let followers = if self.is_connected(index) { self.replicate(index, &partition.isr) } else { vec![] };
+        let log = self.brokers[index].disk.log.clone();
+        if Self::commits(&self.lead(index, &image, log.len(), &followers)) {
+            if !log.starts_with(&self.committed) {
+                return Err("a committed record is replaced".to_owned());
+            }
+            self.brokers[index].disk.high_watermark = log.len();
+            self.committed = log;
+            self.unreported_sole_copy = (partition.isr.len() == 1).then_some(index);
+        }
+        Ok(())
+    }
+
+    fn propose(&mut self, controller: &mut Controller) {
+        let Some(leader) = self.running_leader() else { return };
+        let followers = self.replicate(leader, &self.partition().replicas.clone());
+        let actions = self.lead(leader, &self.image, self.brokers[leader].disk.log.len(), &followers);
+        let proposal = actions.into_iter().find_map(|action| match action {
+            LeaderAction::ProposeIsr(proposal) => Some(proposal),
+            LeaderAction::AdvanceHighWatermark(_) => None,
+        });
+        let Some(proposal) = proposal else { return };
+        followers.iter().for_each(|id| self.heartbeat(id.0 as usize - 1, controller, 0));
+        let partitions = vec![AlterPartition {
+            partition: self.id,
+            leader_epoch: proposal.leader_epoch,
+            partition_epoch: proposal.partition_epoch,
+            new_isr: proposal.new_isr,
+            leader_recovered: true,
+        }];
+        let request = AlterPartitions { broker_id: broker_id(leader), broker_epoch: self.epoch_of(leader), partitions };
+        self.call(controller, &ControllerRequest::AlterPartitions(request), 0);
+        for index in self.partition().isr.clone().into_iter().map(|id| id.0 as usize - 1) {
+            if self.is_connected(index) {
+                (self.brokers[index].disk.is_whole, self.brokers[index].disk.is_original) = (true, true);
+            }
+        }
+    }
+
+    /// Safety. A leader has every committed record. After damage it may lack one that no other disk has, or one whose
+    /// other copies have been away for a minute, or one of whose only copy the controller never heard.
+    fn check_leader(&mut self, has_waited: bool) -> Result<(), String> {
+        let Some(leader) = self.running_leader() else { return Ok(()) };
+        let is_complete = |index: &usize| self.brokers[*index].disk.log.starts_with(&self.committed);
+        if is_complete(&leader) {
+            return Ok(());
+        }
+        let mut holders =
+            (0..self.brokers.len()).filter(|index| self.unreported_sole_copy != Some(*index) && is_complete(index));
+        if self.damaged.is_none() || holders.any(|index| !has_waited || self.is_connected(index)) {
+            return Err(format!("broker {} leads without a committed record", leader + 1));
+        }
+        self.has_lost_records = true;
+        Ok(())
+    }
+
+    /// Liveness. Once the controller has heard from all running brokers and waited for the others, the partition has a
+    /// leader if their logs provably hold all committed records.
+    fn check_availability(&self) -> Result<(), String> {
+        let indexes = || 0..self.brokers.len();
+        let is_settled =
+            indexes().all(|index| self.image.is_unfenced(broker_id(index)) == self.brokers[index].is_running);
+        let is_proof = |index: usize| {
+            self.committers.contains(&broker_id(index))
+                && self.brokers[index].is_running
+                && self.brokers[index].disk.is_whole
+                && self.damaged.is_none_or(|(damaged, _)| damaged != index)
+        };
+        let has_every_disk = self.brokers.iter().all(|broker| broker.is_running && broker.unmounted.is_none());
+        let have_committers_returned = self.damaged.is_none()
+            && self.committers.iter().all(|id| self.brokers[id.0 as usize - 1].is_running)
+            && self
+                .partition()
+                .replicas
+                .iter()
+                .all(|id| !self.partition().is_leader_candidate(*id) || self.image.is_live(*id));
+        let is_provable = indexes().any(is_proof) || has_every_disk || have_committers_returned;
+        if is_settled && is_provable && self.partition().leader.is_none() {
+            return Err("the partition has no leader".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Everything that later steps depend on. Broker epochs and partition epochs are only compared for equality.
+    fn key(&self) -> String {
+        let describe = |image: &ClusterImage| {
+            let partition = image.partition(self.id.topic_id, self.id.partition).unwrap();
+            let sorted = |ids: &[BrokerId]| ids.iter().map(|id| 1 << id.0).sum::<u8>();
+            let sets = [&partition.isr, &partition.eligible_leader_replicas, &partition.last_known_eligible_replicas];
+            (sets.map(|ids| sorted(ids)), partition.leader, partition.last_known_leader, partition.leader_epoch)
+        };
+        let brokers = self.brokers.iter().zip(self.image.brokers.values()).map(|(broker, registered)| {
+            let is_same_disk = registered.log_dirs == [DirectoryId::from_random([broker.disk.directory; 16])];
+            let stale = broker.stale_image.as_ref().map(describe);
+            (&broker.disk, &broker.unmounted, broker.is_running, stale, registered.fenced, is_same_disk)
+        });
+        let progress = (&self.committed, &self.committers, self.damaged, self.faults, self.has_written);
+        let progress = (progress, self.unreported_sole_copy);
+        let election = self.image.elections.get(&self.id);
+        format!("{:?}", (describe(&self.image), election, Vec::from_iter(brokers), progress))
+    }
+}
+
+/// Returns the number of states, or the shortest path to a violation.
+fn explore(setup: Setup) -> Result<usize, String> {
+    let mut queue = VecDeque::from([State::new(setup)]);
+    let mut seen = HashSet::from([queue[0].key()]);
+    while let Some(state) = queue.pop_front() {
+        for step in state.steps() {
+            let explain = |violation| format!("{violation}: {setup:?}, after {:?} and {step:?}", state.steps);
+            let next = state.after(step).map_err(explain)?;
+            if matches!(step, Step::WaitAMinute) {
+                next.check_availability().map_err(explain)?;
+            }
+            if !next.has_lost_records && seen.insert(next.key()) {
+                queue.push_back(next);
+            }
+        }
+    }
+    Ok(seen.len())
+}
+
+fn check(durability: Durability) {
+    let faults = std::env::var("VLTAVA_MODEL_FAULTS").map_or(1, |faults| faults.parse().expect("a number"));
+    for replicas in 1..=3 {
+        for min_isr in 1..=replicas {
+            // Damage multiplies the states, so a run without it can afford one more fault.
+            for (has_damage, faults) in [(true, faults), (false, faults + 1)] {
+                let setup = Setup { replicas, min_isr, durability, faults, has_damage, level: 4 };
+                let states = explore(setup).unwrap_or_else(|violation| panic!("{violation}"));
+                println!("{setup:?}: {states} states");
+            }
+        }
+    }
+}
+
+#[test]
+fn elections_are_safe_and_live_in_flush_mode() {
+    check(Durability::Flush);
+}
+
+#[test]
+fn elections_are_safe_and_live_in_page_cache_mode() {
+    check(Durability::PageCache);
+}
+
+/// That level drops a replica from the candidates even if no leader runs.
+#[test]
+fn three_crashes_leave_no_leader_only_at_controller_version_3() {
+    let setup =
+        Setup { replicas: 3, min_isr: 1, durability: Durability::Flush, faults: 3, has_damage: false, level: 3 };
+    let violation = explore(setup).unwrap_err();
+    assert!(violation.starts_with("the partition has no leader"), "{violation}");
+    explore(Setup { level: 4, ..setup }).unwrap();
+}

@@ -1,0 +1,91 @@
+//! Handles a log with later leader epochs than its partition has in the metadata.
+//!
+//! The metadata may have been rolled back, or the log may be foreign or corrupt. Only the controller sees enough to tell
+//! (ADR 29). Until it overrules the log, the replica neither leads nor follows, and keeps all its records.
+
+use vltava_host::task::block_in_place;
+use vltava_metadata::is_later_epoch;
+use vltava_replication::{FollowerAction, FollowerState};
+use vltava_storage::{Log, ReadLimits};
+use vltava_types::{LeaderEpoch, Offset};
+
+use super::role::current_epoch;
+use super::{CorruptionResponse, LeaderUpdateError, Partition, Role, State};
+
+const UNASSIGNED_EPOCH: &str = "it has a leader epoch that was never assigned";
+
+impl Partition {
+    /// Returns true if the replica must take no role in the epoch `current`. If that has a leader, the controller is
+    /// asked to end it.
+    pub(crate) fn keep_later_epochs(&self, current: LeaderEpoch, has_leader: bool) -> bool {
+        let mut state = self.state.lock();
+        let may_keep = state.discard_policy.may_keep_later_epochs && !state.discard_policy.is_overruled;
+        if !may_keep || !state.log.as_ref().is_some_and(|log| was_written_later(log, current)) {
+            return false;
+        }
+        if current_epoch(&state) != current {
+            let follower = FollowerState::new(self.context.node_id, None, current, state.role.offsets());
+            self.change_role(&mut state, Role::Follower(follower));
+        }
+        if has_leader {
+            self.context.refusals.lock().insert(self.id, current);
+            self.context.offline_changed.notify_one();
+        }
+        true
+    }
+
+    /// Leaves no record with an epoch newer than `current`. The controller has assigned no such epoch, because roles come
+    /// only from images that are newer than this broker's registration.
+    pub(super) fn repair_last_epoch(&self, state: &mut State, current: LeaderEpoch) {
+        if self.set_aside_unassigned_epochs(state, current).is_err() {
+            return self.record_corruption(CorruptionResponse::GiveUp, &UNASSIGNED_EPOCH);
+        }
+        if let Some(log) = &mut state.log
+            && let Err(error) = log.repair_last_epoch(current)
+        {
+            self.on_write_failed(&error);
+        }
+    }
+
+    /// Several batches with such epochs come from another history, and are removed. A single one may only have a flipped
+    /// bit, and stays. It could pass for another record once its epoch is repaired, so the log counts as corrupt. So
+    /// does one that the controller has overruled.
+    fn set_aside_unassigned_epochs(&self, state: &mut State, current: LeaderEpoch) -> Result<(), LeaderUpdateError> {
+        let Some(log) = &state.log else { return Ok(()) };
+        let Some(from) = first_offset_after(log, current) else { return Ok(()) };
+        self.set_aside_diverged(log, from..log.log_end_offset())?;
+        if has_several_batches(log, from) == Some(true) {
+            self.mark_possibly_incomplete()?;
+            self.execute(state, FollowerAction::TruncateTo(from))?;
+            // A foreign history may have used the earlier epochs too, for other records.
+            if !state.discard_policy.is_overruled {
+                return Ok(());
+            }
+        }
+        let Some(log) = &state.log else { return Ok(()) };
+        block_in_place(|| log.mark_corrupt()).inspect_err(|error| self.on_write_failed(error))?;
+        self.record_corruption(CorruptionResponse::GiveUp, &UNASSIGNED_EPOCH);
+        Ok(())
+    }
+}
+
+/// Whether a leader of a later epoch has written to the log. One flipped bit cannot look like that.
+fn was_written_later(log: &Log, current: LeaderEpoch) -> bool {
+    let Some(from) = first_offset_after(log, current) else { return false };
+    log.epochs().epoch_of(log.log_end_offset().plus(-1)).is_some_and(|last| is_later_epoch(last, current))
+        && has_several_batches(log, from).is_some_and(|several| several || log.is_last_epoch_checkpointed())
+}
+
+/// The offset of the first record with an epoch after `current`.
+fn first_offset_after(log: &Log, current: LeaderEpoch) -> Option<Offset> {
+    let first = log.epochs().entries().iter().rev().take_while(|entry| current < entry.epoch).last()?;
+    Some(first.start_offset).filter(|from| *from < log.log_end_offset())
+}
+
+/// `None` if a read fails, as it does if the batch has another epoch than the cache.
+fn has_several_batches(log: &Log, from: Offset) -> Option<bool> {
+    let end_offset = log.log_end_offset();
+    let limits = ReadLimits { max_bytes: 1, end_offset, at_least_one_batch: true };
+    let read = |offset| block_in_place(|| log.reader().read(offset, limits)).ok();
+    Some(read(from)? != read(end_offset.plus(-1))?)
+}

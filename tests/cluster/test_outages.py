@@ -1,0 +1,328 @@
+"""A cluster returns from an outage by itself, or by the printed remedy, with every record that a disk still holds."""
+
+import json
+import os
+import resource
+import shlex
+import shutil
+import socket
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from harness import doctor, wire
+from harness.commands import run_vltava
+from harness.processes import Cluster, free_ports, kill_together, running, wait_for
+from harness.recovery import offline
+from harness.topics import consume, create_topic, deliver, produce
+
+TOPIC = "orders"
+
+
+def write(cluster, count=5, topic=TOPIC):
+    reports = produce(cluster, topic, [{"value": os.urandom(8), "partition": 0} for _ in range(count)])
+    return {report.offset(): report.value() for report in reports}
+
+
+def filled(cluster, replicas=None):
+    create_topic(cluster, TOPIC, replicas=replicas or len(cluster.brokers))
+    return write(cluster)
+
+
+def assert_serves(cluster, written):
+    cluster.leader(TOPIC)
+    written = written | write(cluster, 1)
+    assert {record.offset(): record.value() for record in consume(cluster, TOPIC, len(written))} == written
+
+
+def advice(cluster, remedy, check="partitions"):
+    """The doctor's finding with this remedy. Only two remedies may end with a loss."""
+    def found():
+        rows = json.loads(run_vltava("doctor", "-b", cluster.bootstrap, "-o", "json", "--timeout", 6, code=None).stdout)
+        return next((row for row in rows if (row["check"], row["remedy"]) == (check, remedy)), None)
+
+    finding = wait_for(f"the remedy {remedy}", found, 60)
+    assert remedy in ("restore-logs", "start-brokers") or not (finding["command"] or "LOSES" in finding["fix"]), finding
+    return finding
+
+
+def assert_healed(cluster, written):
+    assert_serves(cluster, written)
+    doctor.wait_cleared(cluster, "partitions: (offline|under)|is fenced")
+
+
+def test_two_of_three_nodes_return_from_a_crash(make_cluster):
+    cluster = make_cluster()
+    create_topic(cluster, "others", 6, 3)
+    written = filled(cluster)
+    kill_together(cluster.nodes)
+    for node in cluster.brokers[:2]:
+        node.start()
+    wait_for("leaders", lambda: (partitions := cluster.topic("others")) and
+             all(partition["leader"] in (1, 2) for partition in partitions.values()))
+    assert_serves(cluster, written)
+
+
+def test_a_log_that_returns_counts_again(make_cluster):
+    cluster = make_cluster(brokers=1, separate_controller=True)
+    written, (broker,) = filled(cluster), cluster.brokers
+    create_topic(cluster, "empty")
+    broker.stop()
+    (broker.data / "meta.properties").unlink()
+    assert_serves(cluster.start(), written)
+
+    written = {record.offset(): record.value() for record in consume(cluster, TOPIC, len(written) + 1)}
+    broker.stop()
+    volume = broker.data.rename(broker.directory / "volume")
+    finding = advice(cluster.start(), "restore-logs")
+    wait_for("the same remedy in the log", lambda: finding["fix"].partition(" Only if")[0] in broker.log_text())
+    broker.stop()
+    broker.wipe()
+    volume.rename(broker.data)
+    assert_healed(cluster.start(), written)
+
+
+def test_an_operator_accepts_the_loss_of_one_partition(make_cluster):
+    cluster = make_cluster(brokers=1)
+    written, (broker,) = filled(cluster), cluster.brokers
+    create_topic(cluster, "gone")
+    write(cluster, topic="gone")
+    broker.stop()
+    shutil.rmtree(broker.data / "gone-0")
+    done = run_vltava(*shlex.split(advice(cluster.start(), "restore-logs")["command"])[1:])
+    assert "gone-0 may lose the records" in done.stderr
+    assert list(write(cluster, 1, "gone")) == [0]
+    assert_healed(cluster, written)
+    assert "deleting orders-0: offsets 0 to 5" in run_vltava("topics", "delete", TOPIC, "-b", cluster.bootstrap).stderr
+
+
+@pytest.mark.long
+def test_a_volume_that_returns_after_its_loss_was_accepted_is_not_elected(make_cluster):
+    cluster = make_cluster(brokers=1, separate_controller=True)
+    _, (broker,) = filled(cluster), cluster.brokers
+    broker.stop()
+    old = broker.data.rename(broker.directory / "old")
+    run_vltava(*shlex.split(advice(cluster.start(), "restore-logs")["command"])[1:])
+    written = write(cluster)
+    wait_for("the new log to count as complete",
+             lambda: TOPIC not in (broker.data / "vltava-doubtful-replicas").read_text())
+    broker.stop()
+    new = broker.data.rename(broker.directory / "new")
+    old.rename(broker.data)
+    advice(cluster.start(), "restore-logs")
+    broker.stop()
+    broker.wipe()
+    new.rename(broker.data)
+    assert_healed(cluster.start(), written)
+
+
+def test_rolled_back_metadata_waits_for_a_recovery(tmp_path):
+    cluster = Cluster(tmp_path, 1, metadata_log_dir=str(tmp_path / "metadata"))
+    with running(cluster):
+        written, (broker,) = filled(cluster), cluster.brokers
+        create_topic(cluster, "idle")
+        broker.stop()
+        shutil.copytree(tmp_path / "metadata", tmp_path / "backup")
+        for _ in range(3):
+            written |= write(cluster.start())
+            broker.stop()
+        shutil.rmtree(tmp_path / "metadata")
+        (tmp_path / "backup").rename(tmp_path / "metadata")
+        assert "`vltava quorum recover`" in advice(cluster.start(), "recover-quorum")["fix"]
+        assert "`vltava quorum recover`" in broker.get("/readyz")[1]
+        write(cluster, topic="idle")
+        broker.stop()
+        offline(broker, "recover")
+        assert_healed(cluster.start(), written)
+
+
+@pytest.mark.long
+def test_a_foreign_disk_with_later_epochs_does_not_stall_its_partitions(make_cluster):
+    cluster = make_cluster()
+    written, victim = filled(cluster), cluster.broker(1)
+    cluster.stop()
+    for node in cluster.nodes:
+        shutil.copytree(node.data, node.directory / "fork")
+    for _ in range(5):
+        write(cluster.start())
+        cluster.wait_in_sync(TOPIC)
+        cluster.stop()
+    foreign = (victim.data / "orders-0").rename(victim.directory / "foreign")
+    for node in cluster.nodes:
+        node.wipe()
+        (node.directory / "fork").rename(node.data)
+    written |= write(cluster.start())
+    cluster.wait_in_sync(TOPIC)
+    victim.stop()
+    shutil.rmtree(victim.data / "orders-0")
+    foreign.rename(victim.data / "orders-0")
+    cluster.start().wait_in_sync(TOPIC)
+    for other in cluster.others(victim):
+        other.stop()
+        cluster.start().wait_in_sync(TOPIC)
+        assert {record.offset(): record.value() for record in consume(cluster, TOPIC, len(written))} == written
+
+
+@pytest.mark.long
+def test_no_election_is_advised_while_a_stopped_broker_has_the_records(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    written, (wiped, behind, complete) = filled(cluster), cluster.brokers
+    behind.stop()
+    written |= write(cluster)
+    complete.stop()
+    wiped.stop()
+    wiped.wipe()
+    wiped.start()
+    behind.start()
+    cluster.wait_ready()
+    finding = advice(cluster, "start-brokers")
+    assert finding["fix"].startswith("Start broker 3") and not finding["command"]
+    assert_healed(cluster.start(), written)
+
+
+@pytest.mark.long
+def test_a_file_with_the_name_of_a_log(make_cluster):
+    cluster = make_cluster(brokers=1)
+    (broker,) = cluster.brokers
+    (broker.data / "orders-0").touch()
+    run_vltava("topics", "create", TOPIC, "-b", cluster.bootstrap, code=None)
+    advice(cluster, "repair-log")
+    (broker.data / "orders-0").unlink()
+    broker.stop()
+    assert_healed(cluster.start(), {})
+
+
+@pytest.mark.long
+def test_a_lack_of_file_descriptors(make_cluster):
+    cluster = make_cluster(brokers=1)
+    written, (broker,) = filled(cluster), cluster.brokers
+    limits = resource.prlimit(broker.pid, resource.RLIMIT_NOFILE)
+    with broker.connect() as connection:
+        wire.metadata(connection, [])
+        resource.prlimit(broker.pid, resource.RLIMIT_NOFILE, (1, limits[1]))
+        wire.metadata(connection, ["new"], create=True)
+    advised = "no leader for new-0: broker 1 has too many open files. Raise the limit on open files of broker 1.\n"
+    wait_for("the advice", lambda: advised in broker.log_text())
+    resource.prlimit(broker.pid, resource.RLIMIT_NOFILE, limits)
+    assert_healed(cluster, written)
+
+
+@pytest.mark.long
+def test_a_failed_log_directory(tmp_path):
+    cluster = Cluster(tmp_path, 1, log_dirs=f"{tmp_path}/a/data,{tmp_path}/b/data", metadata_log_dir=f"{tmp_path}/meta")
+    with running(cluster):
+        written, (broker,) = filled(cluster), cluster.brokers
+        broker.stop()
+        (log,) = tmp_path.glob("*/data/orders-0")
+        disk = log.parents[1]
+        disk.rename(tmp_path / "away")
+        disk.touch()
+        advice(cluster.start(), "repair-disk")
+        broker.stop()
+        disk.unlink()
+        (tmp_path / "away").rename(disk)
+        assert_healed(cluster.start(), written)
+
+
+@pytest.mark.long
+def test_a_broker_that_is_down_or_does_not_reach_the_controller(make_cluster):
+    cluster = make_cluster(brokers=2, separate_controller=True)
+    written, broker = filled(cluster, replicas=1), cluster.leader(TOPIC)
+    broker.kill()
+    assert f"Start broker {broker.node_id}" in advice(cluster, "start-brokers")["fix"]
+    cluster.start()
+    broker.pause()
+    advice(cluster, "reconnect")
+    advice(cluster, "reconnect", check="brokers")
+    broker.resume()
+    assert_healed(cluster, written)
+
+
+@pytest.mark.parametrize("has_copy", [True, False])
+def test_a_second_process_with_a_running_brokers_id_is_refused(make_cluster, has_copy):
+    cluster = make_cluster(brokers=1, separate_controller=True)
+    written, (original,) = filled(cluster), cluster.brokers
+    port, http_port = free_ports(2)
+    home = cluster.directory / "clone"
+    settings = {"listeners": f"PLAINTEXT://127.0.0.1:{port}", "vltava.http.listener": f"127.0.0.1:{http_port}",
+                "log.dirs": str(home / "data")}
+    clone = type(original)(1, home, original.settings | settings, port)
+    if has_copy:
+        original.stop()
+        shutil.copytree(original.data, clone.data)
+        written |= write(cluster.start())
+    clone.start()
+    try:
+        wait_for("the refusal", lambda: "another process runs as node 1" in clone.log_text())
+        assert not has_copy or clone.process.wait(30) == 1
+        assert_serves(cluster, written)
+        assert "registering again" not in original.log_text()
+    finally:
+        clone.kill()
+
+
+@pytest.mark.long
+def test_a_new_consumer_reads_from_the_survivor_of_silent_peers(make_cluster):
+    cluster = make_cluster()
+    written, survivor = filled(cluster), cluster.leader(TOPIC)
+    with silent(cluster.others(survivor)):
+        consumer = Consumer({"bootstrap.servers": survivor.address, "group.id": "g", "enable.auto.commit": False})
+        wait_for("the session to end", lambda: not cluster.topic_as_known_by(survivor, TOPIC))
+        consumer.assign([TopicPartition(TOPIC, 0, -2)])
+        read = {}
+
+        def has_all():
+            read.update({record.offset(): record.value() for record in consumer.consume(9, 0.2) if not record.error()})
+            return read == written
+
+        wait_for("all records", has_all, 60)
+        consumer.close()
+
+
+@contextmanager
+def silent(nodes):
+    """A machine without power sends no resets. Nor does a listener whose queue is full."""
+    kill_together(nodes)
+    with ExitStack() as stack:
+        for port in (int(url.rpartition(":")[2]) for node in nodes for url in node.settings["listeners"].split(",")):
+            stack.enter_context(socket.create_server(("127.0.0.1", port), backlog=0))
+            filler = stack.enter_context(socket.socket())
+            filler.setblocking(False)
+            filler.connect_ex(("127.0.0.1", port))
+        yield
+
+
+def test_topic_defaults_of_the_controller_apply_unless_a_broker_has_its_own(tmp_path):
+    cluster = Cluster(tmp_path, 2, separate_controller=True)
+    cluster.controllers[0].settings |= {"num.partitions": "4", "default.replication.factor": "2"}
+    cluster.broker(2).settings["num.partitions"] = "3"
+    with running(cluster):
+        for broker, partitions in zip(cluster.brokers, (4, 3), strict=True):
+            name = f"by-{broker.node_id}"
+            with broker.connect() as connection:
+                wire.metadata(connection, [name], create=True)
+            created = wait_for("the topic", lambda name=name: cluster.topic(name))
+            assert [len(partition["replicas"]) for partition in created.values()] == [2] * partitions
+
+
+@pytest.mark.long
+def test_a_leader_that_stops_without_a_quorum_keeps_its_acks_1_records(make_cluster):
+    cluster = make_cluster(broker_session_timeout_ms="9000")
+    filled(cluster, replicas=2)
+    leader, isr = cluster.leader(TOPIC), cluster.topic(TOPIC)[0]["isr"]
+    other, follower = sorted(cluster.others(leader), key=lambda node: node.node_id in isr)
+    other.stop()
+    producer = Producer({"bootstrap.servers": leader.address, "acks": 1})
+    deliver(producer, TOPIC, [{"value": b"first"}])
+    follower.pause()
+    # More than the sockets hold for the follower.
+    deliver(producer, TOPIC, [{"value": bytes(900_000)}] * 30 + [{"value": b"the last record"}])
+    leader.stop()
+    leader.start()
+    other.start()
+    follower.resume()
+    cluster.wait_ready()
+    cluster.wait_in_sync(TOPIC)
+    files = [file for file in leader.data.rglob("*") if file.is_file() and "journal" not in file.name]
+    assert any(b"the last record" in file.read_bytes() for file in files)
