@@ -72,14 +72,14 @@ impl Partition {
     pub(crate) fn has_unreplicated_tail(&self) -> bool {
         let state = &mut *self.state.lock();
         let offsets = state.role.offsets();
-        match &mut state.role {
-            Role::Leader(leader) if leader.on_stopping() != Succession::Any => true,
-            _ => state.stopped_in.is_some_and(|epoch| {
-                let first_uncommitted =
-                    state.log.as_ref().and_then(|log| log.epochs().epoch_of(offsets.high_watermark));
-                offsets.high_watermark < offsets.log_end_offset && first_uncommitted.is_some_and(|it| it <= epoch)
-            }),
+        if let Role::Leader(leader) = &mut state.role
+            && leader.on_stopping() != Succession::Any
+        {
+            return true;
         }
+        let first_uncommitted = state.log.as_ref().and_then(|log| log.epochs().epoch_of(offsets.high_watermark));
+        offsets.high_watermark < offsets.log_end_offset
+            && first_uncommitted.is_some_and(|epoch| Some(epoch) <= state.stopped_in)
     }
 
     /// Executes an action that a leader's update has caused, unless that could destroy committed records.
