@@ -175,7 +175,7 @@ def test_no_election_is_advised_while_a_stopped_broker_has_the_records(make_clus
     wiped.wipe()
     wiped.start()
     behind.start()
-    cluster.wait_ready()
+    wait_for("both brokers", lambda: sorted(cluster.live_brokers(behind)) == [1, 2])
     finding = advice(cluster, "start-brokers")
     assert finding["fix"].startswith("Start broker 3") and not finding["command"]
     assert_healed(cluster.start(), written)

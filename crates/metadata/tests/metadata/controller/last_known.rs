@@ -151,7 +151,7 @@ fn a_last_epoch_that_was_never_assigned_is_ignored() {
         down 1
         down 2
         register 1 run=2 previous=none
-        heartbeat 1 end=t-0:64:90
+        heartbeat 1 end=t-0:1073741824:90
         register 2 run=2 previous=none
         heartbeat 2 end=t-0:0:100
         ",
@@ -165,7 +165,7 @@ fn a_last_epoch_that_was_never_assigned_is_ignored() {
                 t-0: 1,2 no leader, epoch 2 isr - elr 1,2 last leader 2
             register 1 run=2 previous=none -> epoch 9
                 t-0: 1,2 no leader, epoch 2 isr - elr 2 last known elr 1 last leader 2
-            heartbeat 1 end=t-0:64:90 -> unfenced
+            heartbeat 1 end=t-0:1073741824:90 -> unfenced
             register 2 run=2 previous=none -> epoch 11
                 t-0: 1,2 no leader, epoch 2 isr - last known elr 2,1 last leader 2
             heartbeat 2 end=t-0:0:100 -> unfenced
