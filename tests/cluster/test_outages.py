@@ -11,10 +11,11 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from harness import doctor, wire
+from harness import certificates, doctor, wire
 from harness.commands import run_vltava
 from harness.processes import Cluster, free_ports, kill_together, running, wait_for
 from harness.recovery import offline
+from harness.secure import SecureCluster, key_store
 from harness.topics import consume, create_topic, deliver, produce
 
 TOPIC = "orders"
@@ -178,6 +179,7 @@ def test_no_election_is_advised_while_a_stopped_broker_has_the_records(make_clus
     wait_for("both brokers", lambda: sorted(cluster.live_brokers(behind)) == [1, 2])
     finding = advice(cluster, "start-brokers")
     assert finding["fix"].startswith("Start broker 3") and not finding["command"]
+    assert "put the log back, and restart broker 1" in finding["fix"]
     assert_healed(cluster.start(), written)
 
 
@@ -326,3 +328,19 @@ def test_a_leader_that_stops_without_a_quorum_keeps_its_acks_1_records(make_clus
     cluster.wait_in_sync(TOPIC)
     files = [file for file in leader.data.rglob("*") if file.is_file() and "journal" not in file.name]
     assert any(b"the last record" in file.read_bytes() for file in files)
+
+
+@pytest.mark.long
+def test_a_broker_with_an_expired_certificate_is_not_unregistered(tmp_path):
+    with running(SecureCluster(tmp_path, 2, "PLAINTEXT", "SSL", separate_controller=True)) as cluster:
+        broker = cluster.broker(2)
+        create_topic(cluster, TOPIC, 2, 1)
+        written, valid = write(cluster), key_store(broker).read_bytes()
+        broker.stop()
+        key_store(broker).write_bytes(certificates.shared().issue("old", "/CN=node-2", days=-1).key_store().read_bytes())
+        broker.start()
+        advice(cluster, "reconnect", check="brokers")
+        advice(cluster, "reconnect")
+        key_store(broker).write_bytes(valid)
+        broker.kill()
+        assert_healed(cluster.start(), written)

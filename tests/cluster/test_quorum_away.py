@@ -97,3 +97,21 @@ def test_brokers_that_are_cut_off_together_serve_their_own_partitions_and_give_u
         assert errors == [None]
         assert readiness(former, f"ready\nwarning: {LOST}")[0] == 200
         write(former, b"b")
+
+
+@pytest.mark.long
+def test_a_new_client_of_a_leader_that_was_cut_off_long_ago_finds_its_successor(tmp_path):
+    with linked_cluster(tmp_path, brokers=3, controllers=1, **REPLICATED) as (cluster, links):
+        create_topic(cluster.start(), "orders")
+        former = cluster.leader("orders")
+        links.cut(former.node_id)
+        cluster.wait_replaced(former, "orders", timeout=60)
+        wait_for("the former leader to name itself again",
+                 lambda: cluster.topic_as_known_by(former, "orders").get(0, {}).get("leader") == former.node_id)
+        producer, errors = Producer({"bootstrap.servers": former.address, "log_level": 0}), []
+        producer.produce("orders", b"a", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        assert errors == [None]
+        consumer = Consumer({"bootstrap.servers": former.address, "group.id": "g", "log_level": 0})
+        consumer.assign([TopicPartition("orders", 0, -2)])
+        assert consumer.poll(60).value() == b"a"

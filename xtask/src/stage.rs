@@ -177,14 +177,22 @@ fn stop(root: Pid) {
     for (process, _) in &running {
         let _ = kill_process(*process, Signal::INT);
     }
+    wait_for_exits(&mut running);
+    // Without `/proc` the list is empty. The root's id stays its own until it is waited for.
+    let left: Vec<_> = running.into_iter().flat_map(|(process, _)| processes::tree(process)).chain([root]).collect();
+    let mut killed = left.iter().copied().filter_map(started).collect();
+    for process in left {
+        let _ = kill_process(process, Signal::KILL);
+    }
+    wait_for_exits(&mut killed);
+}
+
+/// Keeps the processes, with their start times, that still run after [`STOP_TIMEOUT`].
+fn wait_for_exits(running: &mut Vec<(Pid, String)>) {
     let deadline = Instant::now() + STOP_TIMEOUT;
     while !running.is_empty() && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
         running.retain(|(process, start_time)| processes::start_time(*process).as_ref() == Some(start_time));
-    }
-    // Without `/proc` the list is empty. The root's id stays its own until it is waited for.
-    for process in running.into_iter().flat_map(|(process, _)| processes::tree(process)).chain([root]) {
-        let _ = kill_process(process, Signal::KILL);
     }
 }
 

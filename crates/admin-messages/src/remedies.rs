@@ -38,6 +38,11 @@ pub enum Cause {
     BrokersCutOff {
         brokers: BTreeSet<i32>,
     },
+    /// Both of the next two.
+    MissingAndDown {
+        missing: BTreeSet<i32>,
+        down: BTreeSet<i32>,
+    },
     /// The logs that had all committed records are on no disk of their brokers.
     MissingLogs {
         brokers: BTreeSet<i32>,
@@ -61,6 +66,7 @@ pub enum Remedy {
     Reconnect(BTreeSet<i32>),
     RestoreLogs(BTreeSet<i32>),
     StartBrokers(BTreeSet<i32>),
+    StartAndRestore { down: BTreeSet<i32>, missing: BTreeSet<i32> },
     ReadLogs,
 }
 
@@ -83,6 +89,7 @@ impl Cause {
             Self::FailedDisk { broker } => Remedy::RepairDisk(broker),
             Self::UnreadableLog { broker } => Remedy::RepairLog(broker),
             Self::BrokersCutOff { brokers } => Remedy::Reconnect(brokers),
+            Self::MissingAndDown { missing, down } => Remedy::StartAndRestore { down, missing },
             Self::MissingLogs { brokers } => Remedy::RestoreLogs(brokers),
             Self::BrokersDown { brokers } => Remedy::StartBrokers(brokers),
             Self::OfflineReplica { .. } | Self::Unknown => Remedy::ReadLogs,
@@ -104,6 +111,9 @@ impl fmt::Display for Cause {
             }
             Self::OfflineReplica { broker } => write!(out, "the replica on broker {broker} is offline"),
             Self::BrokersCutOff { brokers } => write!(out, "the controller does not hear from {}", named(brokers)),
+            Self::MissingAndDown { missing, down } => {
+                write!(out, "the log is missing on {}, and the controller waits for {}", named(missing), named(down))
+            }
             Self::MissingLogs { brokers } => write!(out, "the log is missing on {}", named(brokers)),
             Self::BrokersDown { brokers } => write!(out, "the controller waits for the replica on {}", named(brokers)),
             Self::Unknown => write!(out, "the cause is not known"),
@@ -123,7 +133,7 @@ impl Remedy {
             Self::RepairLog(_) => "repair-log",
             Self::Reconnect(_) => "reconnect",
             Self::RestoreLogs(_) => "restore-logs",
-            Self::StartBrokers(_) => "start-brokers",
+            Self::StartBrokers(_) | Self::StartAndRestore { .. } => "start-brokers",
             Self::ReadLogs => "read-logs",
         }
     }
@@ -140,6 +150,9 @@ impl Remedy {
                 "{self} Only if the data is gone for good, run {elect}. If none remains, start a new broker with the same \
                  node.id and an empty directory first."
             ),
+            Self::StartAndRestore { .. } => {
+                format!("{self} Only if the data of all these brokers is gone for good, run {elect}.")
+            }
             _ => self.to_string(),
         }
     }
@@ -175,6 +188,9 @@ impl fmt::Display for Remedy {
                 write!(out, "Mount the volume or put the log back, and restart {}.", named(brokers))
             }
             Self::StartBrokers(brokers) => write!(out, "Start {} with `vltava serve FILE`.", named(brokers)),
+            Self::StartAndRestore { down, missing } => {
+                write!(out, "{} {}", Self::StartBrokers(down.clone()), Self::RestoreLogs(missing.clone()))
+            }
             Self::ReadLogs => write!(out, "If this lasts, read the logs of the partition's brokers."),
         }
     }

@@ -60,24 +60,27 @@ fn why_leaderless(
     };
     let is_down = |replica| replica != node_id && !image.is_live(replica);
     let is_needed = |replica| partition.is_leader_candidate(replica) || state.outage.lost.contains(&replica);
-    let (awaited, down) = (replicas(&|replica| is_down(replica) && is_needed(replica)), replicas(&is_down));
-    let own = own.filter(|_| is_needed(node_id) || has_lost_its_copies(partition));
-    // The remedy of a missing log may end with an election, which would lose what a stopped broker holds.
-    let own = own.filter(|own| down.is_empty() || !matches!(own, Cause::MissingLogs { .. }));
+    let (awaited, all_down) = (replicas(&|replica| is_down(replica) && is_needed(replica)), replicas(&is_down));
+    let down = if awaited.is_empty() { all_down } else { awaited };
+    let mut missing = replicas(&|replica| !is_down(replica) && state.outage.lost.contains(&replica));
     if !state.outage.later_logs.is_empty() {
-        Cause::StaleMetadata { brokers: replicas(&|replica| state.outage.later_logs.contains(&replica)) }
-    } else if !awaited.is_empty() {
-        Cause::BrokersDown { brokers: awaited }
-    } else if let Some(own) = own {
-        own
-    } else if !down.is_empty() {
-        Cause::BrokersDown { brokers: down }
-    } else if has_lost_its_copies(partition) {
+        return Cause::StaleMetadata { brokers: replicas(&|replica| state.outage.later_logs.contains(&replica)) };
+    }
+    match own.filter(|_| is_needed(node_id) || has_lost_its_copies(partition)) {
+        Some(Cause::MissingLogs { brokers }) => missing.extend(brokers),
+        Some(own) => return own,
+        None => {}
+    }
+    // The remedy may end with an election, so it names every disk that could still hold the records.
+    match (missing.is_empty(), down.is_empty()) {
+        (false, false) => Cause::MissingAndDown { missing, down },
+        (true, false) => Cause::BrokersDown { brokers: down },
+        (false, true) if has_lost_its_copies(partition) || missing.contains(&node_id.value()) => {
+            Cause::MissingLogs { brokers: missing }
+        }
         // Below `controller.version` 4 the metadata does not say whose log is missing.
-        let brokers = replicas(&|replica| state.outage.lost.is_empty() || is_needed(replica));
-        Cause::MissingLogs { brokers }
-    } else {
-        Cause::Unknown
+        _ if has_lost_its_copies(partition) => Cause::MissingLogs { brokers: replicas(&|_| true) },
+        _ => Cause::Unknown,
     }
 }
 

@@ -53,6 +53,7 @@ pub fn outages(facts: &Facts) -> Vec<Finding> {
 fn cause(state: &PartitionState, reported: Option<&Cause>, facts: &Facts) -> Cause {
     let down = match reported {
         Some(Cause::BrokersDown { brokers }) => brokers.clone(),
+        Some(Cause::MissingAndDown { down, .. }) if down.iter().any(|id| facts.is_cut_off(*id)) => down.clone(),
         None | Some(Cause::Unknown) => state.replicas.iter().copied().filter(|id| facts.is_down(*id)).collect(),
         Some(cause) => return cause.clone(),
     };
