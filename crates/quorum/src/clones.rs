@@ -29,7 +29,9 @@ pub(crate) async fn is_other_process(node_id: u64, recorded: &Member, asking: &E
 /// Why this process must stop, if another one runs as the member that its own log records. A copy of a voter could
 /// otherwise vote beside the original.
 pub(crate) async fn find_original(identity: &Identity) -> Option<String> {
-    let member = identity.membership()?.get_node(&identity.node_id)?.clone();
+    // A copy of a single node is a cluster of its own, which reaches no other node.
+    let membership = identity.membership().filter(|membership| membership.nodes().count() > 1)?;
+    let member = membership.get_node(&identity.node_id)?.clone();
     let running = running_as(identity.node_id, &member).await?;
     (running != identity.incarnation_id).then(|| conflict(identity.node_id, &member))
 }
