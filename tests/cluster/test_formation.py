@@ -108,7 +108,7 @@ def test_a_broker_is_unready_under_a_sole_controller_that_was_restored(make_clus
         return "leader 100 contradicts this node's" in broker.get("/readyz")[1]
 
     wait_for("the broker to refuse the controller", is_unready, 60)
-    wait_for("the advice", lambda: "delete nothing, and see `vltava quorum recover`" in broker.log_text())
+    wait_for("the advice", lambda: "run `vltava quorum recover` on one of them" in broker.log_text())
     assert metadata_log(broker) == before
 
 

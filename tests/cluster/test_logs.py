@@ -35,8 +35,7 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
     follower.kill()
     wait_for("the ISR to shrink", lambda: len(cluster.topic("orders")[0]["isr"]) == 2)
     follower.start()
-    changed = wait_for("the ISR to grow", lambda: find(leader, "isr changed", partition="orders-0"))[-1]
-    assert set(changed["isr"].split(",")) == {"1", "2", "3"}
+    wait_for("the ISR to grow", lambda: find(leader, "isr changed", partition="orders-0", isr="1,2,3"))
     assert {"leader_epoch", "partition_epoch"} <= changed.keys()
     controller = cluster.broker(cluster.controller())
     assert [event for event in events(controller) if "broker_id" in event or "node_id" in event], "peers are fields"

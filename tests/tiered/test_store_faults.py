@@ -1,6 +1,7 @@
 """Damaged objects, and stores that hang or are slow."""
 
 import select
+import shutil
 import socket
 import socketserver
 import ssl
@@ -82,6 +83,9 @@ def test_a_consumer_waits_for_an_absent_store(start, files, tmp_path, client):
     with ThreadPoolExecutor() as pool:
         reading = pool.submit(getattr(topic, client))
         wait_for("a download", lambda: metric(topic.cluster.broker(1), "vltava_remote_cache_bytes"), 90)
+        # A claim that was being written during the rename creates the directory again, and then fails.
+        time.sleep(1)
+        shutil.rmtree(files.directory, ignore_errors=True)
         time.sleep(1)
         assert not reading.done() and not files.directory.exists()
         (tmp_path / "unmounted").rename(files.directory)
