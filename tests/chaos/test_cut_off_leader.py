@@ -58,7 +58,8 @@ def check_sends_clients_away(broker, topic):
     with broker.connect() as connection:
         metadata = wire.metadata(connection, [topic])
         assert set(metadata["brokers"]) == {1, 2, 3}
-        assert metadata["topics"][topic][0]["leader"] == -1
+        # It may be the last survivor, so it offers its committed records.
+        assert metadata["topics"][topic][0]["leader"] == broker.node_id
         heartbeat = wire.string("group") + struct.pack(">i", 1) + wire.string("member")
         assert connection.call(HEARTBEAT, 0, heartbeat).int16() == NOT_COORDINATOR
         with pytest.raises(wire.ConnectionClosed):

@@ -35,7 +35,8 @@ def test_elsewhere_than_on_a_terminal_each_line_is_an_object_with_fields(make_cl
     follower.kill()
     wait_for("the ISR to shrink", lambda: len(cluster.topic("orders")[0]["isr"]) == 2)
     follower.start()
-    wait_for("the ISR to grow", lambda: find(leader, "isr changed", partition="orders-0", isr="1,2,3"))
+    changed = wait_for("the ISR to grow", lambda: [event for event in find(leader, "isr changed", partition="orders-0")
+                                                   if set(event["isr"].split(",")) == {"1", "2", "3"}])[-1]
     assert {"leader_epoch", "partition_epoch"} <= changed.keys()
     controller = cluster.broker(cluster.controller())
     assert [event for event in events(controller) if "broker_id" in event or "node_id" in event], "peers are fields"

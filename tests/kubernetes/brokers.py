@@ -62,13 +62,14 @@ class Brokers:
     def addresses(self) -> set[str]:
         return {pod["status"]["podIP"] for pod in self.pods().values()}
 
-    def wait_ready(self, count: int = 3) -> None:
-        """Waits for exactly `count` ready pods. No container may have crashed or failed a probe on the way."""
+    def wait_ready(self, count: int = 3, may_restart: str | None = None) -> None:
+        """Waits for exactly `count` ready pods. Only that named may have crashed or failed a probe on the way."""
         def ready() -> bool:
             pods = self.pods()
             for name, pod in pods.items():
                 for container in pod["status"].get("containerStatuses", []):
-                    assert container["restartCount"] == 0, f"{name} restarted: {container['lastState']}"
+                    restarts = container["restartCount"]
+                    assert restarts == 0 or name == may_restart, f"{name} restarted: {container['lastState']}"
             return len(pods) == count and all(map(is_ready, pods.values()))
 
         wait_for(f"{count} ready pods in {self.namespace}", ready)

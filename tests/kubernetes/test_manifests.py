@@ -46,8 +46,12 @@ def read_from(brokers, load, broker):
 def test_the_leaders_pod_is_deleted(brokers, load, options):
     leader = brokers.partitions(TOPIC)[0]["leader"]
     before = brokers.pod_ids()
-    brokers.kubectl("delete", "pod", f"vltava-{leader}", *options)
-    brokers.wait_ready()
+    pod = f"vltava-{leader}"
+    brokers.kubectl("delete", "pod", pod, *options)
+    # After a forced deletion, the new pod may start while the old process still has the lock.
+    brokers.wait_ready(may_restart=pod if options else None)
+    if brokers.pods()[pod]["status"]["containerStatuses"][0]["restartCount"]:
+        assert "is in use by another process" in brokers.kubectl("logs", pod, "--previous")
     assert len(before - brokers.pod_ids()) == 1
     load.check()
 
