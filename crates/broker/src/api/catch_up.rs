@@ -2,8 +2,8 @@
 //!
 //! A client can learn of a new leader from another broker before the leader itself has applied the change. Some clients
 //! do not retry the resulting error: kafka-python 2.0.2 loses the record, and admin calls of kafkajs and franz-go fail.
-//! These requests therefore wait for the broker to catch up before they are rejected. A request never waits for a denied topic, because the delay would reveal whether the topic
-//! exists.
+//! These requests therefore wait for the broker to catch up before they are rejected. A request never waits for a denied
+//! topic, because the delay would reveal whether the topic exists.
 
 use std::sync::Arc;
 
