@@ -59,8 +59,7 @@ pub(crate) fn may_have_quorum(voters: &Voters, image: &ClusterImage, lost: &BTre
 
 #[cfg(test)]
 mod tests {
-    use vltava_metadata::{BrokerRegistration, Endpoint, MetadataRecord};
-    use vltava_types::IncarnationId;
+    use vltava_testing::registration;
 
     use super::*;
 
@@ -68,18 +67,7 @@ mod tests {
     fn image(fenced: Option<i32>) -> ClusterImage {
         let mut image = ClusterImage::default();
         for id in 1..=3 {
-            image.replay(&MetadataRecord::RegisterBroker(BrokerRegistration {
-                broker_id: BrokerId(id),
-                broker_epoch: BrokerEpoch(1),
-                incarnation_id: IncarnationId::ZERO,
-                listeners: BTreeMap::new(),
-                peer: Endpoint { host: "a".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() },
-                rack: None,
-                log_dirs: vec![],
-                is_broker: true,
-                fenced: fenced == Some(id),
-                in_controlled_shutdown: false,
-            }));
+            image.replay(&registration(id, fenced == Some(id)));
         }
         image
     }

@@ -3,8 +3,12 @@
 //! The tests of a crate run on parallel threads of one program. A test that changes or measures the whole process runs
 //! that program again for itself, with [`alone`] or [`is_alone`].
 
+mod images;
+
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
+
+pub use images::registration;
 
 /// The variable that names the test for which a process was started.
 const CHILD: &str = "VLTAVA_TEST_ALONE";

@@ -43,7 +43,8 @@ enum Change {
     Failover,
 }
 
-/// Grants periods of one length. One is earned in each interval, and a few can be saved.
+/// Grants periods of one length. One is earned in each interval, and a few can be saved. A refusal uses up what has
+/// been earned, so that changes which keep coming faster get none.
 struct Allowance {
     length: Duration,
     interval: Duration,
@@ -144,9 +145,13 @@ impl Allowance {
 
     /// The end of a period that begins now, if one is left and none is running.
     fn grant(&mut self, now: Instant) -> Option<Instant> {
-        let settled_at = self.settled_at.max(now) + self.interval;
-        (self.granted_until <= now && settled_at <= now + self.interval * self.burst).then(|| {
-            (self.settled_at, self.granted_until) = (settled_at, now + self.length);
+        if now < self.granted_until {
+            return None;
+        }
+        let (settled_at, limit) = (self.settled_at.max(now) + self.interval, now + self.interval * self.burst);
+        self.settled_at = settled_at.min(limit);
+        (settled_at <= limit).then(|| {
+            self.granted_until = now + self.length;
             self.granted_until
         })
     }
@@ -154,10 +159,9 @@ impl Allowance {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use vltava_metadata::{BrokerRegistration, Endpoint, MetadataRecord, PartitionRecord};
-    use vltava_types::{BrokerEpoch, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
+    use vltava_metadata::{MetadataRecord, PartitionRecord};
+    use vltava_testing::registration;
+    use vltava_types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
     use super::*;
 
@@ -167,18 +171,7 @@ mod tests {
     fn image(leader: i32, live: &[i32]) -> Arc<ClusterImage> {
         let (mut image, topic_id) = (ClusterImage::default(), TopicId::from_random([1; 16]));
         for &id in live {
-            image.replay(&MetadataRecord::RegisterBroker(BrokerRegistration {
-                broker_id: BrokerId(id),
-                broker_epoch: BrokerEpoch(1),
-                incarnation_id: IncarnationId::ZERO,
-                listeners: BTreeMap::new(),
-                peer: Endpoint { host: "a".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() },
-                rack: None,
-                log_dirs: vec![],
-                is_broker: true,
-                fenced: false,
-                in_controlled_shutdown: false,
-            }));
+            image.replay(&registration(id, false));
         }
         image.replay(&MetadataRecord::Topic { topic_id, name: "t".to_owned() });
         image.replay(&MetadataRecord::Partition(PartitionRecord {
@@ -229,10 +222,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn leaders_that_keep_moving_hardly_cost_an_idle_consumer() {
-        let images: Vec<_> = (0..2000).map(|turn| image(1 + turn % 2, &[1, 2, 3])).collect();
-        let count = responses(1, &images, 600).await;
-        assert!((1200..1250).contains(&count), "{count}");
+    async fn leaders_that_keep_moving_cost_an_idle_consumer_nothing() {
+        let moves = [image(1, &[1, 2, 3]), image(2, &[1, 2, 3])];
+        let failovers = [image(3, &[1, 3]), image(2, &[1, 2])];
+        for changes in [moves, failovers] {
+            let images: Vec<_> = changes.iter().cycle().take(2200).cloned().collect();
+            assert_eq!(responses(1, &images, 660).await - responses(1, &images, 60).await, 1200);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -81,26 +81,14 @@ impl FenceTimes {
 
 #[cfg(test)]
 mod tests {
-    use vltava_metadata::{BrokerRegistration, Endpoint, MetadataRecord};
-    use vltava_types::{BrokerEpoch, IncarnationId};
+    use vltava_testing::registration;
 
     use super::*;
 
     fn image(fenced: Option<bool>) -> ClusterImage {
         let mut image = ClusterImage::default();
         if let Some(fenced) = fenced {
-            image.replay(&MetadataRecord::RegisterBroker(BrokerRegistration {
-                broker_id: BrokerId(1),
-                broker_epoch: BrokerEpoch(1),
-                incarnation_id: IncarnationId::ZERO,
-                listeners: BTreeMap::new(),
-                peer: Endpoint { host: "a".to_owned(), port: 1, security_protocol: "PLAINTEXT".to_owned() },
-                rack: None,
-                log_dirs: vec![],
-                is_broker: true,
-                fenced,
-                in_controlled_shutdown: false,
-            }));
+            image.replay(&registration(1, fenced));
         }
         image
     }
