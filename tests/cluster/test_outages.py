@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from test_set_aside import export, items
 
 from harness import certificates, doctor, wire
 from harness.commands import run_vltava
@@ -22,8 +23,12 @@ TOPIC = "orders"
 
 
 def write(cluster, count=5, topic=TOPIC):
-    reports = produce(cluster, topic, [{"value": os.urandom(8), "partition": 0} for _ in range(count)])
+    reports = produce(cluster, topic, [{"value": os.urandom(8).hex().encode(), "partition": 0} for _ in range(count)])
     return {report.offset(): report.value() for report in reports}
+
+
+def values(path):
+    return [record["value"].encode() for record in export(path)]
 
 
 def filled(cluster, replicas=None):
@@ -138,31 +143,74 @@ def test_rolled_back_metadata_waits_for_a_recovery(tmp_path):
         assert_healed(cluster.start(), written)
 
 
+def assert_replaced(cluster, victim, written, abandoned):
+    cluster.start().wait_in_sync(TOPIC)
+    assert values(victim.data / "orders-0") == list(written.values())
+    kept = [value for item in items(victim) if item["reason"] == "diverged" for value in values(item["path"])]
+    assert set(abandoned.values()) <= set(kept)
+    assert_serves(cluster, written)
+
+
 @pytest.mark.long
 def test_a_foreign_disk_with_later_epochs_does_not_stall_its_partitions(make_cluster):
     cluster = make_cluster()
-    written, victim = filled(cluster), cluster.broker(1)
+    written, abandoned, victim = filled(cluster), {}, cluster.broker(1)
     cluster.stop()
     for node in cluster.nodes:
         shutil.copytree(node.data, node.directory / "fork")
-    for _ in range(5):
-        write(cluster.start())
+    for _ in range(6):
+        abandoned |= write(cluster.start())
         cluster.wait_in_sync(TOPIC)
         cluster.stop()
     foreign = (victim.data / "orders-0").rename(victim.directory / "foreign")
     for node in cluster.nodes:
         node.wipe()
         (node.directory / "fork").rename(node.data)
-    written |= write(cluster.start())
+    written |= write(cluster.start(), 40)
     cluster.wait_in_sync(TOPIC)
     victim.stop()
     shutil.rmtree(victim.data / "orders-0")
     foreign.rename(victim.data / "orders-0")
+    assert_replaced(cluster, victim, written, abandoned)
+
+
+def test_a_log_with_the_same_epochs_and_other_records_is_set_aside(make_cluster):
+    cluster = make_cluster()
+    written = {}
+    for topic in (TOPIC, "other"):
+        create_topic(cluster, topic, replicas=3)
+        written[topic] = write(cluster, 1, topic)
+    victim = cluster.others(cluster.leader(TOPIC))[0]
+    cluster.wait_in_sync(TOPIC, "other")
+    victim.stop()
+    shutil.copy(victim.data / f"other-0/{0:020}.log", victim.data / "orders-0")
+    assert_replaced(cluster, victim, written[TOPIC], written["other"])
+
+
+def test_one_later_log_outweighs_two_that_were_out_of_sync(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    written, (ahead, *behind) = filled(cluster), cluster.brokers
+    (controller,) = set(cluster.nodes) - set(cluster.brokers)
+    cluster.stop()
+    shutil.copytree(controller.data, controller.directory / "backup")
     cluster.start().wait_in_sync(TOPIC)
-    for other in cluster.others(victim):
-        other.stop()
-        cluster.start().wait_in_sync(TOPIC)
-        assert {record.offset(): record.value() for record in consume(cluster, TOPIC, len(written))} == written
+    for broker in behind:
+        broker.stop()
+    for _ in range(4):
+        ahead.stop()
+        ahead.start()
+        written |= write(cluster)
+    cluster.stop()
+    controller.wipe()
+    (controller.directory / "backup").rename(controller.data)
+    for broker in cluster.brokers:
+        offline(broker, "rejoin")
+    advice(cluster.start(), "recover-quorum")
+    cluster.stop()
+    offline(controller, "recover")
+    for broker in cluster.brokers:
+        offline(broker, "rejoin")
+    assert_healed(cluster.start(), written)
 
 
 @pytest.mark.long

@@ -356,6 +356,7 @@ impl From<Subscribe> for messages::Subscribe {
             durable_offset: subscription.durable_offset.value(),
             log_start_offset: subscription.log_start_offset.value(),
             missing_below: subscription.missing_below.value(),
+            last_checksum: subscription.last_checksum,
         }
     }
 }
@@ -376,6 +377,7 @@ fn read_subscribe(follower: BrokerId, message: messages::Subscribe) -> Result<Su
             durable_offset: Offset(message.durable_offset),
             log_start_offset: Offset(message.log_start_offset),
             missing_below: Offset(message.missing_below),
+            last_checksum: message.last_checksum,
         },
     })
 }

@@ -84,6 +84,7 @@ mod tests {
             durable_offset: Offset(log.end),
             log_start_offset: Offset(log.start),
             missing_below: Offset(0),
+            last_checksum: None,
         }
     }
 

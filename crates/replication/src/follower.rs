@@ -103,6 +103,7 @@ impl FollowerState {
             durable_offset: self.offsets.durable_offset,
             log_start_offset: durable_log_start,
             missing_below: Offset(0),
+            last_checksum: None,
         }
     }
 

@@ -152,6 +152,8 @@ pub struct FollowerSubscription {
     /// The follower's first offset if its log starts later than its checkpoint says, so that it may have lost the
     /// records below. Otherwise 0.
     pub missing_below: Offset,
+    /// The CRC of the follower's last batch as it was produced, if that is known.
+    pub last_checksum: Option<u32>,
 }
 
 /// How a follower's log relates to the leader's.
@@ -508,10 +510,12 @@ impl LeaderState {
     }
 
     /// Handles a subscription. If the follower's log matches the leader's, its reported offsets count from now on.
+    /// `has_other_batch` means that [`FollowerSubscription::last_checksum`] is not that of the leader's batch.
     pub fn on_subscribe(
         &mut self,
         subscription: &FollowerSubscription,
         epochs: &EpochCache,
+        has_other_batch: bool,
         now_ms: i64,
     ) -> Result<(FetchPosition, Vec<LeaderAction>), FollowerError> {
         self.check_leader_epoch(Some(subscription.leader_epoch))?;
@@ -537,7 +541,11 @@ impl LeaderState {
         if is_proposed && lacks_committed_records && !self.isr.contains(&subscription.follower) {
             return Err(FollowerError::Proposed(subscription.follower));
         }
-        let position = fetch_position(epochs, self.offsets, subscription.fetch_offset, subscription.last_fetched_epoch);
+        let FollowerSubscription { fetch_offset, last_fetched_epoch, .. } = *subscription;
+        let position = match fetch_position(epochs, self.offsets, fetch_offset, last_fetched_epoch) {
+            FetchPosition::Matches if has_other_batch => divergence_before(last_fetched_epoch, epochs, self.offsets),
+            position => position,
+        };
         progress.is_subscribed = position == FetchPosition::Matches;
         if position != FetchPosition::Matches {
             // Its records beyond the divergence are not the leader's, so its offsets must not count.
@@ -972,6 +980,13 @@ impl FollowerProgress {
         self.acknowledged(config.durability) == Some(log_end_offset)
             || now_ms.saturating_sub(self.last_caught_up_ms) <= config.lag_time_max_ms
     }
+}
+
+/// The answer to a follower whose `epoch` has other records than here. Metadata that was rolled back, or a copy of the
+/// cluster, has then assigned that epoch a second time.
+fn divergence_before(epoch: LeaderEpoch, epochs: &EpochCache, offsets: LogOffsets) -> FetchPosition {
+    let earlier = epochs.end_offset_for(LeaderEpoch(epoch.value().saturating_sub(1)), offsets.log_end_offset);
+    FetchPosition::Diverging(earlier.unwrap_or(EpochEndOffset { epoch: LeaderEpoch::NONE, end_offset: Offset(0) }))
 }
 
 /// Checks a fetcher's position against this log (KIP-279, KIP-595). The logs match if this log knows the fetcher's last

@@ -1,6 +1,7 @@
 //! One partition's log: what Kafka calls `UnifiedLog`.
 
 mod append;
+mod checksums;
 mod epochs;
 mod flush;
 mod journaling;
@@ -85,6 +86,8 @@ pub struct Log {
     pub(crate) log_start_offset: Offset,
     pub(crate) recovery_point: Offset,
     pub(crate) log_end_offset: Offset,
+    /// See [`Log::last_checksum`].
+    pub(crate) last_checksum: Option<u32>,
     pub(crate) epochs: Arc<EpochCache>,
     pub(crate) epoch_checkpoint: Arc<EpochCheckpoint>,
     /// Counts the changes of `epochs`.
@@ -201,6 +204,7 @@ impl Log {
             log_start_offset: start,
             recovery_point: start,
             log_end_offset: start,
+            last_checksum: None,
             epochs: Arc::default(),
             epoch_checkpoint,
             epochs_version: 1,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use vltava_protocol::batch::{RecordError, Records, batches, records};
+use vltava_protocol::batch::{BatchHeader, RecordError, Records, batches, records};
 use vltava_replication::EpochCache;
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -164,6 +164,15 @@ impl LogReader {
         let next = self.unless_truncated(self.segments[index].next_batch_after(offset, self.size_of(index)))?;
         let end = self.end_of(index);
         Ok(next.map_or(end, |next| next.min(end)))
+    }
+
+    /// The header of the batch that holds `offset`. Its CRC is not verified.
+    pub(crate) fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
+        if !(self.log_start_offset..self.log_end_offset).contains(&offset) {
+            return Ok(None);
+        }
+        let found = self.unless_truncated(self.find(offset))?;
+        Ok(found.map(|(_, batch)| batch.header).filter(|header| header.base_offset <= offset))
     }
 
     pub(crate) fn check_range(&self, offset: Offset) -> Result<(), StorageError> {

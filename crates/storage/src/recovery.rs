@@ -201,6 +201,7 @@ impl Log {
             log_start_offset,
             recovery_point: options.recovery_point.clamp(log_start_offset, log_end_offset),
             log_end_offset,
+            last_checksum: None,
             epochs: Arc::new(epochs),
             epoch_checkpoint,
             epochs_version: EPOCHS_FOUND,
@@ -241,6 +242,7 @@ impl Log {
             }
         }
         log.write_segment_list()?;
+        log.load_last_checksum();
         // Start-up opens every log, and most of them stay idle.
         log.close_files();
         Ok((log, report))

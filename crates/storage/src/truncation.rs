@@ -110,6 +110,7 @@ impl Log {
         self.log_start_offset = self.log_start_offset.min(new_end);
         self.start_epoch.take_if(|start| new_end < start.offset);
         self.recovery_point = self.recovery_point.min(new_end);
+        self.load_last_checksum();
         directory.sync().at(&self.directory)?;
         self.write_segment_list()?;
 

@@ -103,8 +103,8 @@ impl<'a> Comparison<'a> {
     }
 
     /// Decides whether logs with later epochs than the partition's may show stale metadata. `known` have reported such
-    /// logs before. If only one broker has any, its disk may as well be foreign or corrupt. That takes evidence: two
-    /// other logs, or committed records that it does not continue.
+    /// logs before. If only one broker has any, its disk may as well be foreign or corrupt. The only evidence of that
+    /// is a committed record that it lacks. Any number of shorter logs may have been out of sync.
     fn weigh_later_epochs(&mut self, draft: &Draft<'_>, known: &[BrokerId]) {
         let is_later = |replica: &&Replica<'_>| match replica.presence {
             Presence::Reported(log) => log.later.is_some(),
@@ -116,9 +116,7 @@ impl<'a> Comparison<'a> {
         // The replacement of a lost log knows nothing.
         let is_witness = |(replica, log): &Candidate<'_>| replica.id != suspect && log.history.is_original;
         let later = self.reported().find_map(|(_, log)| log.later.as_deref());
-        let is_outvoted = self.reported().filter(is_witness).count() >= 2;
-        let refutes =
-            |(_, log): Candidate<'_>| is_outvoted || later.is_some_and(|later| !later.contains_committed(log));
+        let refutes = |(_, log): Candidate<'_>| later.is_some_and(|later| !later.contains_committed(log));
         let is_refuted = self.reported_members().filter(is_witness).any(refutes);
         if is_refuted && draft.brokers_with_later_epochs().all(|id| id == suspect) {
             self.later_logs.clear();

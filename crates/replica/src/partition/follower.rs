@@ -106,6 +106,7 @@ impl Partition {
             // Otherwise an emptied log would match any history, and lack its records below the log start offset.
             subscription.last_fetched_epoch = start_epoch;
         }
+        subscription.last_checksum = log.last_checksum();
         if log.missing_from().is_some() {
             subscription.missing_below = log.log_start_offset();
         }

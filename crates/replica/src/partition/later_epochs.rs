@@ -47,17 +47,20 @@ impl Partition {
         }
     }
 
-    /// Several batches with such epochs come from another history, and are removed. A single one may only have a flipped
-    /// bit, and stays. It could pass for another record once its epoch is repaired, so the log counts as corrupt. So
-    /// does one that the controller has overruled.
+    /// Several batches with such epochs come from another history, and are removed. If the controller has overruled that
+    /// history, all of the log is removed, because its earlier epochs may have other records too.
+    ///
+    /// A single batch may only have a flipped bit, and stays. It could pass for another record once its epoch is
+    /// repaired, so the log counts as corrupt.
     fn set_aside_unassigned_epochs(&self, state: &mut State, current: LeaderEpoch) -> Result<(), LeaderUpdateError> {
         let Some(log) = &state.log else { return Ok(()) };
-        let Some(from) = first_offset_after(log, current) else { return Ok(()) };
+        let Some(first_later) = first_offset_after(log, current) else { return Ok(()) };
+        let is_foreign = state.discard_policy.is_overruled && was_written_later(log, current);
+        let from = if is_foreign { log.log_start_offset() } else { first_later };
         self.set_aside_diverged(log, from..log.log_end_offset())?;
-        if has_several_batches(log, from) == Some(true) {
+        if is_foreign || has_several_batches(log, from) == Some(true) {
             self.mark_possibly_incomplete()?;
             self.execute(state, FollowerAction::TruncateTo(from))?;
-            // A foreign history may have used the earlier epochs too, for other records.
             if !state.discard_policy.is_overruled {
                 return Ok(());
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use vltava_host::task::block_in_place;
 use vltava_peer::replica::Acknowledge;
 use vltava_protocol::batch::{
     BatchHeader, IdCollector, Origin, TimestampType, ValidatedBatch, ValidationRules, batches, validate,
@@ -243,6 +244,7 @@ impl Partition {
         dirty: &Arc<DirtySet>,
         id: u32,
     ) -> Result<FetchPosition, ErrorCode> {
+        let has_other_batch = self.has_other_batch(subscription)?;
         let now_ms = self.context.now_ms();
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -270,7 +272,8 @@ impl Partition {
             return Err(ErrorCode::PositionOutOfRange);
         }
         let epochs = log.epochs().with_start_epoch(log.start_epoch(), subscription.last_fetched_epoch);
-        let (position, actions) = leader.on_subscribe(subscription, &epochs, now_ms).map_err(FollowerError::code)?;
+        let (position, actions) =
+            leader.on_subscribe(subscription, &epochs, has_other_batch, now_ms).map_err(FollowerError::code)?;
         if position == FetchPosition::Matches {
             state.streams.insert(follower, StreamWaker { dirty: Arc::clone(dirty), subscription: id });
         }
@@ -278,6 +281,27 @@ impl Partition {
         // The follower has reported its log start offset, which may move the low watermark.
         self.wake_waiters(&guard);
         Ok(position)
+    }
+
+    /// Whether a follower from outside the ISR ends with a batch that differs from this log's at the same offset.
+    fn has_other_batch(&self, subscription: &FollowerSubscription) -> Result<bool, ErrorCode> {
+        let FollowerSubscription { follower, broker_epoch, fetch_offset, last_checksum, .. } = *subscription;
+        let state = self.state.lock();
+        let (Role::Leader(leader), Some(log), Some(checksum)) = (&state.role, &state.log, last_checksum) else {
+            return Ok(false);
+        };
+        let is_last_batch = fetch_offset == log.log_end_offset() && log.last_checksum() == last_checksum;
+        if is_last_batch || leader.is_in_sync(follower, broker_epoch) {
+            return Ok(false);
+        }
+        let reader = log.reader();
+        drop(state);
+        // The read would hold up the stream's partitions on other disks.
+        if self.disk().hangs() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        // A follower must not give up its records because of an error here.
+        Ok(block_in_place(|| reader.has_other_batch(fetch_offset.plus(-1), checksum)).unwrap_or(false))
     }
 
     /// Ends a follower's subscription.

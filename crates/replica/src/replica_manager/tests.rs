@@ -159,6 +159,7 @@ fn subscription(
         durable_offset: Offset(fetch_offset),
         log_start_offset: Offset(0),
         missing_below: Offset(0),
+        last_checksum: None,
     }
 }
 

@@ -49,8 +49,9 @@ fn idle(config: ReplicationConfig, subscribed: &[i32]) -> LeaderState {
             durable_offset: Offset(0),
             log_start_offset: Offset(0),
             missing_below: Offset(0),
+            last_checksum: None,
         };
-        leader.on_subscribe(&subscription, &EpochCache::from_entries([]), 0).expect("the logs are empty");
+        leader.on_subscribe(&subscription, &EpochCache::from_entries([]), false, 0).expect("the logs are empty");
     }
     leader
 }

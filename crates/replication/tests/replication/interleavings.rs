@@ -457,7 +457,9 @@ impl World {
             Message::Subscribe(subscription) => {
                 let node = &mut self.nodes[to];
                 let Role::Leader(state, next) = &mut node.role else { return };
-                let Ok((position, actions)) = state.on_subscribe(&subscription, &node.epochs, now_ms) else { return };
+                let Ok((position, actions)) = state.on_subscribe(&subscription, &node.epochs, false, now_ms) else {
+                    return;
+                };
                 next[from] = None;
                 let leader_epoch = state.leader_epoch();
                 let answer = match position {

@@ -76,7 +76,7 @@ impl Scenario {
             "append-to" => self.leader.on_appended(Offset(number(1)), now),
             "flush-to" => self.leader.on_flushed(Offset(number(1)), now),
             // Arguments: follower, fetch offset, last epoch, and optionally broker epoch and stream.
-            "subscribe" => {
+            verb @ ("subscribe" | "other-batch") => {
                 let follower = broker(1);
                 let broker_epoch = words.get(4).map_or(self.brokers[&follower].broker_epoch.value(), |_| number(4));
                 let subscription = FollowerSubscription {
@@ -89,8 +89,9 @@ impl Scenario {
                     durable_offset: Offset(number(2)),
                     log_start_offset: Offset(0),
                     missing_below: Offset(0),
+                    last_checksum: None,
                 };
-                match self.leader.on_subscribe(&subscription, &self.epochs, now) {
+                match self.leader.on_subscribe(&subscription, &self.epochs, verb == "other-batch", now) {
                     Ok((FetchPosition::Matches, actions)) => actions,
                     Ok((position, _)) => return show_position(position),
                     Err(error) => return format!("{}: {error}", error.code()),
@@ -352,6 +353,20 @@ fn diverging_follower_gets_the_epoch_end_and_its_offsets_do_not_count() {
             ack 2 12 12 -> INVALID_REQUEST: broker 2 acknowledged before it subscribed
             subscribe 3 10 3 -> nothing
             subscribe 2 10 3 -> high watermark 10
+        "#]],
+    );
+}
+
+#[test]
+fn a_follower_with_another_last_batch_loses_its_last_epoch() {
+    check(
+        page_cache(8, &[1, 2, 3]),
+        &["other-batch 2 9 3", "ack 2 9 9", "other-batch 2 12 3", "other-batch 2 10 5"],
+        expect![[r#"
+            other-batch 2 9 3 -> diverging: epoch 2 ends at 0
+            ack 2 9 9 -> INVALID_REQUEST: broker 2 acknowledged before it subscribed
+            other-batch 2 12 3 -> diverging: epoch 3 ends at 10
+            other-batch 2 10 5 -> diverging: epoch 3 ends at 10
         "#]],
     );
 }

@@ -8,6 +8,7 @@ use vltava_host::task::block_in_place;
 use vltava_protocol::batch::{BatchHeader, batches};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
+use super::checksums::checksum_of;
 use super::{Log, roll_back};
 use crate::StorageError;
 use crate::index::WriteMode;
@@ -180,6 +181,7 @@ impl Log {
         }
         active.set_size(segment_position + run.len() as u64);
         self.log_end_offset = end_offset;
+        self.last_checksum = checksum_of(last);
         self.epochs_version += u64::from(std::mem::take(&mut self.has_empty_epoch));
         self.checkpointed_last_epoch = None;
         Ok(())

@@ -830,6 +830,20 @@ proptest! {
 }
 
 #[test]
+fn only_batches_that_compaction_left_unchanged_are_compared() {
+    let Fixture { directory: _directory, mut log } = fixture();
+    let checksums = ["a=1 b=1", "c=1", "d=", "e=1", "b=2 c=2"].map(|words| {
+        append(&mut log, words);
+        (log.log_end_offset().plus(-1), log.last_checksum().expect("the batch is as it was produced"))
+    });
+    roll(&mut log);
+    compact(&mut log, None, NOW);
+    let differs = |offset, checksum| log.reader().has_other_batch(offset, checksum).expect("readable");
+    assert_eq!(checksums.map(|(offset, checksum)| differs(offset, checksum)), [false; 5]);
+    assert_eq!(checksums.map(|(offset, checksum)| differs(offset, !checksum)), [false, false, false, true, true]);
+}
+
+#[test]
 fn cleaned_batches_keep_their_offsets_and_epoch_and_can_be_replicated() {
     let Fixture { directory: _directory, mut log } = fixture();
     append(&mut log, "a=1 b=1 c=1 d=1");

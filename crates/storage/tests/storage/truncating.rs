@@ -40,6 +40,26 @@ fn truncation_drops_the_whole_batch_that_contains_the_offset() {
 }
 
 #[test]
+fn the_last_checksum_follows_truncations_and_restarts() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("orders-0");
+    let mut log = create(&path, config());
+    let [first, second] = [2, 3].map(|count| {
+        append(&mut log, count, 0);
+        log.last_checksum()
+    });
+    assert!(first.is_some() && first != second);
+    log.close().expect("closed");
+    drop(log);
+    let (mut log, _) = Log::open(&path, Arc::new(config()), LogOptions::default()).expect("opened");
+    assert_eq!(log.last_checksum(), second);
+    for (offset, checksum) in [(2, first), (0, None)] {
+        log.truncate_to(Offset(offset)).expect("truncated");
+        assert_eq!(log.last_checksum(), checksum);
+    }
+}
+
+#[test]
 fn epochs_are_truncated_with_the_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("orders-0");

@@ -285,12 +285,12 @@ fn later_epochs_on_one_broker_are_overruled_only_with_evidence() {
     let mut world = after_outage(3);
     start(&mut world, 1, "end=t-0:9:900 epochs=0@0,9@500");
     start(&mut world, 2, INTACT);
-    assert_eq!(wait_a_minute(&mut world), None, "it may be the continuation of the other log");
-    assert_eq!(start(&mut world, 3, INTACT), Some(3));
-    assert_eq!(state(&world).overruled, [BrokerId(1)]);
+    start(&mut world, 3, INTACT);
+    assert_eq!(wait_a_minute(&mut world), None, "it may be the continuation of the other logs");
 
     let mut world = after_outage(2);
     start(&mut world, 1, "end=t-0:9:900 epochs=0@0,9@10");
     start(&mut world, 2, "end=t-0:0:50:complete epochs=0@0 committed=0@40");
     assert_eq!(wait_a_minute(&mut world), Some(2), "it lacks committed records");
+    assert_eq!(state(&world).overruled, [BrokerId(1)]);
 }

@@ -344,8 +344,9 @@ impl State {
                 durable_offset: end,
                 log_start_offset: Offset(0),
                 missing_below: Offset(0),
+                last_checksum: None,
             };
-            actions.extend(leader.on_subscribe(&subscription, &EpochCache::default(), 0).unwrap().1);
+            actions.extend(leader.on_subscribe(&subscription, &EpochCache::default(), false, 0).unwrap().1);
         }
         actions.extend(leader.on_tick(0));
         actions

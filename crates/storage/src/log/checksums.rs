@@ -1,0 +1,40 @@
+//! The CRCs by which two replicas check that their logs have the same batch at an offset.
+
+use vltava_protocol::batch::BatchHeader;
+use vltava_types::Offset;
+
+use crate::{Log, LogReader, ReadLimits, StorageError};
+
+/// The batch's CRC, unless compaction has rewritten the batch. Each replica does that at a time of its own.
+pub(super) fn checksum_of(header: &BatchHeader) -> Option<u32> {
+    let has_all_records = header.record_count.checked_sub(1) == Some(header.last_offset_delta);
+    (has_all_records && header.delete_horizon().is_none()).then_some(header.crc)
+}
+
+impl Log {
+    /// The CRC of the last batch as it was produced, if that is known. Reads no file.
+    #[must_use]
+    pub fn last_checksum(&self) -> Option<u32> {
+        self.last_checksum.filter(|_| self.log_start_offset < self.log_end_offset)
+    }
+
+    /// Corruption leaves the checksum unknown. Other reads report it.
+    pub(crate) fn load_last_checksum(&mut self) {
+        self.last_checksum = self.reader().checksum_at(self.log_end_offset.plus(-1)).ok().flatten();
+    }
+}
+
+impl LogReader {
+    /// Whether `offset` is in an intact batch that was produced with another CRC. Reads only a header if it is not.
+    pub fn has_other_batch(&self, offset: Offset, checksum: u32) -> Result<bool, StorageError> {
+        if self.checksum_at(offset)?.is_none_or(|own| own == checksum) {
+            return Ok(false);
+        }
+        let limits = ReadLimits { max_bytes: 1, end_offset: self.log_end_offset(), at_least_one_batch: true };
+        self.read(offset, limits).map(|batch| !batch.is_empty())
+    }
+
+    fn checksum_at(&self, offset: Offset) -> Result<Option<u32>, StorageError> {
+        Ok(self.header_at(offset)?.as_ref().and_then(checksum_of))
+    }
+}
