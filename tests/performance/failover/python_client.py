@@ -5,6 +5,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 
 Write = Callable[[bytes], None]
 
@@ -44,6 +45,7 @@ def librdkafka(bootstrap: str, topic: str, group: str, is_transactional: bool) -
 
 def kafka_python(bootstrap: str, topic: str, group: str) -> tuple[Write, Iterator[bytes]]:
     from kafka import KafkaConsumer, KafkaProducer
+    from kafka.errors import KafkaConnectionError
 
     producer = KafkaProducer(bootstrap_servers=bootstrap.split(","))
 
@@ -53,8 +55,11 @@ def kafka_python(bootstrap: str, topic: str, group: str) -> tuple[Write, Iterato
         sent.get()
 
     def read() -> Iterator[bytes]:
-        for record in KafkaConsumer(topic, bootstrap_servers=bootstrap.split(","), group_id=group):
-            yield record.value
+        consumer = KafkaConsumer(topic, bootstrap_servers=bootstrap.split(","), group_id=group)
+        while True:
+            # It raises this if it asks the dead broker first for its coordinator and then for metadata.
+            with suppress(KafkaConnectionError):
+                yield from (record.value for record in consumer)
 
     return write, read()
 
