@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import resource
 import shlex
 import shutil
@@ -174,17 +175,60 @@ def test_a_foreign_disk_with_later_epochs_does_not_stall_its_partitions(make_clu
     assert_replaced(cluster, victim, written, abandoned)
 
 
-def test_a_log_with_the_same_epochs_and_other_records_is_set_aside(make_cluster):
-    cluster = make_cluster()
-    written = {}
+def forget_high_watermarks(broker):
+    """As after a crash before the first checkpoint."""
+    (broker.data / "replication-offset-checkpoint").unlink(missing_ok=True)
+
+
+def stopped_follower(cluster):
+    """Returns it, and the single records of two topics."""
+    written = []
     for topic in (TOPIC, "other"):
         create_topic(cluster, topic, replicas=3)
-        written[topic] = write(cluster, 1, topic)
-    victim = cluster.others(cluster.leader(TOPIC))[0]
-    cluster.wait_in_sync(TOPIC, "other")
-    victim.stop()
+        written.append(write(cluster, 1, topic))
+    follower = cluster.others(cluster.leader(TOPIC))[0]
+    follower.stop()
+    return follower, *written
+
+
+def test_a_log_with_the_same_epochs_and_other_records_is_set_aside(make_cluster):
+    cluster = make_cluster()
+    victim, written, other = stopped_follower(cluster)
     shutil.copy(victim.data / f"other-0/{0:020}.log", victim.data / "orders-0")
-    assert_replaced(cluster, victim, written[TOPIC], written["other"])
+    forget_high_watermarks(victim)
+    assert_replaced(cluster, victim, written, other)
+
+
+@pytest.mark.long
+def test_a_corrupt_checksum_is_not_taken_for_another_history(make_cluster):
+    cluster = make_cluster()
+    victim, written, _ = stopped_follower(cluster)
+    segment = victim.data / f"orders-0/{0:020}.log"
+    contents = bytearray(segment.read_bytes())
+    contents[18] ^= 1
+    segment.write_bytes(contents)
+    assert_replaced(cluster, victim, written, {})
+    assert "diverged" not in [item["reason"] for item in items(victim)]
+
+
+@pytest.mark.long
+def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    written, ahead = filled(cluster), cluster.leader(TOPIC)
+    restored = [node for node in cluster.nodes if node is not ahead]
+    cluster.wait_in_sync(TOPIC)
+    for node in restored:
+        shutil.copytree(node.data, node.directory / "backup")
+    abandoned = write(cluster)
+    kill_together(cluster.nodes)
+    for node in restored:
+        node.wipe()
+        (node.directory / "backup").rename(node.data)
+        node.start()
+    written |= write(cluster, 10)
+    forget_high_watermarks(ahead)
+    offline(ahead, "rejoin")
+    assert_replaced(cluster, ahead, written, abandoned)
 
 
 def test_one_later_log_outweighs_two_that_were_out_of_sync(make_cluster):
@@ -211,6 +255,19 @@ def test_one_later_log_outweighs_two_that_were_out_of_sync(make_cluster):
     for broker in cluster.brokers:
         offline(broker, "rejoin")
     assert_healed(cluster.start(), written)
+
+
+@pytest.mark.long
+def test_the_advice_names_a_stopped_broker_that_is_no_candidate(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    _, (wiped, behind, complete) = filled(cluster), cluster.brokers
+    behind.stop()
+    write(cluster)
+    kill_together([wiped, complete])
+    wiped.wipe()
+    wiped.start()
+    wait_for("one broker", lambda: cluster.live_brokers(wiped) == [1])
+    assert re.match(r"Start brokers 2\D+3", advice(cluster, "start-brokers")["fix"])
 
 
 @pytest.mark.long

@@ -146,9 +146,10 @@ impl Remedy {
             format!("`vltava elect unclean {operands}`, which LOSES the records that the remaining replicas lack");
         match self {
             Self::RestoreLogs(_) => format!("{self} Only if the data is gone for good, run {elect}."),
-            Self::StartBrokers(_) => format!(
-                "{self} Only if the data is gone for good, run {elect}. If none remains, start a new broker with the same \
-                 node.id and an empty directory first."
+            Self::StartBrokers(brokers) => format!(
+                "{self} Only if the data{} is gone for good, run {elect}. If none remains, start a new broker with the \
+                 same node.id and an empty directory first.",
+                if brokers.len() > 1 { " of all these brokers" } else { "" }
             ),
             Self::StartAndRestore { .. } => {
                 format!("{self} Only if the data of all these brokers is gone for good, run {elect}.")

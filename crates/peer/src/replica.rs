@@ -117,6 +117,8 @@ pub enum UpdateKind {
     Records(Bytes),
     /// Ends the subscription. The follower must truncate its log and subscribe again.
     Diverging(EpochEndOffset),
+    /// Ends the subscription. The leader's batch has another checksum than the follower's last one.
+    OtherBatch,
     /// Ends the subscription. The follower's log end offset is not in the leader's log.
     OutOfRange { log_start_offset: Offset, log_end_offset: Offset },
     /// Ends the subscription with an error, for example because this broker is not the leader in that epoch.
@@ -437,6 +439,7 @@ impl From<Update> for messages::Update {
             UpdateKind::MovedToRemote { offset, producers } => {
                 (Bytes::new(), Some(End::MovedToRemote(messages::MovedToRemote { offset: offset.value(), producers })))
             }
+            UpdateKind::OtherBatch => (Bytes::new(), Some(End::OtherBatch(true))),
             UpdateKind::Refused(code) => (Bytes::new(), Some(End::Refused(i32::from(code.code())))),
         };
         Self {
@@ -462,6 +465,7 @@ impl TryFrom<messages::Update> for Update {
                 epoch: LeaderEpoch(diverging.epoch),
                 end_offset: Offset(diverging.end_offset),
             }),
+            Some(End::OtherBatch(_)) => UpdateKind::OtherBatch,
             Some(End::OutOfRange(range)) => UpdateKind::OutOfRange {
                 log_start_offset: Offset(range.log_start_offset),
                 log_end_offset: Offset(range.log_end_offset),
@@ -476,7 +480,7 @@ impl TryFrom<messages::Update> for Update {
         };
         // Reject invalid offsets here, or they would trip an assertion later.
         let is_invalid = match &kind {
-            UpdateKind::Records(_) | UpdateKind::Refused(_) => false,
+            UpdateKind::Records(_) | UpdateKind::OtherBatch | UpdateKind::Refused(_) => false,
             UpdateKind::MovedToRemote { offset, .. } => *offset < Offset(0),
             UpdateKind::Diverging(end) => end.end_offset < Offset(0),
             UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {

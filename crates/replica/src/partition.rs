@@ -160,7 +160,7 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
-    /// The last epoch of a log that may have had unreplicated `acks=1` records at the last shutdown.
+    /// The last epoch of a log that may have had acknowledged records above its high watermark at the last shutdown.
     stopped_in: Option<LeaderEpoch>,
     /// Whether `acks=1` requests may be waiting for a planned election. They are woken if it does not come.
     was_handing_over: bool,

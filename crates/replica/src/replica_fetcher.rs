@@ -513,6 +513,9 @@ impl<'a> Stream<'a> {
             UpdateKind::Diverging(end) => {
                 (partition.on_leader_diverging(*leader_epoch, *end, update.high_watermark), true, Duration::ZERO)
             }
+            UpdateKind::OtherBatch => {
+                (partition.on_other_batch(*leader_epoch, update.high_watermark), true, Duration::ZERO)
+            }
             UpdateKind::OutOfRange { log_start_offset, log_end_offset } => {
                 let outcome = partition.on_leader_out_of_range(
                     *leader_epoch,

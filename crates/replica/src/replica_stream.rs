@@ -292,6 +292,7 @@ impl FollowerStream {
         match partition.on_follower_subscribed(&subscription, &self.dirty, id) {
             Ok(FetchPosition::Matches) => self.dirty.mark(id),
             Ok(FetchPosition::Diverging(end)) => self.end(id, UpdateKind::Diverging(end)),
+            Ok(FetchPosition::OtherBatch) => self.end(id, UpdateKind::OtherBatch),
             Ok(FetchPosition::OutOfRange { log_start_offset, log_end_offset }) => {
                 // Retention may have passed the follower since the check above. It still needs the producer state.
                 let moved = partition.moved_to_remote(&subscription);

@@ -131,6 +131,19 @@ impl FollowerState {
         Ok(FollowerAction::TruncateTo(truncation_offset.min(log_end_offset)))
     }
 
+    /// Handles [`crate::FetchPosition::OtherBatch`]: no record of the last epoch is known to be the leader's. The caller
+    /// subscribes again, so that the epoch before is checked too.
+    pub fn on_other_batch(
+        &self,
+        leader_epoch: LeaderEpoch,
+        epochs: &EpochCache,
+    ) -> Result<FollowerAction, LeaderMessageError> {
+        self.check_epoch(leader_epoch)?;
+        let LogOffsets { log_start_offset, log_end_offset, .. } = self.offsets;
+        let last = epochs.entries().iter().rfind(|entry| entry.start_offset < log_end_offset);
+        Ok(FollowerAction::TruncateTo(last.map_or(log_start_offset, |last| last.start_offset.max(log_start_offset))))
+    }
+
     /// Handles an out-of-range response: the leader's log does not contain this log's end offset, or the leader does
     /// not know this log's last epoch.
     pub fn on_out_of_range(

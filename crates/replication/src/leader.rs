@@ -164,6 +164,9 @@ pub enum FetchPosition {
     /// The follower has records that the leader lacks. It truncates and subscribes again (the diverging epoch of
     /// KIP-595).
     Diverging(EpochEndOffset),
+    /// The epochs match, but the follower's last batch is not the leader's. Metadata that was rolled back, or a copy of the
+    /// cluster, has assigned its epoch a second time.
+    OtherBatch,
     /// The fetch offset is outside the leader's log, or the leader does not know the follower's last epoch.
     OutOfRange { log_start_offset: Offset, log_end_offset: Offset },
 }
@@ -543,7 +546,7 @@ impl LeaderState {
         }
         let FollowerSubscription { fetch_offset, last_fetched_epoch, .. } = *subscription;
         let position = match fetch_position(epochs, self.offsets, fetch_offset, last_fetched_epoch) {
-            FetchPosition::Matches if has_other_batch => divergence_before(last_fetched_epoch, epochs, self.offsets),
+            FetchPosition::Matches if has_other_batch => FetchPosition::OtherBatch,
             position => position,
         };
         progress.is_subscribed = position == FetchPosition::Matches;
@@ -980,13 +983,6 @@ impl FollowerProgress {
         self.acknowledged(config.durability) == Some(log_end_offset)
             || now_ms.saturating_sub(self.last_caught_up_ms) <= config.lag_time_max_ms
     }
-}
-
-/// The answer to a follower whose `epoch` has other records than here. Metadata that was rolled back, or a copy of the
-/// cluster, has then assigned that epoch a second time.
-fn divergence_before(epoch: LeaderEpoch, epochs: &EpochCache, offsets: LogOffsets) -> FetchPosition {
-    let earlier = epochs.end_offset_for(LeaderEpoch(epoch.value().saturating_sub(1)), offsets.log_end_offset);
-    FetchPosition::Diverging(earlier.unwrap_or(EpochEndOffset { epoch: LeaderEpoch::NONE, end_offset: Offset(0) }))
 }
 
 /// Checks a fetcher's position against this log (KIP-279, KIP-595). The logs match if this log knows the fetcher's last

@@ -232,6 +232,29 @@ impl Partition {
         self.obey(&mut state, action, high_watermark)
     }
 
+    /// Sets the last epoch aside, because the leader has another batch at the end of this log. The caller must then
+    /// subscribe again.
+    pub(crate) fn on_other_batch(
+        &self,
+        leader_epoch: LeaderEpoch,
+        high_watermark: Offset,
+    ) -> Result<(), LeaderUpdateError> {
+        // The checksum came from a header that nothing had verified.
+        let reader = self.state.lock().log.as_ref().ok_or(ReplicaOffline)?.reader();
+        if let Err(error) = block_in_place(|| reader.verify_last_batch()) {
+            self.on_read_error(&error);
+            return Err(error.into());
+        }
+        let mut state = self.state.lock();
+        let (follower, log) = following_with_log(&state)?;
+        let action = follower.on_other_batch(leader_epoch, log.epochs())?;
+        tracing::warn!(partition = %self.name, ?action, "the leader has other records in this log's last epoch");
+        // Another history may have committed records above the checkpointed high watermark.
+        let end_offset = log.log_end_offset();
+        (state.stopped_in, state.acknowledged_alone_below) = (log.epochs().epoch_of(end_offset.plus(-1)), end_offset);
+        self.obey(&mut state, action, high_watermark)
+    }
+
     /// Truncates or resets a log whose end is out of the leader's range. The caller must then subscribe again.
     pub(crate) fn on_leader_out_of_range(
         &self,

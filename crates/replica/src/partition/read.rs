@@ -263,7 +263,7 @@ impl Partition {
                 return Err(ErrorCode::OffsetNotAvailable);
             }
             FetchPosition::OutOfRange { .. } => return Err(ErrorCode::OffsetOutOfRange),
-            FetchPosition::Matches => {}
+            FetchPosition::Matches | FetchPosition::OtherBatch => {}
         }
         if is_follower(&state) && offsets.high_watermark < request.offset {
             return Err(ErrorCode::OffsetNotAvailable);

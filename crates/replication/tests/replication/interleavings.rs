@@ -467,6 +467,7 @@ impl World {
                         next[from] = Some(index(subscription.fetch_offset));
                         return self.act(to, actions);
                     }
+                    FetchPosition::OtherBatch => unreachable!("the model assigns each epoch once"),
                     FetchPosition::Diverging(end) => Message::Diverging(leader_epoch, end),
                     FetchPosition::OutOfRange { log_start_offset, log_end_offset } => {
                         Message::OutOfRange(leader_epoch, log_start_offset, log_end_offset)

@@ -182,6 +182,7 @@ fn epochs(entries: &[(i32, i64)]) -> EpochCache {
 fn show_position(position: FetchPosition) -> String {
     match position {
         FetchPosition::Matches => "matches".to_owned(),
+        FetchPosition::OtherBatch => "other batch".to_owned(),
         FetchPosition::Diverging(end) => format!("diverging: epoch {} ends at {}", end.epoch, end.end_offset),
         FetchPosition::OutOfRange { log_start_offset, log_end_offset } => {
             format!("out of range {log_start_offset}..{log_end_offset}")
@@ -361,14 +362,17 @@ fn diverging_follower_gets_the_epoch_end_and_its_offsets_do_not_count() {
 fn a_follower_with_another_last_batch_loses_its_last_epoch() {
     check(
         page_cache(8, &[1, 2, 3]),
-        &["other-batch 2 9 3", "ack 2 9 9", "other-batch 2 12 3", "other-batch 2 10 5"],
+        &["other-batch 2 9 3", "ack 2 9 9", "other-batch 2 12 3"],
         expect![[r#"
-            other-batch 2 9 3 -> diverging: epoch 2 ends at 0
+            other-batch 2 9 3 -> other batch
             ack 2 9 9 -> INVALID_REQUEST: broker 2 acknowledged before it subscribed
             other-batch 2 12 3 -> diverging: epoch 3 ends at 10
-            other-batch 2 10 5 -> diverging: epoch 3 ends at 10
         "#]],
     );
+    for (entries, end) in [(&[(1, 0), (3, 7), (4, 9)][..], 7), (&[(3, 0)], 2), (&[], 2)] {
+        let action = follower(2, 5, 9).on_other_batch(LeaderEpoch(9), &epochs(entries));
+        assert_eq!(action, Ok(FollowerAction::TruncateTo(Offset(end))));
+    }
 }
 
 #[test]

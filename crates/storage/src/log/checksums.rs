@@ -1,5 +1,6 @@
 //! The CRCs by which two replicas check that their logs have the same batch at an offset.
 
+use bytes::Bytes;
 use vltava_protocol::batch::BatchHeader;
 use vltava_types::Offset;
 
@@ -18,7 +19,7 @@ impl Log {
         self.last_checksum.filter(|_| self.log_start_offset < self.log_end_offset)
     }
 
-    /// Corruption leaves the checksum unknown. Other reads report it.
+    /// Reads only the header. If that fails, the checksum is unknown, and other reads report the cause.
     pub(crate) fn load_last_checksum(&mut self) {
         self.last_checksum = self.reader().checksum_at(self.log_end_offset.plus(-1)).ok().flatten();
     }
@@ -30,8 +31,16 @@ impl LogReader {
         if self.checksum_at(offset)?.is_none_or(|own| own == checksum) {
             return Ok(false);
         }
-        let limits = ReadLimits { max_bytes: 1, end_offset: self.log_end_offset(), at_least_one_batch: true };
-        self.read(offset, limits).map(|batch| !batch.is_empty())
+        self.read_batch(offset).map(|batch| !batch.is_empty())
+    }
+
+    /// Fails if the last batch is corrupt, or the log is empty.
+    pub fn verify_last_batch(&self) -> Result<(), StorageError> {
+        self.read_batch(self.log_end_offset().plus(-1)).map(drop)
+    }
+
+    fn read_batch(&self, offset: Offset) -> Result<Bytes, StorageError> {
+        self.read(offset, ReadLimits { max_bytes: 1, end_offset: self.log_end_offset(), at_least_one_batch: true })
     }
 
     fn checksum_at(&self, offset: Offset) -> Result<Option<u32>, StorageError> {

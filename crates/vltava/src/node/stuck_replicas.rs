@@ -60,8 +60,7 @@ fn why_leaderless(
     };
     let is_down = |replica| replica != node_id && !image.is_live(replica);
     let is_needed = |replica| partition.is_leader_candidate(replica) || state.outage.lost.contains(&replica);
-    let (awaited, all_down) = (replicas(&|replica| is_down(replica) && is_needed(replica)), replicas(&is_down));
-    let down = if awaited.is_empty() { all_down } else { awaited };
+    let down = replicas(&is_down);
     let mut missing = replicas(&|replica| !is_down(replica) && state.outage.lost.contains(&replica));
     if !state.outage.later_logs.is_empty() {
         return Cause::StaleMetadata { brokers: replicas(&|replica| state.outage.later_logs.contains(&replica)) };
