@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 from test_set_aside import export, items
 
 from harness import certificates, doctor, wire
@@ -146,7 +147,7 @@ def test_rolled_back_metadata_waits_for_a_recovery(tmp_path):
 
 def assert_replaced(cluster, victim, written, abandoned):
     cluster.start().wait_in_sync(TOPIC)
-    assert values(victim.data / "orders-0") == list(written.values())
+    assert values(victim.data / "orders-0")[-len(written):] == list(written.values())
     kept = [value for item in items(victim) if item["reason"] == "diverged" for value in values(item["path"])]
     assert set(abandoned.values()) <= set(kept)
     assert_serves(cluster, written)
@@ -212,7 +213,8 @@ def test_a_corrupt_checksum_is_not_taken_for_another_history(make_cluster):
 
 
 @pytest.mark.long
-def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster):
+@pytest.mark.parametrize("deleted", [0, 12])
+def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, deleted):
     cluster = make_cluster(separate_controller=True)
     written, ahead = filled(cluster), cluster.leader(TOPIC)
     restored = [node for node in cluster.nodes if node is not ahead]
@@ -220,15 +222,38 @@ def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(ma
     for node in restored:
         shutil.copytree(node.data, node.directory / "backup")
     abandoned = write(cluster)
-    kill_together(cluster.nodes)
+    if deleted:
+        ahead.stop()
+    else:
+        ahead.kill()
+        forget_high_watermarks(ahead)
+    kill_together(restored)
     for node in restored:
         node.wipe()
         (node.directory / "backup").rename(node.data)
         node.start()
     written |= write(cluster, 10)
-    forget_high_watermarks(ahead)
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, deleted)]).values()
+    deletion.result(30)
     offline(ahead, "rejoin")
-    assert_replaced(cluster, ahead, written, abandoned)
+    assert_replaced(cluster, ahead, dict(list(written.items())[deleted:]), abandoned)
+    wait_for("the end of the suspicion", lambda: not (ahead.data / "vltava-replaced-metadata").exists())
+
+
+@pytest.mark.long
+def test_a_stale_replica_advises_no_election_while_a_candidate_runs(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    _, (behind, stale, complete) = filled(cluster), cluster.brokers
+    for broker in (stale, behind):
+        broker.stop()
+        write(cluster)
+    complete.stop()
+    (complete.data / "orders-0").rename(complete.directory / "moved")
+    behind.start()
+    complete.start()
+    assert "restart broker 3" in advice(cluster, "start-brokers")["fix"]
+    wait_for("a cause without an election", lambda: "the cause is not known" in behind.get("/readyz")[1])
 
 
 def test_one_later_log_outweighs_two_that_were_out_of_sync(make_cluster):

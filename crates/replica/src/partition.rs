@@ -160,8 +160,10 @@ struct State {
     sole_copy_in: Option<PartitionEpoch>,
     /// The end of the records that this replica may have acknowledged with acks=1, in this run or an earlier one.
     acknowledged_alone_below: Offset,
-    /// The last epoch of a log that may have had acknowledged records above its high watermark at the last shutdown.
+    /// The last epoch of a log that may have had unreplicated `acks=1` records at the last shutdown.
     stopped_in: Option<LeaderEpoch>,
+    /// Whether other metadata may have committed any record of the log. That ends when it leads or matches a leader's.
+    may_be_of_other_history: bool,
     /// Whether `acks=1` requests may be waiting for a planned election. They are woken if it does not come.
     was_handing_over: bool,
     /// Since when the log has had unflushed records, for `flush.ms`.
@@ -248,6 +250,7 @@ impl Partition {
             sole_copy_in: None,
             acknowledged_alone_below: offsets.log_end_offset,
             stopped_in,
+            may_be_of_other_history: disk.log_dir.may_be_of_other_history(&name),
             was_handing_over: false,
             unflushed_since_ms: None,
         };

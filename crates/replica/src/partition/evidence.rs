@@ -237,19 +237,19 @@ impl Partition {
 
 impl State {
     /// Extends `discard` to the tail that `action` removes, if this replica may have acknowledged some of it with acks=1
-    /// before a handover.
+    /// before a handover, or in another history.
     pub(super) fn keep_acknowledged_tail(&self, action: FollowerAction, discard: Discard) -> Discard {
         let Some(log) = &self.log else { return discard };
+        let LogOffsets { log_start_offset, high_watermark, log_end_offset, .. } = self.role.offsets();
+        let shared_below = if self.may_be_of_other_history { log_start_offset } else { high_watermark };
         let from = match action {
             FollowerAction::TruncateTo(offset) => offset.max(log.log_start_offset()),
-            FollowerAction::RestartAt(_) => self.role.offsets().high_watermark,
+            FollowerAction::RestartAt(_) => shared_below,
             // The logs share no offset, so they have not been compared.
-            FollowerAction::AdvanceLogStart(offset) if log.log_end_offset() <= offset => {
-                self.role.offsets().high_watermark
-            }
+            FollowerAction::AdvanceLogStart(offset) if log_end_offset <= offset => shared_below,
             _ => return discard,
         };
-        if !self.has_acknowledged_alone(from) {
+        if log_end_offset <= from || !(self.may_be_of_other_history || self.has_acknowledged_alone(from)) {
             return discard;
         }
         match discard {

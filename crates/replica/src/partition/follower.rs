@@ -202,6 +202,7 @@ impl Partition {
         }
         self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
         // The leader has accepted the subscription, so it knows what this log holds.
+        state.may_be_of_other_history = false;
         self.accept_log_start(&mut state);
         self.report_match(&mut state);
         if self.transition(Event::LeaderResponded) {
@@ -249,9 +250,7 @@ impl Partition {
         let (follower, log) = following_with_log(&state)?;
         let action = follower.on_other_batch(leader_epoch, log.epochs())?;
         tracing::warn!(partition = %self.name, ?action, "the leader has other records in this log's last epoch");
-        // Another history may have committed records above the checkpointed high watermark.
-        let end_offset = log.log_end_offset();
-        (state.stopped_in, state.acknowledged_alone_below) = (log.epochs().epoch_of(end_offset.plus(-1)), end_offset);
+        state.may_be_of_other_history = true;
         self.obey(&mut state, action, high_watermark)
     }
 

@@ -54,6 +54,8 @@ use crate::{PartitionName, RecoveryReport, StorageError};
 pub(crate) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
 const RESET: Offset = Offset(1);
 pub(crate) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
+/// Exists from a replacement of the metadata log until no mark is left.
+pub(super) const REPLACED_METADATA_FILE: &str = "vltava-replaced-metadata";
 pub(super) const START_ID_FILE: &str = "vltava-last-start";
 
 impl LogDir {
@@ -61,6 +63,12 @@ impl LogDir {
     #[must_use]
     pub fn is_possibly_incomplete(&self, partition: &PartitionName) -> bool {
         self.are_all_incomplete.load(Ordering::Acquire) || self.incomplete_marks.get(partition).is_some()
+    }
+
+    /// Whether the replica has not been in sync since the node's metadata log was replaced.
+    #[must_use]
+    pub fn may_be_of_other_history(&self, partition: &PartitionName) -> bool {
+        self.is_possibly_incomplete(partition) && fs::metadata(self.path.join(REPLACED_METADATA_FILE)).is_ok()
     }
 
     /// Marks a log as reset, and so as possibly incomplete. Call it before the log is emptied. If the disk is too full
@@ -105,7 +113,12 @@ impl LogDir {
 
     /// Removes the marks of these partitions. Their replicas must be in sync, and so hold every committed record.
     pub fn mark_complete(&self, partitions: &BTreeSet<PartitionName>) -> Result<(), StorageError> {
-        self.incomplete_marks.remove_all(partitions)
+        self.incomplete_marks.remove_all(partitions)?;
+        if partitions.is_empty() || !self.incomplete_marks.partitions().is_empty() {
+            return Ok(());
+        }
+        let replaced = self.path.join(REPLACED_METADATA_FILE);
+        fs::remove_if_present(&replaced).at(&replaced)
     }
 
     /// Removes the flushed marker. Call it before a replica in this directory acknowledges records that are only in the

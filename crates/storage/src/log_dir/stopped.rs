@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::{LeaderEpoch, TopicId};
 
-use super::incomplete_logs::FLUSHED_MARKER_FILE;
-use super::{CLEAN_SHUTDOWN_FILE, Entry, Lock, UNREPLICATED_TAILS_FILE, read_meta_properties};
+use super::incomplete_logs::{FLUSHED_MARKER_FILE, REPLACED_METADATA_FILE};
+use super::{CLEAN_SHUTDOWN_FILE, Entry, Lock, read_meta_properties};
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::{AtPath, none_if_corrupt};
 use crate::{MetaProperties, PartitionName, StorageError, partition_metadata};
@@ -56,11 +56,11 @@ impl StoppedDirectory {
         Ok(logs)
     }
 
-    /// Makes the next start mark every log as possibly incomplete, so that none is elected without a comparison. Their
-    /// tails are set aside instead of truncated, because the old metadata may have committed them. Durable on return.
+    /// Makes the next start mark every log as possibly incomplete, so that none is elected without a comparison, and as
+    /// possibly of another history. Durable on return.
     pub fn distrust_logs(&self) -> Result<(), StorageError> {
-        let tails = self.path.join(UNREPLICATED_TAILS_FILE);
-        fs::write_atomically(&tails, b"").at(&tails)?;
+        let replaced = self.path.join(REPLACED_METADATA_FILE);
+        fs::write_atomically(&replaced, b"").at(&replaced)?;
         for marker in [CLEAN_SHUTDOWN_FILE, FLUSHED_MARKER_FILE].map(|name| self.path.join(name)) {
             fs::remove_if_present(&marker).at(&marker)?;
         }

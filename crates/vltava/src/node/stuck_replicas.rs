@@ -70,6 +70,11 @@ fn why_leaderless(
         Some(own) => return own,
         None => {}
     }
+    // Only its own broker knows whether a running candidate still has its log.
+    let is_running_candidate = |replica| !is_down(replica) && partition.is_leader_candidate(replica);
+    if !is_needed(node_id) && missing.is_empty() && !replicas(&is_running_candidate).is_empty() {
+        return Cause::Unknown;
+    }
     // The remedy may end with an election, so it names every disk that could still hold the records.
     match (missing.is_empty(), down.is_empty()) {
         (false, false) => Cause::MissingAndDown { missing, down },
