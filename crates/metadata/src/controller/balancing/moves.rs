@@ -120,6 +120,9 @@ impl Balancing {
             let Some(next) = plan.moves.pop_front_if(has_place) else { break };
             if start(draft, &next, plan.basis.purpose.rebalance.is_some()) {
                 running.push(next.reason);
+            } else if next.reason >= Reason::Bytes && !is_current(&draft.image, &next) {
+                // The later steps count on this one. Without it they may add to the imbalance, and plans would undo each other.
+                plan.moves.clear();
             }
         }
     }
@@ -243,6 +246,11 @@ fn copies_in_progress<'a>(
     own.directories.iter().filter(is_in_progress).map(|(broker, _)| *broker)
 }
 
+fn is_current(image: &ClusterImage, planned: &PlannedMove) -> bool {
+    let current = image.partition(planned.partition.topic_id, planned.partition.partition);
+    current.is_some_and(|current| current.partition_epoch == planned.partition_epoch)
+}
+
 /// Starts a move unless its partition has changed since the plan. Returns whether it did.
 fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bool {
     let &PlannedMove { partition: id, reason, .. } = planned;
@@ -250,7 +258,7 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     let current = draft.image.partition(id.topic_id, id.partition);
     let is_reassigning = current.is_some_and(|current| current.is_reassigning());
     let is_adopted = draft.image.balancer.moves.get(&id).map_or(is_reassigning, |own| own.is_adopted);
-    if current.is_none_or(|current| current.partition_epoch != planned.partition_epoch)
+    if !is_current(&draft.image, planned)
         || (is_pinned && !reason.is_urgent() && !is_requested)
         || reassign(draft, id, &planned.to, true).is_err()
     {

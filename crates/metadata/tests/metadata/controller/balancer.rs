@@ -58,35 +58,40 @@ fn wait(world: &mut World, seconds: u32) {
 
 fn wait_with_full_disk(world: &mut World, seconds: u32, full: Option<BrokerId>) {
     for _ in 0..seconds {
-        world.now_ms += 1000;
-        for broker in world.image.clone().live_brokers() {
-            world.run(&format!("heartbeat {}", broker.broker_id));
-        }
-        report(world, |_| 1 << 30, full);
-        world.tick();
+        tick(world, full);
         if let Some(survey) = world.controller.survey(&world.image, world.now_ms) {
             world.controller.on_planned(survey.plan());
         }
     }
 }
 
+/// A second without a new plan.
+fn tick(world: &mut World, full: Option<BrokerId>) {
+    world.now_ms += 1000;
+    for broker in world.image.clone().live_brokers() {
+        world.run(&format!("heartbeat {}", broker.broker_id));
+    }
+    report(world, |_| 1 << 30, full);
+    world.tick();
+}
+
 /// Lets time pass while the leaders add every running replica to the ISR, and remove those that are no longer needed.
 fn replicate(world: &mut World, seconds: u32) {
     for _ in 0..seconds {
         wait(world, 1);
-        let image = world.image.clone();
-        for (id, partition) in image.partitions().filter(|(_, partition)| partition.leader.is_some()) {
-            let wanted = partition
-                .replicas
-                .iter()
-                .filter(|it| image.is_active(**it) && !partition.removable_replicas().contains(it));
-            let isr = Vec::from_iter(wanted.map(ToString::to_string)).join(",");
-            world.run(&format!(
-                "isr {}-{} {isr}",
-                image.topic_name(id.topic_id).expect("the topic exists"),
-                id.partition
-            ));
-        }
+        catch_up(world);
+    }
+}
+
+fn catch_up(world: &mut World) {
+    let image = world.image.clone();
+    for (id, partition) in image.partitions().filter(|(_, partition)| partition.leader.is_some()) {
+        let wanted = partition
+            .replicas
+            .iter()
+            .filter(|it| image.is_active(**it) && !partition.removable_replicas().contains(it));
+        let isr = Vec::from_iter(wanted.map(ToString::to_string)).join(",");
+        world.run(&format!("isr {}-{} {isr}", image.topic_name(id.topic_id).expect("the topic exists"), id.partition));
     }
 }
 
@@ -160,6 +165,32 @@ fn a_rebalance_goes_on_with_the_partitions_that_were_moving_during_its_last_plan
         replicate(&mut world, 30);
         assert_eq!((counts(&world), &world.image.balancer.rebalance), (vec![1; 6], &None), "{moving_seconds}");
     }
+}
+
+#[test]
+fn a_plan_ends_at_a_step_whose_partition_has_changed() {
+    let started = |changed: Option<i32>| {
+        let mut world = world("config brokers vltava.balancer.mode=off; up 1 2; create t 6x2; up 3");
+        let rebalance = Rebalance { excluded: vec![], bytes_per_second: 1 << 20, max_moves: 1 };
+        ask(&mut world, BalancerRequest::SetRebalance(Some(rebalance)));
+        wait(&mut world, 4);
+        if let Some(index) = changed {
+            let leader = world.image.topic_by_name("t").unwrap().partitions[index as usize].leader.unwrap();
+            world.run(&format!("isr t-{index} {leader}"));
+            world.run(&format!("isr t-{index} 1,2"));
+        }
+        let mut started = vec![];
+        for _ in 0..30 {
+            started.extend(world.image.balancer.moves.keys().map(|id| id.partition.0));
+            catch_up(&mut world);
+            tick(&mut world, None);
+        }
+        started.dedup();
+        started
+    };
+    let planned = started(None);
+    assert!(planned.len() > 2, "{planned:?}");
+    assert_eq!(started(Some(planned[1])), planned[..1]);
 }
 
 #[test]
