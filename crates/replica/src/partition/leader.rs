@@ -262,7 +262,7 @@ impl Partition {
         };
         let follower = subscription.follower;
         if subscription.leader_epoch == leader.leader_epoch()
-            && !leader.is_in_sync(follower, subscription.broker_epoch)
+            && (!leader.is_in_sync(follower, subscription.broker_epoch) || subscription.missing_below > Offset(0))
             && !mutation::is_off("completeness")
             && let Err(reason) = state.completeness.on_subscribe(subscription, log.log_start_offset())
         {

@@ -50,6 +50,15 @@ fn damage_does_not_spread() {
     });
 }
 
+/// One follower is so far behind that it copies the shortened log, and it is elected before the intact one.
+#[test]
+fn a_copy_of_a_log_without_its_first_segment_hands_over_too() {
+    alone(|| {
+        let cases = select("all /first-segment/remove/voters/crash-abv/start-vab/short");
+        assert_eq!(Vec::from_iter(cases.into_iter().map(run::run)), [run::Outcome::Healed]);
+    });
+}
+
 /// A rule is disabled for a whole process, so each case runs in its own.
 #[test]
 fn disabling_any_rule_is_detected() {
@@ -72,7 +81,7 @@ const RULES: &[(&str, &str, &str)] = &[
     ("log-evidence", "disk/samerun/controller/crash-abv/start-vab/short", "a record is no longer served"),
     ("keep-committed", "disk/samerun/controller/crash-abv/start-vba/idle", "a record is"),
     ("set-aside", "disk/samerun/controller/crash-abv/start-vba/long", "a record is lost"),
-    ("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/idle", "a topic is lost"),
+    ("witnessed-commits", "disk/samerun/voters/clean-abv/start-vab/idle", "the cluster does not heal"),
     ("voter-comparison", "disk/samerun/voters/crash-abv/start-avb/short", "FAILED"),
 ];
 

@@ -102,7 +102,7 @@ pub fn check_ready(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Succeeds if all brokers have the same metadata, and the replicas of each partition the same records.
-pub fn check_equal(cluster: &Cluster) -> Result<(), String> {
+pub fn check_equal(cluster: &Cluster, world: &World) -> Result<(), String> {
     check_ready(cluster)?;
     let views = BROKERS.map(|broker| cluster.view(broker).unwrap());
     if views.iter().any(|view| view.image() != views[0].image()) {
@@ -113,6 +113,8 @@ pub fn check_equal(cluster: &Cluster) -> Result<(), String> {
         for partition in view.broker().unwrap().replicas.partitions() {
             let name = partition.name().to_string();
             let mut log = read_replica(&partition).map_err(|error| format!("{name} on broker {broker}: {error}"))?;
+            let half_deleted = world.half_deleted.borrow().get(&name).cloned().unwrap_or_default();
+            log.retain(|record| !half_deleted.contains(&record.offset));
             if is_compacted(&name) {
                 // Each replica compacts at its own time.
                 log = BTreeMap::from_iter(log.into_iter().map(|record| (record.key.clone(), record)))

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -60,6 +61,8 @@ pub struct World {
     pub is_emptying: Cell<bool>,
     /// The last offset of each partition that was acknowledged and may have been deleted.
     pub emptied: RefCell<BTreeMap<(&'static str, i32), Offset>>,
+    /// The records of deletions that have failed since the last one succeeded. Only some replicas may have deleted them.
+    pub half_deleted: RefCell<BTreeMap<String, Range<Offset>>>,
     /// Topics for the clients to create.
     pub wanted_topics: RefCell<Vec<&'static str>>,
     pub created_topics: RefCell<Vec<&'static str>>,
@@ -129,8 +132,15 @@ async fn produce(world: Rc<World>, topic: Topic, index: i32) {
             };
             if let Some(admin) = deleter.as_mut().filter(|_| world.is_emptying.get()) {
                 world.emptied.borrow_mut().insert(partition, offset);
-                // The audit accepts either outcome.
-                let _ = admin.delete_records(&[((topic.name.to_owned(), index), offset.value() + 1)].into()).await;
+                admin.restart_time_limit();
+                let (name, end) = (format!("{}-{index}", topic.name), offset.plus(1));
+                let outcomes = admin.delete_records(&[((topic.name.to_owned(), index), end.value())].into()).await;
+                let mut half_deleted = world.half_deleted.borrow_mut();
+                let offsets = half_deleted.entry(name).or_insert(Offset(0)..end);
+                offsets.end = end;
+                if outcomes.is_ok_and(|outcomes| outcomes.values().all(Result::is_ok)) {
+                    offsets.start = end;
+                }
                 continue;
             }
             world.records.borrow_mut().push(Acknowledged { partition, offset, key, value });
