@@ -40,7 +40,7 @@ impl Completeness {
         }
     }
 
-    /// Checks the subscription of a follower that is out of sync or lacks its first records. `log_start_offset` is the leader's.
+    /// Checks the subscription of an out-of-sync follower. `log_start_offset` is the leader's.
     ///
     /// A higher log start offset on the follower is not a loss by itself. Each replica runs retention on its own, and a
     /// new leader may have missed a DeleteRecords.

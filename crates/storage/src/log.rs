@@ -279,11 +279,6 @@ impl Log {
         self.missing_from
     }
 
-    /// Declares that the records from `offset` to the log start offset are not known to be deleted.
-    pub fn set_missing_from(&mut self, offset: Offset) {
-        self.missing_from = Some(offset).filter(|offset| *offset < self.log_start_offset);
-    }
-
     /// Accepts the current log start offset, because no replica has the [missing](Log::missing_from) records. Returns
     /// whether any were missing.
     pub const fn accept_start(&mut self) -> bool {

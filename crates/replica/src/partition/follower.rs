@@ -203,10 +203,7 @@ impl Partition {
         self.apply_leader_offsets(&mut state, leader_epoch, high_watermark, log_start_offset)?;
         // The leader has accepted the subscription, so it knows what this log holds.
         state.may_be_of_other_history = false;
-        // A leader that lacks the same first records may still find them on another replica.
-        if state.missing_from().is_none() || state.role.offsets().log_start_offset <= log_start_offset {
-            self.accept_log_start(&mut state);
-        }
+        self.accept_log_start(&mut state);
         self.report_match(&mut state);
         if self.transition(Event::LeaderResponded) {
             self.context.offline_changed.notify_one();
@@ -354,13 +351,7 @@ impl Partition {
             }
             FollowerAction::RestartAt(offset) => {
                 self.mark_possibly_incomplete()?;
-                block_in_place(|| log.truncate_fully_and_start_at(offset)).map(|()| {
-                    follower.on_reset(offset);
-                    // The leader has lost the earlier records, so this log must not pass them off as deleted either.
-                    if offset <= state.discard_policy.missing_below {
-                        log.set_missing_from(state.checkpointed_log_start);
-                    }
-                })
+                block_in_place(|| log.truncate_fully_and_start_at(offset)).map(|()| follower.on_reset(offset))
             }
             FollowerAction::Append => Ok(()),
             FollowerAction::AdvanceHighWatermark(high_watermark) => {

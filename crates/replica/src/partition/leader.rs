@@ -262,7 +262,7 @@ impl Partition {
         };
         let follower = subscription.follower;
         if subscription.leader_epoch == leader.leader_epoch()
-            && (!leader.is_in_sync(follower, subscription.broker_epoch) || subscription.missing_below > Offset(0))
+            && !leader.is_in_sync(follower, subscription.broker_epoch)
             && !mutation::is_off("completeness")
             && let Err(reason) = state.completeness.on_subscribe(subscription, log.log_start_offset())
         {
@@ -274,6 +274,12 @@ impl Partition {
         let epochs = log.epochs().with_start_epoch(log.start_epoch(), subscription.last_fetched_epoch);
         let (position, actions) =
             leader.on_subscribe(subscription, &epochs, has_other_batch, now_ms).map_err(FollowerError::code)?;
+        if matches!(position, FetchPosition::OutOfRange { .. }) && subscription.fetch_offset < log.log_start_offset() {
+            if !leader.on_follower_below_start(follower, now_ms) {
+                return Err(ErrorCode::OffsetNotAvailable);
+            }
+            self.accept_log_start(state);
+        }
         if position == FetchPosition::Matches {
             state.streams.insert(follower, StreamWaker { dirty: Arc::clone(dirty), subscription: id });
         }

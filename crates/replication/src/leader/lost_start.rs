@@ -1,7 +1,7 @@
 //! A leader whose log starts later than its checkpoint says, so that it may have lost its first records.
 //!
 //! Followers would take that start for a deletion, so they are told the checkpointed one. If one of them has the
-//! records, it takes over as soon as it is in sync.
+//! records, it takes over as soon as it is in sync. Meanwhile no follower may copy the shortened log.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +61,18 @@ impl LeaderState {
         } else {
             FirstRecords::Overdue
         })
+    }
+
+    /// Handles a follower whose log ends below this one's start, and returns whether it may restart there. Its copy would
+    /// pass the missing records off as deleted, so the caller must then accept the log start.
+    pub fn on_follower_below_start(&mut self, follower: BrokerId, now_ms: i64) -> bool {
+        let Some(lost) = &mut self.lost_start else { return true };
+        lost.has_records.insert(follower, false);
+        let is_catching_up = |(id, has_records): (&BrokerId, &bool)| {
+            *has_records && self.followers.get(id).is_some_and(|follower| follower.is_subscribed)
+        };
+        !lost.has_records.iter().any(is_catching_up)
+            && matches!(self.first_records(now_ms), Some(FirstRecords::OnNoReplica | FirstRecords::Overdue))
     }
 
     pub(super) fn note_first_records(&mut self, subscription: &FollowerSubscription) {

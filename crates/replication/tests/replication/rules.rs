@@ -376,6 +376,19 @@ fn a_follower_with_another_last_batch_loses_its_last_epoch() {
 }
 
 #[test]
+fn a_follower_copies_a_shortened_log_only_if_no_other_supplies_its_first_records() {
+    let may_copy = |events: &[(i32, i64)]| {
+        let mut scenario = page_cache(8, &[1]);
+        scenario.leader.on_first_records_missing(Offset(0), 0);
+        Vec::from_iter(
+            events.iter().map(|(id, now_ms)| scenario.leader.on_follower_below_start(BrokerId(*id), *now_ms)),
+        )
+    };
+    assert_eq!(may_copy(&[(2, 0), (2, 59_999), (2, 60_000)]), [false, false, true]);
+    assert_eq!(may_copy(&[(2, 0), (3, 0)]), [false, true]);
+}
+
+#[test]
 fn new_leader_reports_no_latest_offset_before_its_epoch_start_is_committed() {
     check(
         page_cache(4, &[1, 2]),

@@ -50,9 +50,9 @@ fn damage_does_not_spread() {
     });
 }
 
-/// One follower is so far behind that it copies the shortened log, and it is elected before the intact one.
+/// One follower is so far behind that it would copy the shortened log, and would be elected before the intact one.
 #[test]
-fn a_copy_of_a_log_without_its_first_segment_hands_over_too() {
+fn no_follower_copies_a_log_without_its_first_segment() {
     alone(|| {
         let cases = select("all /first-segment/remove/voters/crash-abv/start-vab/short");
         assert_eq!(Vec::from_iter(cases.into_iter().map(run::run)), [run::Outcome::Healed]);

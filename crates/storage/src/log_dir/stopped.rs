@@ -59,8 +59,10 @@ impl StoppedDirectory {
     /// Makes the next start mark every log as possibly incomplete, so that none is elected without a comparison, and as
     /// possibly of another history. Durable on return.
     pub fn distrust_logs(&self) -> Result<(), StorageError> {
-        let replaced = self.path.join(REPLACED_METADATA_FILE);
-        fs::write_atomically(&replaced, b"").at(&replaced)?;
+        if !self.logs().is_ok_and(|logs| logs.is_empty()) {
+            let replaced = self.path.join(REPLACED_METADATA_FILE);
+            fs::write_atomically(&replaced, b"").at(&replaced)?;
+        }
         for marker in [CLEAN_SHUTDOWN_FILE, FLUSHED_MARKER_FILE].map(|name| self.path.join(name)) {
             fs::remove_if_present(&marker).at(&marker)?;
         }
