@@ -77,6 +77,10 @@ async fn poll_and_commit(context: &Context, group: usize, consumer: &mut Consume
             positions.keys().map(|key| (key.clone(), history.committed.get(&(group, key.clone())).copied())).collect();
         (floors, history.newest_generation(group))
     };
+    // Repeated commits would keep the offsets topic growing, and the balancer moving after it.
+    if is_draining && positions.iter().all(|(key, offset)| floors[key] == Some(*offset)) {
+        return true;
+    }
     match consumer.commit().await {
         Ok(()) => {
             let mut history = context.history();
