@@ -173,6 +173,11 @@ def test_a_foreign_disk_with_later_epochs_does_not_stall_its_partitions(make_clu
     victim.stop()
     shutil.rmtree(victim.data / "orders-0")
     foreign.rename(victim.data / "orders-0")
+    cluster.start().wait_in_sync(TOPIC)
+    for other in cluster.others(victim):
+        other.stop()
+        cluster.start().wait_in_sync(TOPIC)
+        assert {record.offset(): record.value() for record in consume(cluster, TOPIC, len(written))} == written
     assert_replaced(cluster, victim, written, abandoned)
 
 
