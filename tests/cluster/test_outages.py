@@ -218,8 +218,9 @@ def test_a_corrupt_checksum_is_not_taken_for_another_history(make_cluster):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("rejoins", [True, False])
 @pytest.mark.parametrize("deleted", [0, 12])
-def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, deleted):
+def test_a_broker_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, deleted, rejoins):
     cluster = make_cluster(separate_controller=True)
     written, ahead = filled(cluster), cluster.leader(TOPIC)
     restored = [node for node in cluster.nodes if node is not ahead]
@@ -227,7 +228,7 @@ def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(ma
     for node in restored:
         shutil.copytree(node.data, node.directory / "backup")
     abandoned = write(cluster)
-    if deleted:
+    if deleted and rejoins:
         ahead.stop()
     else:
         ahead.kill()
@@ -241,7 +242,8 @@ def test_a_broker_that_rejoins_keeps_the_tail_that_the_restored_cluster_lacks(ma
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     (deletion,) = admin.delete_records([TopicPartition(TOPIC, 0, deleted)]).values()
     deletion.result(30)
-    offline(ahead, "rejoin")
+    if rejoins:
+        offline(ahead, "rejoin")
     assert_replaced(cluster, ahead, dict(list(written.items())[deleted:]), abandoned)
     wait_for("the end of the suspicion", lambda: not (ahead.data / "vltava-replaced-metadata").exists())
 

@@ -212,9 +212,10 @@ impl<'a> Comparison<'a> {
     /// Records what the followers of `leader`, elected for `leader_epoch`, must know before they truncate.
     pub(super) fn record(&self, leader: BrokerId, leader_epoch: LeaderEpoch, state: &mut ElectionState) {
         let Some((winner, log)) = self.reported().find(|(replica, _)| replica.id == leader) else { return };
-        // One of two members is intact, so the better of them has every committed record.
-        let mut others = self.reported_members().filter(|(other, _)| other.id != leader).peekable();
-        let is_verified = winner.is_member && others.peek().is_some() && others.all(|(_, other)| log.contains(other));
+        // Both members may have been restored from a backup, so a log that was not compared may have later commits.
+        let is_contained = |replica: &Replica<'_>| replica.log().is_some_and(|other| log.contains(other));
+        let is_verified =
+            winner.is_member && self.reported_members().count() >= 2 && self.replicas.iter().all(is_contained);
         let missing_below = log.history.missing_below;
         if !is_verified || missing_below > Offset(0) {
             state.unverified_epoch = leader_epoch;

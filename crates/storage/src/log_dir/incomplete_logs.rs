@@ -83,7 +83,12 @@ impl LogDir {
         if !source.is_possibly_incomplete(partition) {
             return Ok(());
         }
-        self.mark(partition, source.incomplete_marks.get(partition).unwrap_or_default())
+        self.mark(partition, source.incomplete_marks.get(partition).unwrap_or_default())?;
+        if !source.may_be_of_other_history(partition) {
+            return Ok(());
+        }
+        let replaced = self.path.join(REPLACED_METADATA_FILE);
+        fs::write_atomically(&replaced, b"").at(&replaced)
     }
 
     fn mark(&self, partition: &PartitionName, kind: Offset) -> Result<(), StorageError> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vltava_host::fs;
-use vltava_storage::{LogDir, LogManager, MetaProperties, PartitionName};
+use vltava_storage::{LogDir, LogManager, MetaProperties, PartitionName, StoppedDirectory};
 use vltava_types::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 
 use crate::batch::{append, config};
@@ -136,6 +136,15 @@ async fn moved_log_inherits_its_mark() {
     }
     assert_eq!(incomplete(&target), [true, true]);
     assert_eq!(names().map(|name| target.is_marked_reset(&name)), [false, true]);
+}
+
+#[tokio::test]
+async fn moved_log_may_still_be_of_another_history() {
+    let (from, to) = (directory().await, directory().await);
+    StoppedDirectory::lock(from.path()).expect("locked").distrust_logs().expect("written");
+    let (source, target) = (open(from.path(), false).await, open(to.path(), false).await);
+    target.inherit_incomplete_mark(&source, &names()[0]).expect("written");
+    assert_eq!(names().map(|name| target.may_be_of_other_history(&name)), [true, false]);
 }
 
 /// Opens and loads the directories as a broker does. New directories get ids.

@@ -92,6 +92,20 @@ fn a_refused_truncation_elects_the_better_log() {
 }
 
 #[test]
+fn an_election_is_verified_only_if_the_winner_contains_every_log() {
+    let longer = "end=t-0:0:40 epochs=0@0 committed=0@30";
+    for (third, is_verified) in [(Some(SNAPSHOT), true), (Some(longer), false), (None, false)] {
+        let mut world = after_outage(2);
+        if let Some(report) = third {
+            start(&mut world, 3, report);
+        }
+        start(&mut world, 1, SNAPSHOT);
+        assert!(start(&mut world, 2, SNAPSHOT).is_some());
+        assert_eq!(state(&world).unverified_epoch == LeaderEpoch(0), is_verified, "{third:?}");
+    }
+}
+
+#[test]
 fn an_absent_replica_keeps_the_lowest_fork_point_until_its_log_matches() {
     let fork_points =
         |world: &World| [1, 2, 3].map(|id| state(world).fork_point(BrokerId(id)).map(|(epoch, end)| (epoch.0, end.0)));
