@@ -15,7 +15,7 @@ use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
 
-const SHORTEST_WAIT: Duration = Duration::from_millis(25);
+const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
 /// What each waiting fetch, and each of its partitions, adds to a short wait. Both exceed the time to serve them.
 const MICROS_PER_FETCH: u64 = 100;
@@ -216,9 +216,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failover_shortens_the_waits_on_every_broker_and_a_move_only_on_the_new_leader() {
         assert_eq!(responses(1, &[], 2).await, 4);
-        assert_eq!(responses(1, &[image(3, &[1, 3])], 2).await, 1 + 20 + 3);
+        assert_eq!(responses(1, &[image(3, &[1, 3])], 2).await, 1 + 50 + 3);
         assert_eq!(responses(1, &[image(3, &[1, 2, 3])], 2).await, 4);
-        assert_eq!(responses(1, &[image(1, &[1, 2, 3])], 2).await, 1 + 8 + 3);
+        assert_eq!(responses(1, &[image(1, &[1, 2, 3])], 2).await, 1 + 20 + 3);
     }
 
     #[tokio::test(start_paused = true)]

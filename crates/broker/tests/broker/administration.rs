@@ -875,6 +875,29 @@ async fn requests_behind_a_catch_up_timeout_are_rejected_at_once() {
 }
 
 #[tokio::test]
+async fn a_client_that_knows_of_an_election_first_gets_the_end_of_its_epoch() {
+    let cluster = Cluster::new().await;
+    create_on(&cluster, "t", vec![2, 1], &[]).await;
+    let partitions = vec![make!(offset_for_leader_epoch_request::OffsetForLeaderPartition {
+        partition: 0,
+        current_leader_epoch: 1,
+        leader_epoch: 0
+    })];
+    let topics = vec![make!(offset_for_leader_epoch_request::OffsetForLeaderTopic { topic: "t".into(), partitions })];
+    let request = make!(OffsetForLeaderEpochRequest { topics });
+    let id = TopicPartition {
+        topic_id: cluster.broker.image().topic_id("t").expect("created"),
+        partition: PartitionIndex(0),
+    };
+    let mut applied = cluster.broker.replicas.applied_images();
+    applied.wait_for(|_| cluster.broker.replicas.partition(id).is_some()).await.expect("images are applied");
+
+    let unregister = make!(UnregisterBrokerRequest { broker_id: 2 });
+    let (response, _) = tokio::join!(biased; cluster.ask(4, &request), cluster.ask(0, &unregister));
+    assert_eq!(name_of(response.topics[0].partitions[0].error_code), "NONE");
+}
+
+#[tokio::test]
 async fn records_sent_by_name_never_go_to_the_deleted_topic_of_that_name() {
     let cluster = Cluster::new().await;
     create_here(&cluster, "t", &[]).await;
