@@ -20,6 +20,8 @@ from harness import wire
 from harness.processes import Broker, Cluster, wait_for
 from harness.topics import create_topic
 
+from ..cluster import probes
+from ..cluster.results import WARM_COMPILER_PERCENT
 from . import clients
 from .clients import NAMES, ROLES, TOPIC, TRANSACTIONAL_TOPIC, Client
 from .sites import SITES, SetCut
@@ -34,6 +36,8 @@ FAULTS = {
 
 #: After this long, no client's backoff remembers the last fault.
 QUIET_SECONDS = 11
+
+WARM_UP_STEPS, WARM_UP_STEP_SECONDS = 12, 10
 
 TOPICS = (TOPIC, TRANSACTIONAL_TOPIC)
 OFFSETS, TRANSACTIONS = "__consumer_offsets", "__transaction_state"
@@ -73,6 +77,19 @@ def arrange(cluster: Cluster, fault: str, turn: int) -> Broker:
     for topic, key in coordinated if fault != "restart" else []:
         elect(cluster, topic, partition_of(key), victim if fault == "coordinator" else cluster.others(victim)[0])
     return victim
+
+
+def warm_up(cluster: Cluster) -> None:
+    """Waits under the clients' load until Kafka's JVMs hardly compile. The last victim has a new one."""
+    pids, percent = [broker.pid for broker in cluster.brokers], 100.0
+    for _ in range(WARM_UP_STEPS):
+        before = probes.thread_cpu_seconds(pids)
+        time.sleep(WARM_UP_STEP_SECONDS)
+        used = {thread: seconds - before.get(thread, 0) for thread, seconds in probes.thread_cpu_seconds(pids).items()}
+        percent = 100 * sum(used.get(thread, 0) for thread in probes.compiler_cpu_seconds(pids)) / sum(used.values())
+        if percent < WARM_COMPILER_PERCENT:
+            break
+    print(f"JIT compilation takes {percent:.0f} % of Kafka's CPU time", flush=True)
 
 
 def measure(victim: Broker, fault: str, running: list[Client], set_cut: SetCut | None) -> Pauses:
@@ -115,7 +132,10 @@ def main() -> None:
         with clients.running(cluster.bootstrap, Path(name)) as running:
             for fault, rounds in results.items():
                 for turn in range(options.rounds):
-                    rounds.append(measure(arrange(cluster, fault, turn), fault, running, set_cut))
+                    victim = arrange(cluster, fault, turn)
+                    if options.site == "kafka":
+                        warm_up(cluster)
+                    rounds.append(measure(victim, fault, running, set_cut))
                     print(row(f"{fault} {turn + 1}", rounds[-1:], max), flush=True)
                     cluster.start()
     for title, summary in SUMMARIES.items():
