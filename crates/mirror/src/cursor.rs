@@ -255,9 +255,8 @@ fn is_last_batch(local: &Local, source: Option<&Batch>) -> Result<bool, Divergen
     let theirs = theirs.expect("a translated batch is valid");
     let has_other_producer = producer(ours).zip(producer(theirs)).is_some_and(|(ours, theirs)| ours != theirs);
     // Neither side has removed a record, so only a delete horizon or another compressor may have changed the batch.
-    let is_whole = |it: BatchHeader| it.record_count == it.last_offset_delta.saturating_add(1);
-    let has_other_time = is_whole(ours)
-        && is_whole(theirs)
+    let has_other_time = ours.has_all_records()
+        && theirs.has_all_records()
         && (ours.base_offset, ours.record_count) == (theirs.base_offset, theirs.record_count)
         && ours.max_timestamp != theirs.max_timestamp;
     match theirs == ours {

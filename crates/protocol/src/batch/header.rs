@@ -182,6 +182,12 @@ impl BatchHeader {
         if self.attributes.0 & DELETE_HORIZON != 0 { Some(self.base_timestamp) } else { None }
     }
 
+    /// Whether the batch has a record for each of its offsets, so that compaction has removed none.
+    #[must_use]
+    pub fn has_all_records(&self) -> bool {
+        self.record_count.checked_sub(1) == Some(self.last_offset_delta)
+    }
+
     /// Writes the header's 61 bytes, CRC as stored in `self`.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; HEADER_SIZE] {

@@ -6,7 +6,7 @@
 use vltava_host::task::block_in_place;
 use vltava_metadata::is_later_epoch;
 use vltava_replication::{FollowerAction, FollowerState};
-use vltava_storage::{Log, ReadLimits};
+use vltava_storage::Log;
 use vltava_types::{LeaderEpoch, Offset};
 
 use super::role::current_epoch;
@@ -87,8 +87,6 @@ fn first_offset_after(log: &Log, current: LeaderEpoch) -> Option<Offset> {
 
 /// `None` if a read fails, as it does if the batch has another epoch than the cache.
 fn has_several_batches(log: &Log, from: Offset) -> Option<bool> {
-    let end_offset = log.log_end_offset();
-    let limits = ReadLimits { max_bytes: 1, end_offset, at_least_one_batch: true };
-    let read = |offset| block_in_place(|| log.reader().read(offset, limits)).ok();
-    Some(read(from)? != read(end_offset.plus(-1))?)
+    let read = |offset| block_in_place(|| log.reader().read_batch(offset)).ok();
+    Some(read(from)? != read(log.log_end_offset().plus(-1))?)
 }

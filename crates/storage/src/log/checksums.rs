@@ -8,8 +8,7 @@ use crate::{Log, LogReader, ReadLimits, StorageError};
 
 /// The batch's CRC, unless compaction has rewritten the batch. Each replica does that at a time of its own.
 pub(super) fn checksum_of(header: &BatchHeader) -> Option<u32> {
-    let has_all_records = header.record_count.checked_sub(1) == Some(header.last_offset_delta);
-    (has_all_records && header.delete_horizon().is_none()).then_some(header.crc)
+    (header.has_all_records() && header.delete_horizon().is_none()).then_some(header.crc)
 }
 
 impl Log {
@@ -39,7 +38,8 @@ impl LogReader {
         self.read_batch(self.log_end_offset().plus(-1)).map(drop)
     }
 
-    fn read_batch(&self, offset: Offset) -> Result<Bytes, StorageError> {
+    /// The batch with `offset`, or the next one.
+    pub fn read_batch(&self, offset: Offset) -> Result<Bytes, StorageError> {
         self.read(offset, ReadLimits { max_bytes: 1, end_offset: self.log_end_offset(), at_least_one_batch: true })
     }
 
