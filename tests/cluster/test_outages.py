@@ -145,6 +145,16 @@ def test_rolled_back_metadata_waits_for_a_recovery(tmp_path):
         assert_healed(cluster.start(), written)
 
 
+def set_aside_values(broker):
+    return {value for item in items(broker) if item["reason"] != "metadata" for value in values(item["path"])}
+
+
+def move_to(cluster, brokers):
+    ids = [broker.node_id for broker in brokers]
+    run_vltava("reassign", "move", TOPIC, 0, "--replicas", ",".join(map(str, ids)), "-b", cluster.bootstrap)
+    wait_for("the reassignment", lambda: cluster.topic(TOPIC).get(0, {}).get("replicas") == ids, 90)
+
+
 def assert_replaced(cluster, victim, written, abandoned):
     cluster.start().wait_in_sync(TOPIC)
     assert values(victim.data / "orders-0")[-len(written):] == list(written.values())
@@ -246,6 +256,59 @@ def test_a_broker_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, d
         offline(ahead, "rejoin")
     assert_replaced(cluster, ahead, dict(list(written.items())[deleted:]), abandoned)
     wait_for("the end of the suspicion", lambda: not (ahead.data / "vltava-replaced-metadata").exists())
+
+
+@pytest.mark.long(except_ids=["False"])
+@pytest.mark.parametrize("is_reassigned", [False, True])
+def test_a_broker_keeps_the_records_of_a_run_that_the_restored_metadata_lacks(make_cluster, is_reassigned):
+    cluster = make_cluster(separate_controller=True)
+    written, (ahead, *others) = filled(cluster), cluster.brokers
+    restored = [node for node in cluster.nodes if node is not ahead]
+    for broker in cluster.brokers:
+        broker.stop()
+    cluster.stop()
+    for node in restored:
+        shutil.copytree(node.data, node.directory / "backup")
+    cluster.start().wait_in_sync(TOPIC)
+    abandoned = write(cluster)
+    kill_together(cluster.nodes)
+    forget_high_watermarks(ahead)
+    # The same happens to a metadata log that is damaged, or that ends before the controller's begins.
+    shutil.rmtree(ahead.data / "__cluster_metadata-0")
+    for node in restored:
+        node.wipe()
+        (node.directory / "backup").rename(node.data)
+        node.start()
+    wait_for("two in sync", lambda: len(cluster.topic(TOPIC).get(0, {}).get("isr", [])) == 2)
+    for broker in others * 2:
+        broker.stop()
+        broker.start()
+        wait_for("two in sync", lambda: len(cluster.topic(TOPIC).get(0, {}).get("isr", [])) == 2)
+    if is_reassigned:
+        move_to(cluster, others)
+    ahead.start()
+    wait_for("the records", lambda: set(abandoned.values()) <= set_aside_values(ahead))
+    assert_serves(cluster, written)
+
+
+@pytest.mark.long
+def test_a_reassignment_keeps_the_first_records_that_the_leader_has_lost(make_cluster):
+    cluster = make_cluster(brokers=2, separate_controller=True)
+    create_topic(cluster, TOPIC, replicas=2, segment_bytes=1 << 20)
+    damaged, intact = cluster.brokers
+    first = [os.urandom(300_000).hex().encode() for _ in range(3)]
+    produce(cluster, TOPIC, [{"value": value} for value in first])
+    intact.stop()
+    write(cluster)
+    damaged.stop()
+    for path in (damaged.data / "orders-0").glob(f"{0:020}.*"):
+        path.unlink()
+    damaged.start()
+    advice(cluster, "start-brokers")
+    run_vltava("elect", "unclean", TOPIC, "-b", cluster.bootstrap)
+    move_to(cluster, [damaged])
+    intact.start()
+    wait_for("the records", lambda: first[0] in set_aside_values(intact))
 
 
 @pytest.mark.long

@@ -26,7 +26,8 @@ pub struct DiscardPolicy {
     pub handover_epoch: LeaderEpoch,
     /// The last DeleteRecords: the epoch of the last deleted record, and the offset after it.
     pub deleted: Option<(LeaderEpoch, Offset)>,
-    /// This replica has missed an unverified election. Its records up to this epoch and end offset have survived.
+    /// This replica has missed an unverified election, and has matched no leader's log since. Its records up to this
+    /// epoch and end offset have survived. Any later one may be committed, in an epoch that restored metadata has used again.
     pub fork_point: Option<(LeaderEpoch, Offset)>,
     /// The first unverified election whose fork point the controller does not know yet.
     pub unreported_fork: Option<LeaderEpoch>,
@@ -81,7 +82,7 @@ impl DiscardPolicy {
             }
             _ => return Discard::Allowed,
         };
-        if high_watermark <= from && !self.predates_unverified_election(from, epochs) {
+        if high_watermark <= from && self.fork_point.is_none() && !self.predates_unverified_election(from, epochs) {
             Discard::Allowed
         } else if may_refuse(from) {
             Discard::Refused
@@ -106,9 +107,7 @@ impl DiscardPolicy {
     /// The first offset in `log` that the winner of an unverified election lacked.
     #[must_use]
     pub fn abandoned_from(&self, log: Range<Offset>, epochs: &EpochCache) -> Option<Offset> {
-        // A log with a later record has matched a leader's since.
-        let (last_epoch, end) =
-            self.fork_point.filter(|_| self.predates_unverified_election(log.end.plus(-1), epochs))?;
+        let (last_epoch, end) = self.fork_point?;
         let later = epochs.entries().iter().find(|entry| last_epoch < entry.epoch);
         let from = later.map_or(end, |entry| entry.start_offset.min(end));
         Some(from.max(log.start)).filter(|from| *from < log.end)
@@ -205,6 +204,8 @@ mod tests {
         let unverified = DiscardPolicy { unverified_epoch: LeaderEpoch(4), ..VERIFIED };
         assert_eq!(check(unverified, TruncateTo(Offset(29)), 29), Refused);
         assert_eq!(check(unverified, TruncateTo(Offset(30)), 30), Allowed);
+        let absent = DiscardPolicy { fork_point: Some((LeaderEpoch(2), Offset(10))), ..VERIFIED };
+        assert_eq!(check(absent, TruncateTo(Offset(29)), 29), Refused);
     }
 
     #[test]
@@ -239,8 +240,8 @@ mod tests {
             (DiscardPolicy { unreported_fork: Some(LeaderEpoch(4)), ..forked(4, -1, 0) }, Postponed),
             // This log only lags.
             (forked(4, 3, 30), Allowed),
-            // It has followed the winner.
-            (forked(3, 2, 5), Allowed),
+            // Restored metadata has used its epoch again.
+            (forked(3, 2, 5), tail(10)),
         ] {
             for action in [RestartAt(Offset(40)), RestartAt(Offset(30)), AdvanceLogStart(Offset(30))] {
                 assert_eq!(check(policy, action, 50), expected, "{policy:?} {action:?}");

@@ -333,21 +333,22 @@ impl PartitionUpdate {
             state.outage = OutageState::default();
         }
         state.sole_copy.take_if(|sole| target.isr.iter().any(|member| member != sole));
-        // The leader that lacked these records has handed over and fetched them.
-        if out_of_sync().next().is_none() && state.unverified_epoch < target.leader_epoch {
-            state.missing_below = Offset(0);
-        }
         // A removed replica keeps its fork point, because its broker may return with the log. A winner needs its own
         // until it has taken its role, because a remote log may replace its records.
         let is_unreported = state.unreported_fork.is_some();
         state.fork_points.retain(|(id, known)| target.leader != Some(*id) || (is_unreported && known.is_some()));
         state.unreported_fork.take_if(|_| state.fork_points.is_empty());
+        // The leader that lacked these records has handed over and fetched them, unless a removed replica has them.
+        let are_all_in_sync = self.before.replicas.iter().chain(&target.replicas).all(|id| target.isr.contains(id));
+        if are_all_in_sync && state.fork_points.is_empty() && state.unverified_epoch < target.leader_epoch {
+            state.missing_below = Offset(0);
+        }
         if target.replicas.len() == 1 {
-            let ElectionState { unverified_epoch, unreported_fork, fork_points, outage, .. } = state;
+            let ElectionState { unverified_epoch, missing_below, unreported_fork, fork_points, outage, .. } = state;
             state = ElectionState { outage, ..ElectionState::default() };
             let skips_epochs = target.leader_epoch.value() + 1 < unverified_epoch.value();
             if !fork_points.is_empty() || skips_epochs {
-                state = ElectionState { unverified_epoch, unreported_fork, fork_points, ..state };
+                state = ElectionState { unverified_epoch, missing_below, unreported_fork, fork_points, ..state };
             }
         }
         let has_changed = ElectionState::is_recorded(image) && state != ElectionState::of(image, self.partition);

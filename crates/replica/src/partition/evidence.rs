@@ -103,7 +103,7 @@ impl Partition {
         let log = state.log.as_ref().ok_or(ReplicaOffline)?;
         let mut policy = state.discard_policy;
         // The image may not show the match yet.
-        policy.fork_point.take_if(|_| state.matched_in == Some(current_epoch(state)));
+        policy.fork_point.take_if(|_| Some(policy.unverified_epoch.min(current_epoch(state))) <= state.matched_in);
         let discard = policy.check(action, leader_high_watermark, state.role.offsets(), log.epochs());
         let discard = state.keep_acknowledged_tail(action, discard);
         self.prepare_discard(state, discard)

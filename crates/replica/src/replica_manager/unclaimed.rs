@@ -16,10 +16,13 @@ pub(super) enum Disposal {
 }
 
 impl Disposal {
-    /// A reassignment moves only the leader's records. It does not delete those that an election has abandoned.
+    /// A reassignment moves only the leader's records. It deletes none that an election has abandoned, or that a
+    /// leader had lost.
     pub(super) fn sparing_abandoned(self, log: &Log, policy: &DiscardPolicy) -> Self {
-        let abandoned = policy.abandoned_from(log.log_start_offset()..log.log_end_offset(), log.epochs());
-        if self == Self::Delete && abandoned.is_some() { Self::SetAside(SetAsideReason::Diverged) } else { self }
+        let offsets = log.log_start_offset()..log.log_end_offset();
+        let has_lost_records = offsets.start < offsets.end.min(policy.missing_below);
+        let is_spared = has_lost_records || policy.abandoned_from(offsets, log.epochs()).is_some();
+        if self == Self::Delete && is_spared { Self::SetAside(SetAsideReason::Diverged) } else { self }
     }
 }
 
@@ -34,9 +37,10 @@ pub(super) fn disposal(
     topic_id: TopicId,
     last_epoch: Option<LeaderEpoch>,
     hosted: &HostedTopics,
+    may_be_of_other_history: bool,
     image: &ClusterImage,
 ) -> Option<Disposal> {
-    let is_continued = continues(hosted.offset, image.offset);
+    let is_continued = !may_be_of_other_history && continues(hosted.offset, image.offset);
     let Some(topic) = image.topic(topic_id) else {
         // Even a deleted topic's log is kept for a while: a sole voter that returns from a backup looks the same.
         let is_deleted = is_continued && hosted.topics.contains(&topic_id);
@@ -99,8 +103,13 @@ mod tests {
             ("t-0", foreign, 4, later, Some(SetAside(UnknownTopicId))),
         ] {
             image.offset = MetadataOffset(offset);
-            let found = disposal(&name.parse().expect("a name"), topic_id, Some(LeaderEpoch(epoch)), &hosted, &image);
-            assert_eq!(found, expected, "{name} {topic_id} {epoch} {offset}");
+            let (partition, last_epoch) = (name.parse().expect("a name"), Some(LeaderEpoch(epoch)));
+            let found = |is_distrusted| disposal(&partition, topic_id, last_epoch, &hosted, is_distrusted, &image);
+            assert_eq!(found(false), expected, "{name} {topic_id} {epoch} {offset}");
+            assert!(
+                !matches!(found(true), Some(Delete | SetAside(DeletedTopic))),
+                "{name} {topic_id} {epoch} {offset}"
+            );
         }
     }
 }

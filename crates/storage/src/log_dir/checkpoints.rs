@@ -76,7 +76,7 @@ impl LogDir {
         self.high_watermarks.remove_all(partitions)?;
         self.cleaned.remove_all(partitions)?;
         ignore_if_full(self.start_epochs.update(partitions.iter().map(|partition| (partition, None))))?;
-        self.incomplete_marks.remove_all(partitions)?;
+        self.mark_complete(partitions)?;
         self.log_start_offsets.remove_all(partitions)
     }
 

@@ -38,13 +38,14 @@
 //! This module cannot detect flushed data that a disk loses without a trace.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use vltava_host::fs;
 use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
-use super::{LoadFailure, LoadedLog, LogDir};
+use super::{Entry, LoadFailure, LoadedLog, LogDir};
 use crate::error::AtPath;
 use crate::{PartitionName, RecoveryReport, StorageError};
 
@@ -54,8 +55,8 @@ use crate::{PartitionName, RecoveryReport, StorageError};
 pub(crate) const INCOMPLETE_MARKS_FILE: &str = "vltava-doubtful-replicas";
 const RESET: Offset = Offset(1);
 pub(crate) const FLUSHED_MARKER_FILE: &str = "vltava-flushed";
-/// Exists from a replacement of the metadata log until no mark is left.
-pub(super) const REPLACED_METADATA_FILE: &str = "vltava-replaced-metadata";
+/// Exists from a replacement or a rollback of the metadata log until no mark is left.
+const REPLACED_METADATA_FILE: &str = "vltava-replaced-metadata";
 pub(super) const START_ID_FILE: &str = "vltava-last-start";
 
 impl LogDir {
@@ -65,10 +66,26 @@ impl LogDir {
         self.are_all_incomplete.load(Ordering::Acquire) || self.incomplete_marks.get(partition).is_some()
     }
 
-    /// Whether the replica has not been in sync since the node's metadata log was replaced.
+    /// Whether the replica has not been in sync since the metadata log was replaced or rolled back.
     #[must_use]
     pub fn may_be_of_other_history(&self, partition: &PartitionName) -> bool {
         self.is_possibly_incomplete(partition) && fs::metadata(self.path.join(REPLACED_METADATA_FILE)).is_ok()
+    }
+
+    /// Marks every log as possibly incomplete, and as possibly of another history. Durable on return.
+    pub fn distrust_logs(&self) -> Result<(), StorageError> {
+        let mut marks = vec![];
+        for entry in fs::read_dir(&self.path).at(&self.path)? {
+            if let Ok(Entry::Log(partition)) = Entry::at(&entry.at(&self.path)?.path()) {
+                let kind = self.incomplete_marks.get(&partition).unwrap_or_default();
+                marks.push((partition, kind));
+            }
+        }
+        if marks.is_empty() {
+            return Ok(());
+        }
+        self.incomplete_marks.update(marks)?;
+        mark_metadata_replaced(&self.path)
     }
 
     /// Marks a log as reset, and so as possibly incomplete. Call it before the log is emptied. If the disk is too full
@@ -87,8 +104,7 @@ impl LogDir {
         if !source.may_be_of_other_history(partition) {
             return Ok(());
         }
-        let replaced = self.path.join(REPLACED_METADATA_FILE);
-        fs::write_atomically(&replaced, b"").at(&replaced)
+        mark_metadata_replaced(&self.path)
     }
 
     fn mark(&self, partition: &PartitionName, kind: Offset) -> Result<(), StorageError> {
@@ -116,7 +132,7 @@ impl LogDir {
         remove_marker_durably(self)
     }
 
-    /// Removes the marks of these partitions. Their replicas must be in sync, and so hold every committed record.
+    /// Removes the marks of these partitions. Their replicas must be in sync, and so hold every committed record, or be gone.
     pub fn mark_complete(&self, partitions: &BTreeSet<PartitionName>) -> Result<(), StorageError> {
         self.incomplete_marks.remove_all(partitions)?;
         if partitions.is_empty() || !self.incomplete_marks.partitions().is_empty() {
@@ -230,4 +246,9 @@ fn remove_marker_durably(log_dir: &LogDir) -> Result<(), StorageError> {
     let path = log_dir.path.join(FLUSHED_MARKER_FILE);
     fs::remove_if_present(&path).at(&path)?;
     log_dir.sync()
+}
+
+pub(super) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
+    let replaced = directory.join(REPLACED_METADATA_FILE);
+    fs::write_atomically(&replaced, b"").at_or_full(&replaced)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use vltava_host::fs;
 use vltava_types::{LeaderEpoch, TopicId};
 
-use super::incomplete_logs::{FLUSHED_MARKER_FILE, REPLACED_METADATA_FILE};
+use super::incomplete_logs::{FLUSHED_MARKER_FILE, mark_metadata_replaced};
 use super::{CLEAN_SHUTDOWN_FILE, Entry, Lock, read_meta_properties};
 use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::{AtPath, none_if_corrupt};
@@ -60,8 +60,7 @@ impl StoppedDirectory {
     /// possibly of another history. Durable on return.
     pub fn distrust_logs(&self) -> Result<(), StorageError> {
         if !self.logs().is_ok_and(|logs| logs.is_empty()) {
-            let replaced = self.path.join(REPLACED_METADATA_FILE);
-            fs::write_atomically(&replaced, b"").at(&replaced)?;
+            mark_metadata_replaced(&self.path)?;
         }
         for marker in [CLEAN_SHUTDOWN_FILE, FLUSHED_MARKER_FILE].map(|name| self.path.join(name)) {
             fs::remove_if_present(&marker).at(&marker)?;

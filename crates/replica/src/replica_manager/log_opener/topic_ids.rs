@@ -132,7 +132,8 @@ impl LogOpener {
         let LoadedLog { partition, log, log_dir, .. } = found;
         let last_epoch = log.epochs().latest().map(|latest| latest.epoch);
         let id = TopicPartition { topic_id: log.topic_id(), partition: partition.partition };
-        let disposal = disposal(partition, id.topic_id, last_epoch, self.recorder.at_start(log_dir)?, image)?;
+        let (hosted, is_distrusted) = (self.recorder.at_start(log_dir)?, log_dir.may_be_of_other_history(partition));
+        let disposal = disposal(partition, id.topic_id, last_epoch, hosted, is_distrusted, image)?;
         Some(disposal.sparing_abandoned(log, &discard_policy(image, id, self.broker.id())))
     }
 
