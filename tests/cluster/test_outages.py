@@ -155,6 +155,18 @@ def move_to(cluster, brokers):
     wait_for("the reassignment", lambda: cluster.topic(TOPIC).get(0, {}).get("replicas") == ids, 90)
 
 
+def restart_in_turn(cluster, brokers):
+    """Raises the leader epoch and the metadata offset of a cluster with two running replicas."""
+    def is_in_sync():
+        return len(cluster.topic(TOPIC).get(0, {}).get("isr", [])) == 2
+
+    for broker in brokers:
+        wait_for("two in sync", is_in_sync)
+        broker.stop()
+        broker.start()
+    wait_for("two in sync", is_in_sync)
+
+
 def assert_replaced(cluster, victim, written, abandoned):
     cluster.start().wait_in_sync(TOPIC)
     assert values(victim.data / "orders-0")[-len(written):] == list(written.values())
@@ -279,16 +291,49 @@ def test_a_broker_keeps_the_records_of_a_run_that_the_restored_metadata_lacks(ma
         node.wipe()
         (node.directory / "backup").rename(node.data)
         node.start()
-    wait_for("two in sync", lambda: len(cluster.topic(TOPIC).get(0, {}).get("isr", [])) == 2)
-    for broker in others * 2:
-        broker.stop()
-        broker.start()
-        wait_for("two in sync", lambda: len(cluster.topic(TOPIC).get(0, {}).get("isr", [])) == 2)
+    restart_in_turn(cluster, others * 2)
     if is_reassigned:
         move_to(cluster, others)
     ahead.start()
     wait_for("the records", lambda: set(abandoned.values()) <= set_aside_values(ahead))
     assert_serves(cluster, written)
+
+
+@pytest.mark.long
+def test_a_broker_keeps_the_logs_that_it_got_after_a_snapshot_of_the_others(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    _, (ahead, *others) = filled(cluster), cluster.brokers
+    restored = [node for node in cluster.nodes if node is not ahead]
+    move_to(cluster, others)
+    cluster.wait_in_sync(TOPIC)
+    for node in restored:
+        shutil.copytree(node.data, node.directory / "backup")
+    move_to(cluster, [ahead, others[0]])
+    create_topic(cluster, "later", replicas=3)
+    abandoned = [*write(cluster).values(), *write(cluster, topic="later").values()]
+    for node in [ahead, *restored]:
+        node.stop()
+    shutil.rmtree(ahead.data / "__cluster_metadata-0")
+    for node in restored:
+        node.wipe()
+        (node.directory / "backup").rename(node.data)
+        node.start()
+    restart_in_turn(cluster, others * 2)
+    ahead.start()
+    wait_for("the records", lambda: set(abandoned) <= set_aside_values(ahead))
+    assert {"unassigned", "unknown-topic-id"} <= {item["reason"] for item in items(ahead)}
+
+
+@pytest.mark.long
+def test_an_unregistered_broker_that_returns_deletes_its_moved_logs(make_cluster):
+    cluster = make_cluster(separate_controller=True)
+    _, (retired, *others) = filled(cluster), cluster.brokers
+    retired.stop()
+    move_to(cluster, others)
+    run_vltava("kafka-cluster", "unregister", "--id", retired.node_id, "--bootstrap-server", others[0].address)
+    retired.start()
+    wait_for("the deletion", lambda: not (retired.data / "orders-0").exists())
+    assert items(retired) == []
 
 
 @pytest.mark.long

@@ -167,6 +167,7 @@ impl Kind {
             | MetadataRecord::Remote(_)
             | MetadataRecord::Balancer(_)
             | MetadataRecord::PlannedElection { .. }
+            | MetadataRecord::Lineage { .. }
             | MetadataRecord::ElectionState { .. } => Self::Topology,
         }
     }

@@ -170,8 +170,6 @@ impl Drop for Lifecycle {
 /// The part of the replica manager that the lifecycle uses.
 trait Replicas: Send + Sync + 'static {
     fn on_registered(&self, broker_epoch: BrokerEpoch);
-    /// Returns whether every log is now marked as possibly of another history.
-    fn distrust_logs(&self) -> impl Future<Output = bool> + Send;
     fn set_fenced(&self, fenced: bool);
     fn extend_lease(&self, end: Instant);
     /// Publishes each image once the replicas have taken their leader and follower roles from it.
@@ -192,10 +190,6 @@ trait Replicas: Send + Sync + 'static {
 impl Replicas for Arc<ReplicaManager> {
     fn on_registered(&self, broker_epoch: BrokerEpoch) {
         ReplicaManager::on_registered(self, broker_epoch);
-    }
-
-    async fn distrust_logs(&self) -> bool {
-        ReplicaManager::distrust_logs(self).await
     }
 
     fn set_fenced(&self, fenced: bool) {
@@ -301,9 +295,6 @@ impl<R: Replicas> Session<R> {
                     if last_error.as_ref() != Some(&error) {
                         let ControllerError { code, message } = &error;
                         tracing::warn!(%code, message, "the controller rejected the registration; retrying");
-                    }
-                    if error.code == ErrorCode::StaleBrokerEpoch && self.replicas.distrust_logs().await {
-                        self.registration.last_broker_epoch = BrokerEpoch::NONE;
                     }
                     last_error = Some(error);
                 }

@@ -137,6 +137,7 @@ wire_frames! {
         25 => Balancer { 0: record },
         26 => PlannedElection { partition, successor },
         27 version 2 => ElectionState { partition, state },
+        28 => Lineage { controller, offset },
     }
 }
 

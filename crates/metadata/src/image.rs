@@ -11,6 +11,7 @@ use vltava_types::{
 
 use crate::balancer::BalancerImage;
 use crate::elections::ElectionState;
+use crate::lineage::Lineage;
 use crate::map::ImageMap;
 use crate::mirrors::MirrorsImage;
 use crate::quotas::ClientQuotas;
@@ -47,6 +48,7 @@ pub struct ClusterImage {
     /// The successor in each planned election.
     pub successors: Arc<ImageMap<TopicPartition, BrokerId>>,
     pub balancer: Arc<BalancerImage>,
+    pub lineage: Arc<Lineage>,
     /// The replicas of each broker that has any, derived from `topics`.
     pub replica_counts: Arc<BTreeMap<BrokerId, usize>>,
 }
@@ -135,6 +137,9 @@ impl ClusterImage {
                 Arc::make_mut(&mut self.features).insert(name.clone(), *level);
             }
             MetadataRecord::NoOp => {}
+            MetadataRecord::Lineage { controller, offset } => {
+                Arc::make_mut(&mut self.lineage).replay((*controller, *offset))
+            }
             MetadataRecord::Voters { voters } => self.voters = Arc::new(voters.iter().copied().collect()),
             MetadataRecord::Acl(acl) => {
                 Arc::make_mut(&mut self.acls).insert(acl.clone());
@@ -237,6 +242,8 @@ impl ClusterImage {
             records.push(MetadataRecord::PlannedElection { partition, successor: Some(successor) });
         }
         records.extend(self.balancer.to_records().into_iter().map(MetadataRecord::Balancer));
+        records
+            .extend(self.lineage.changes().map(|(controller, offset)| MetadataRecord::Lineage { controller, offset }));
         records
     }
 

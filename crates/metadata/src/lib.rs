@@ -14,6 +14,7 @@ mod elections;
 mod error;
 pub mod features;
 mod image;
+pub mod lineage;
 mod map;
 pub mod mirrors;
 pub mod quotas;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use vltava_acl::AclBinding;
 use vltava_types::{
-    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId,
-    TopicId, TopicPartition,
+    BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, MetadataOffset, PartitionEpoch, PartitionIndex,
+    ProducerId, TopicId, TopicPartition,
 };
 
 use crate::balancer::BalancerRecord;
@@ -76,6 +76,9 @@ pub enum MetadataRecord {
     /// Names the replica that is to replace a partition's working leader, or ends that plan. Needs
     /// `controller.version` 4.
     PlannedElection { partition: TopicPartition, successor: Option<BrokerId> },
+    /// Precedes each change: the controller's process, and the offset of the image before it. Needs
+    /// `controller.version` 4.
+    Lineage { controller: IncarnationId, offset: MetadataOffset },
 }
 
 /// A node as it registered with the controller.

@@ -23,7 +23,7 @@ use vltava_metadata::balancer::{BalancerRequest, Plan};
 use vltava_metadata::controller::mirrors::MirrorChange;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{Controller, ControllerRequest, ControllerResponse, unclean_elections};
-use vltava_metadata::{ClusterImage, MetadataRecord, codec};
+use vltava_metadata::{ClusterImage, ElectionState, MetadataRecord, codec};
 use vltava_peer::client::FIRST_CALL_TIMEOUT;
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, TopicId};
 
@@ -510,8 +510,14 @@ impl ActiveController {
     }
 
     /// Commits and applies records, and returns an image that contains them. After an error they may still commit.
-    async fn propose(&mut self, term: u64, records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
-        let (proposed_at, unclean) = (Instant::now(), unclean_elections(&self.images.borrow(), &records));
+    async fn propose(&mut self, term: u64, mut records: Vec<MetadataRecord>) -> Result<Arc<ClusterImage>, Resignation> {
+        let (image, count) = (self.images.borrow().clone(), records.len());
+        let (proposed_at, unclean) = (Instant::now(), unclean_elections(&image, &records));
+        // The image is not current until the term's NoOp is applied.
+        if self.leadership.is_established && ElectionState::has_outages(&image) {
+            let (controller, offset) = (self.identity.incarnation_id, image.offset);
+            records.insert(0, MetadataRecord::Lineage { controller, offset });
+        }
         let mut entries = vec![codec::encode_records(&records)];
         if entries[0].len() > MAX_ENTRY_BYTES {
             entries = entry_size::split(&records, BATCH_BYTES).iter().map(|part| codec::encode_records(part)).collect();
@@ -523,7 +529,7 @@ impl ActiveController {
                 sleep(REFUSED_BACKOFF).await;
             }
         }
-        self.identity.commits.lock().record(records.len(), unclean, proposed_at, Instant::now());
+        self.identity.commits.lock().record(count, unclean, proposed_at, Instant::now());
         Ok(self.images.borrow().clone())
     }
 

@@ -235,12 +235,6 @@ impl ReplicaManager {
         self.last_broker_epoch
     }
 
-    /// Marks every log as possibly of another history, so that its records are set aside instead of deleted. Returns
-    /// whether that is durable in all directories.
-    pub async fn distrust_logs(&self) -> bool {
-        Arc::clone(&self.log_dirs).write_to_all(vltava_storage::LogDir::distrust_logs).await
-    }
-
     /// Records that the broker has registered with this epoch.
     ///
     /// The first call starts the background tasks. They skip the images that precede the registration, because those

@@ -79,6 +79,8 @@ pub struct LogDir {
     /// Every log counts as possibly incomplete, because the marks are lost or cannot be written, or the logs may have
     /// missed tombstones.
     are_all_incomplete: AtomicBool,
+    /// [`LogDir::distrust_logs`] is not durable yet.
+    has_unwritten_distrust: AtomicBool,
     /// The logs may be stale, or from a release that kept no marks, so loading marks all of them.
     may_be_stale: AtomicBool,
     has_flushed_marker: Mutex<bool>,
@@ -128,6 +130,7 @@ impl LogDir {
             start_id,
             incomplete_marks,
             are_all_incomplete: AtomicBool::new(is_first || has_lost_marks),
+            has_unwritten_distrust: AtomicBool::new(false),
             may_be_stale: AtomicBool::new(false),
             has_flushed_marker: Mutex::default(),
             meta_properties: Mutex::new(read_meta_properties(path)?),

@@ -112,10 +112,6 @@ impl Replicas for Logged {
         let _ = writeln!(self.log.lock(), "      registered as {broker_epoch}");
     }
 
-    async fn distrust_logs(&self) -> bool {
-        true
-    }
-
     fn set_fenced(&self, fenced: bool) {
         let word = if fenced { "fenced" } else { "unfenced" };
         let _ = write!(self.log.lock(), "      {word}");

@@ -86,17 +86,10 @@ impl Controller {
         if request.broker_id < BrokerId(0) {
             return Err(error(ErrorCode::InvalidRegistration, "The broker id must not be negative."));
         }
-        let existing = image.broker(request.broker_id);
-        let registered = existing.map_or(BrokerEpoch::NONE, |existing| existing.broker_epoch);
-        let is_recovery_forgotten =
-            existing.is_some() && recovery::is_forgotten(image, registered, request.last_broker_epoch);
-        // The broker then distrusts its logs, and registers without a last epoch. An older release would only retry.
-        if registered < request.last_broker_epoch && !is_recovery_forgotten && ElectionState::has_outages(image) {
-            let message = "The metadata lacks this broker's last run. It may have been restored from a backup.";
-            return Err(error(ErrorCode::StaleBrokerEpoch, message));
-        }
-        let Some(existing) = existing else { return Ok(()) };
-        if is_recovery_forgotten && !ElectionState::is_recorded(image) {
+        let Some(existing) = image.broker(request.broker_id) else { return Ok(()) };
+        if recovery::is_forgotten(image, existing.broker_epoch, request.last_broker_epoch)
+            && !ElectionState::is_recorded(image)
+        {
             let message = "This broker took part in a recovery that the metadata log lacks. Stop all nodes, and run \
                            `vltava quorum recover` again on the recovered node.";
             return Err(error(ErrorCode::InvalidRegistration, message));

@@ -63,6 +63,11 @@ impl Partition {
         self.state.lock().missing_below()
     }
 
+    /// Makes the replica set aside whatever it removes, until it leads or matches a leader.
+    pub(crate) fn distrust_log(&self) {
+        self.state.lock().may_be_of_other_history = true;
+    }
+
     /// Call this before the same image's tier and role are set.
     pub(crate) fn set_discard_policy(&self, policy: DiscardPolicy) {
         self.state.lock().discard_policy = policy;

@@ -67,6 +67,7 @@ impl ImageApplier {
             let Ok(permit) = applier.applying.acquire().await else { return };
             has_seen_registration = has_seen_registration || applier.broker.is_registered_in(&image);
             if has_seen_registration && assigned.offset < image.offset {
+                applier.opener.recorder().check_lineage(&assigned, &image);
                 applier.roles.assign(&assigned, &image);
                 applier.assigned.send_replace(Arc::clone(&image));
                 assigned = image;

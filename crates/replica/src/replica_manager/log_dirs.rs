@@ -162,21 +162,15 @@ impl LogDirs {
     /// Records the broker's epoch in every directory, and retries while one is full.
     pub async fn record_broker_epoch(self: Arc<Self>, broker: Arc<LocalBroker>) {
         loop {
-            let epoch = broker.epoch();
-            if Arc::clone(&self).write_to_all(move |log_dir| log_dir.write_last_broker_epoch(epoch)).await {
+            let (log_dirs, epoch) = (Arc::clone(&self), broker.epoch());
+            let write = move |disk: &Arc<Disk>| {
+                disk.log_dir.write_last_broker_epoch(epoch).inspect_err(|error| disk.on_error(error))
+            };
+            if task::blocking(move || log_dirs.healthy_disks().map(write).filter(Result::is_err).count()).await == 0 {
                 return;
             }
             tokio::time::sleep(FREE_SPACE_INTERVAL).await;
         }
-    }
-
-    /// Returns whether the write has succeeded in every healthy directory.
-    pub async fn write_to_all(
-        self: Arc<Self>,
-        write: impl Fn(&LogDir) -> Result<(), StorageError> + Send + 'static,
-    ) -> bool {
-        let write = move |disk: &Arc<Disk>| write(&disk.log_dir).inspect_err(|error| disk.on_error(error));
-        task::blocking(move || self.healthy_disks().map(write).filter(Result::is_err).count()).await == 0
     }
 
     pub fn has_forgotten_missing_directories(&self) -> bool {

@@ -85,7 +85,8 @@ impl RoleAssigner {
     fn assign_changed(&self, changed: BTreeSet<TopicPartition>, before: &ClusterImage, image: &ClusterImage) {
         let (assigned, unassigned): (BTreeSet<_>, BTreeSet<_>) =
             changed.into_iter().partition(|id| self.broker.assignment(*id, image).is_some());
-        let is_removal = continues(before.offset, image.offset);
+        let is_forgotten = before.lineage.last().is_some_and(|change| image.lineage.has_forgotten(change));
+        let is_removal = continues(before.offset, image.offset) && !is_forgotten;
         let disposal = if is_removal { Disposal::Delete } else { Disposal::SetAside(SetAsideReason::Unassigned) };
         self.stop_replicas(&unassigned, disposal, image);
         self.mark_stale_replicas(&assigned, before, image);

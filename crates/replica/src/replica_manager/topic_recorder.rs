@@ -1,6 +1,6 @@
 //! Keeps each log directory's record of the hosted topics up to date (see `unclaimed`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_storage::{HostedTopics, LogDir};
-use vltava_types::{BrokerId, DirectoryId, TopicId};
+use vltava_types::{BrokerId, DirectoryId, TopicId, TopicPartition};
 
 use super::hosted_partitions::{HostedPartitions, NotOpened};
 use super::log_dirs::{LogDirs, report_to_disk};
@@ -26,8 +26,8 @@ pub(super) struct TopicRecorder {
     partitions: Arc<HostedPartitions>,
     at_start: BTreeMap<DirectoryId, HostedTopics>,
     settled: watch::Sender<Option<Arc<ClusterImage>>>,
-    /// What this run has written to every directory.
-    recorded: Mutex<Option<HostedTopics>>,
+    /// What this run has written to every directory, and the partitions of that image.
+    recorded: Mutex<Option<(HostedTopics, BTreeSet<TopicPartition>)>>,
 }
 
 impl TopicRecorder {
@@ -50,6 +50,26 @@ impl TopicRecorder {
 
     pub fn was_hosted(&self, topic_id: TopicId) -> bool {
         self.at_start.values().any(|hosted| hosted.topics.contains(&topic_id))
+    }
+
+    /// Distrusts the logs if `image` lacks metadata that they were written under. Call it before the image is applied.
+    pub fn check_lineage(&self, before: &ClusterImage, image: &ClusterImage) {
+        let mut is_forgotten = false;
+        for disk in self.log_dirs.healthy_disks() {
+            let recorded = || self.at_start(&disk.log_dir)?.last_change;
+            let followed = if before.brokers.is_empty() { recorded() } else { before.lineage.last() };
+            if followed.is_some_and(|change| image.lineage.has_forgotten(change)) {
+                tracing::warn!(
+                    log_dir = %disk.log_dir.path().display(),
+                    "the metadata is older than this directory, as after a restore; records that it lacks will be set aside"
+                );
+                report_to_disk(disk, &task::block_in_place(|| disk.log_dir.distrust_logs()));
+                is_forgotten = true;
+            }
+        }
+        if is_forgotten {
+            self.partitions.all().iter().for_each(|partition| partition.distrust_log());
+        }
     }
 
     /// Every log that `image` does not assign here has been removed, so the earlier record is no longer needed.
@@ -79,7 +99,17 @@ impl TopicRecorder {
                 hosted.topics.remove(&id.topic_id);
             }
         }
-        if recorded.as_ref().is_some_and(|it| it.topics == hosted.topics && continues(it.offset, hosted.offset)) {
+        hosted.last_change = image.lineage.last();
+        let partitions = BTreeSet::from_iter(assigned());
+        let is_current = |(old, old_partitions): &(HostedTopics, BTreeSet<TopicPartition>)| {
+            let has_lineage =
+                old.last_change.map_or(hosted.last_change.is_none(), |it| !image.lineage.has_forgotten(it));
+            old.topics == hosted.topics
+                && *old_partitions == partitions
+                && continues(old.offset, hosted.offset)
+                && has_lineage
+        };
+        if recorded.as_ref().is_some_and(is_current) {
             return true;
         }
         let mut is_written = true;
@@ -88,7 +118,7 @@ impl TopicRecorder {
             report_to_disk(disk, &written);
             is_written &= written.is_ok();
         }
-        *recorded = is_written.then_some(hosted);
+        *recorded = is_written.then_some((hosted, partitions));
         is_written
     }
 }

@@ -69,11 +69,21 @@ impl LogDir {
     /// Whether the replica has not been in sync since the metadata log was replaced or rolled back.
     #[must_use]
     pub fn may_be_of_other_history(&self, partition: &PartitionName) -> bool {
-        self.is_possibly_incomplete(partition) && fs::metadata(self.path.join(REPLACED_METADATA_FILE)).is_ok()
+        self.has_unwritten_distrust.load(Ordering::Acquire)
+            || (self.is_possibly_incomplete(partition) && fs::metadata(self.path.join(REPLACED_METADATA_FILE)).is_ok())
     }
 
-    /// Marks every log as possibly incomplete, and as possibly of another history. Durable on return.
+    /// Marks every log as possibly incomplete, and as possibly of another history. Durable on return. After an error it
+    /// holds in memory.
     pub fn distrust_logs(&self) -> Result<(), StorageError> {
+        self.has_unwritten_distrust.store(true, Ordering::Release);
+        self.write_distrust()
+    }
+
+    pub(super) fn write_distrust(&self) -> Result<(), StorageError> {
+        if !self.has_unwritten_distrust.load(Ordering::Acquire) {
+            return Ok(());
+        }
         let mut marks = vec![];
         for entry in fs::read_dir(&self.path).at(&self.path)? {
             if let Ok(Entry::Log(partition)) = Entry::at(&entry.at(&self.path)?.path()) {
@@ -81,11 +91,12 @@ impl LogDir {
                 marks.push((partition, kind));
             }
         }
-        if marks.is_empty() {
-            return Ok(());
+        if !marks.is_empty() {
+            self.incomplete_marks.update(marks)?;
+            mark_metadata_replaced(&self.path)?;
         }
-        self.incomplete_marks.update(marks)?;
-        mark_metadata_replaced(&self.path)
+        self.has_unwritten_distrust.store(false, Ordering::Release);
+        Ok(())
     }
 
     /// Marks a log as reset, and so as possibly incomplete. Call it before the log is emptied. If the disk is too full
