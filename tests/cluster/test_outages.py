@@ -270,15 +270,16 @@ def test_a_broker_keeps_the_tail_that_the_restored_cluster_lacks(make_cluster, d
     wait_for("the end of the suspicion", lambda: not (ahead.data / "vltava-replaced-metadata").exists())
 
 
-@pytest.mark.long(except_ids=["False"])
+@pytest.mark.long(except_ids=["False-False"])
+@pytest.mark.parametrize("keeps_running", [False, True])
 @pytest.mark.parametrize("is_reassigned", [False, True])
-def test_a_broker_keeps_the_records_of_a_run_that_the_restored_metadata_lacks(make_cluster, is_reassigned):
+def test_a_broker_keeps_the_records_that_the_restored_metadata_lacks(make_cluster, is_reassigned, keeps_running):
     cluster = make_cluster(separate_controller=True)
-    written, (ahead, *others) = filled(cluster), cluster.brokers
+    create_topic(cluster, TOPIC, replicas=3, min_insync_replicas=2)
+    written, (ahead, *others) = write(cluster), cluster.brokers
     restored = [node for node in cluster.nodes if node is not ahead]
-    for broker in cluster.brokers:
-        broker.stop()
-    cluster.stop()
+    for node in [*([] if keeps_running else [ahead]), *others, *cluster.controllers]:
+        node.stop()
     for node in restored:
         shutil.copytree(node.data, node.directory / "backup")
     cluster.start().wait_in_sync(TOPIC)

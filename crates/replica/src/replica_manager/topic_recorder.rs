@@ -1,6 +1,6 @@
 //! Keeps each log directory's record of the hosted topics up to date (see `unclaimed`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vltava_host::task;
 use vltava_metadata::ClusterImage;
 use vltava_storage::{HostedTopics, LogDir};
-use vltava_types::{BrokerId, DirectoryId, TopicId, TopicPartition};
+use vltava_types::{BrokerId, DirectoryId, TopicId};
 
 use super::hosted_partitions::{HostedPartitions, NotOpened};
 use super::log_dirs::{LogDirs, report_to_disk};
@@ -26,8 +26,8 @@ pub(super) struct TopicRecorder {
     partitions: Arc<HostedPartitions>,
     at_start: BTreeMap<DirectoryId, HostedTopics>,
     settled: watch::Sender<Option<Arc<ClusterImage>>>,
-    /// What this run has written to every directory, and the partitions of that image.
-    recorded: Mutex<Option<(HostedTopics, BTreeSet<TopicPartition>)>>,
+    /// What this run has written to every directory.
+    recorded: Mutex<Option<HostedTopics>>,
 }
 
 impl TopicRecorder {
@@ -100,14 +100,8 @@ impl TopicRecorder {
             }
         }
         hosted.last_change = image.lineage.last();
-        let partitions = BTreeSet::from_iter(assigned());
-        let is_current = |(old, old_partitions): &(HostedTopics, BTreeSet<TopicPartition>)| {
-            let has_lineage =
-                old.last_change.map_or(hosted.last_change.is_none(), |it| !image.lineage.has_forgotten(it));
-            old.topics == hosted.topics
-                && *old_partitions == partitions
-                && continues(old.offset, hosted.offset)
-                && has_lineage
+        let is_current = |old: &HostedTopics| {
+            old.topics == hosted.topics && old.last_change == hosted.last_change && continues(old.offset, hosted.offset)
         };
         if recorded.as_ref().is_some_and(is_current) {
             return true;
@@ -118,7 +112,7 @@ impl TopicRecorder {
             report_to_disk(disk, &written);
             is_written &= written.is_ok();
         }
-        *recorded = is_written.then_some((hosted, partitions));
+        *recorded = is_written.then_some(hosted);
         is_written
     }
 }
