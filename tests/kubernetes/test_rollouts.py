@@ -32,7 +32,7 @@ def ready_pod_ids(brokers):
 def is_updated(brokers, pod):
     stateful_set = get("statefulset", brokers.name, "--namespace", brokers.namespace)
     status, labels = stateful_set["status"], brokers.pods().get(pod, {}).get("metadata", {}).get("labels", {})
-    return (status["observedGeneration"] == stateful_set["metadata"]["generation"]
+    return (status.get("observedGeneration") == stateful_set["metadata"]["generation"]
             and labels.get("controller-revision-hash") == status["updateRevision"])
 
 
