@@ -301,19 +301,24 @@ def test_a_broker_keeps_the_records_that_the_restored_metadata_lacks(make_cluste
 
 
 @pytest.mark.long
-def test_a_broker_keeps_the_logs_that_it_got_after_a_snapshot_of_the_others(make_cluster):
+@pytest.mark.parametrize("is_record_late", [False, True])
+def test_a_broker_keeps_the_logs_that_it_got_after_a_snapshot_of_the_others(make_cluster, is_record_late):
     cluster = make_cluster(separate_controller=True)
     _, (ahead, *others) = filled(cluster), cluster.brokers
     restored = [node for node in cluster.nodes if node is not ahead]
     move_to(cluster, others)
     cluster.wait_in_sync(TOPIC)
+    wait_for("a record without topics", lambda: (ahead.data / "vltava-hosted-topics").read_text().count("\n") == 2)
     for node in restored:
         shutil.copytree(node.data, node.directory / "backup")
+    record = (ahead.data / "vltava-hosted-topics").read_bytes()
     move_to(cluster, [ahead, others[0]])
     create_topic(cluster, "later", replicas=3)
     abandoned = [*write(cluster).values(), *write(cluster, topic="later").values()]
     for node in [ahead, *restored]:
         node.stop()
+    if is_record_late:
+        (ahead.data / "vltava-hosted-topics").write_bytes(record)
     shutil.rmtree(ahead.data / "__cluster_metadata-0")
     for node in restored:
         node.wipe()

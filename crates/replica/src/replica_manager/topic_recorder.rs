@@ -100,6 +100,7 @@ impl TopicRecorder {
             }
         }
         hosted.last_change = image.lineage.last();
+        hosted.partitions.extend(assigned().filter(|_| hosted.last_change.is_some()));
         let is_current = |old: &HostedTopics| {
             old.topics == hosted.topics && old.last_change == hosted.last_change && continues(old.offset, hosted.offset)
         };

@@ -6,7 +6,7 @@
 use vltava_metadata::{ClusterImage, recovery};
 use vltava_replication::DiscardPolicy;
 use vltava_storage::{HostedTopics, Log, PartitionName, SetAsideReason};
-use vltava_types::{LeaderEpoch, MetadataOffset, TopicId};
+use vltava_types::{LeaderEpoch, MetadataOffset, TopicId, TopicPartition};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disposal {
@@ -47,12 +47,15 @@ pub(super) fn disposal(
         let reason = if is_deleted { SetAsideReason::DeletedTopic } else { SetAsideReason::UnknownTopicId };
         return Some(Disposal::SetAside(reason));
     };
+    // The record is written in the background. It says nothing about the metadata that a newer log was created under.
+    let id = TopicPartition { topic_id, partition: name.partition };
+    let is_recorded = hosted.last_change.is_none() || hosted.partitions.contains(&id);
     match topic.partition(name.partition) {
         // Topics are never renamed and never shrink, so the broker did not create this directory.
         _ if topic.name != name.topic => None,
         None if is_continued => None,
         // The removal of a replica raises the leader epoch.
-        Some(state) if is_continued && last_epoch < Some(state.leader_epoch) => Some(Disposal::Delete),
+        Some(state) if is_continued && is_recorded && last_epoch < Some(state.leader_epoch) => Some(Disposal::Delete),
         _ => Some(Disposal::SetAside(SetAsideReason::Unassigned)),
     }
 }
