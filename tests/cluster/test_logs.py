@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import re
 import subprocess
 import time
 
@@ -57,12 +58,14 @@ def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_clust
     def warnings() -> int:
         return controller.log_text().count("ReplicationCore recv RPCError")
 
-    wait_for("the whole burst of warnings", lambda: warnings() >= 4)
+    wait_for("the warning", warnings)
     if levels:
         wait_for("more warnings", lambda: warnings() >= 12, 30)
     else:
         time.sleep(3)
-        assert warnings() <= 5, "the burst, and at most one more on a slow machine"
+        assert warnings() == 1
+        cluster.start()
+        wait_for("its end", lambda: re.search("this has ended: .*ReplicationCore", controller.log_text()), 120)
 
 
 def test_on_a_terminal_lines_are_for_people(tmp_path):

@@ -58,9 +58,10 @@ def test_a_new_cluster_is_restored_from_the_last_point(new):
 
 
 def test_an_earlier_point_has_records_that_were_deleted_since(new):
-    seconds = int(new.early_point_file.read_text()) / 1000
+    began = datetime.fromtimestamp(int(new.early_point_file.read_text()) / 1000, UTC)
     new.cluster.start()
-    command(new.broker, "restore", "--at", datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds"))
+    times = [row["time"] for row in rows(new.broker, "restore", "--list-points")]
+    command(new.broker, "restore", "--at", next(time for time in times if datetime.fromisoformat(time) > began))
     assert new.values("orders") == new.values("history") == EARLY
     assert committed(new, "orders") == backup.EARLY_POSITION
 

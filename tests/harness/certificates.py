@@ -56,12 +56,13 @@ class Identity:
 class Authority(Identity):
     """A certificate authority: self-signed, or an intermediate one if it has a parent."""
 
-    def __init__(self, directory: Path, name: str = "authority", parent: "Authority | None" = None) -> None:
+    def __init__(self, directory: Path, name: str = "authority", parent: "Authority | None" = None,
+                 days: int = 30) -> None:
         super().__init__(directory, name)
         directory.mkdir(parents=True, exist_ok=True)
         self.issued: dict[str, tuple[object, ...]] = {}
         signer = ("-CA", parent.certificate, "-CAkey", parent.key) if parent else ()
-        openssl("req", "-x509", *EC, "-nodes", "-subj", f"/CN={name}", "-days", "30", *signer,
+        openssl("req", "-x509", *EC, "-nodes", "-subj", f"/CN={name}", "-days", str(days), *signer,
                 "-addext", "keyUsage=critical,keyCertSign,cRLSign", "-keyout", self.key, "-out", self.certificate)
         self.chain: str = self.certificate.read_text() + parent.chain if parent else ""
 

@@ -14,6 +14,7 @@ import pytest
 from . import process_logs
 from .backstop import Backstop
 from .processes import Cluster
+from .skipping_clock import SkippingClock
 
 #: Replaces the timeout of `pytest.ini` for long tests and for the slow suites.
 LONG_TIMEOUT_SECONDS = 1800
@@ -102,6 +103,15 @@ def new_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
 def make_cluster(new_cluster: Callable[..., Cluster]) -> Callable[..., Cluster]:
     """Like `new_cluster`, but starts the cluster."""
     return lambda *arguments, **options: new_cluster(*arguments, **options).start()
+
+
+@pytest.fixture
+def clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SkippingClock:
+    """The clock of all programs that the test starts from now on."""
+    skipping = SkippingClock(tmp_path)
+    for name, value in skipping.environment.items():
+        monkeypatch.setenv(name, value)
+    return skipping
 
 
 @pytest.fixture

@@ -40,6 +40,12 @@ def wait_point(store):
     return wait_for("a backup point", lambda: max((it for it in points(store) if it > now), default=None), 90)
 
 
+def after_point(store):
+    """A time for `--at` whose point has everything that happened before the call."""
+    wait_point(store)
+    return datetime.now(UTC).isoformat()
+
+
 def registry():
     return {"vltava_schema_registry_listener": f"127.0.0.1:{free_ports(1)[0]}"}
 
@@ -182,19 +188,12 @@ def test_each_point_has_whole_transactions_and_their_offsets(start, files, broke
     source.write(20_000, 1)
     with pipeline(old, "a") as a, pipeline(old, "b") as b, pipeline(old, "c") as c:
         wait_for("transactions", lambda: min(map(len, (a, b, c))) > 5, 60)
-        times = [wait_point(files) for _ in range(checked)]
+        times = [after_point(files) for _ in range(checked)]
     lose(old)
     (directory,) = {key.split("/")[0] for key in files.objects() if "/points/" in key}
     for at in times:
         new = start(files)
-        restore(
-            new,
-            "--from",
-            directory,
-            "--replication-factor=1",
-            "--at",
-            datetime.fromtimestamp((at + 0.5) / 1000, UTC).isoformat(),
-        )
+        restore(new, "--from", directory, "--replication-factor=1", "--at", at)
         expected = [
             f"{name} {index}".encode() for name in names for index in range(committed(moved(source, new), name)[0][0])
         ]
@@ -338,7 +337,7 @@ def test_deleted_topic_returns_from_the_clusters_own_backup(start, files):
     cluster = start(files, **BACKUP)
     topic = Topic(cluster, **UNTIERED)
     topic.write(50, 100)
-    at = datetime.fromtimestamp((wait_point(files) + 0.5) / 1000, UTC).isoformat()
+    at = after_point(files)
     vltava(cluster, "topics", "delete", topic.name)
     wait_point(files)
     restore(cluster, "--topics", topic.name, "--at", at)

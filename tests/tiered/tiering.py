@@ -41,7 +41,7 @@ def findings(cluster: Cluster) -> list[str]:
     return [f"{it['severity']}: {it['problem']}" for it in rows(cluster, "doctor") if it["check"] == "tiered-storage"]
 
 
-def wait_finding(cluster: Cluster, pattern: str) -> None:
+def wait_finding(cluster: Cluster, pattern: str, timeout: float = 60) -> None:
     last: list[str] = []
 
     def matches() -> object:
@@ -49,7 +49,7 @@ def wait_finding(cluster: Cluster, pattern: str) -> None:
         return re.fullmatch(pattern, "\n".join(last))
 
     try:
-        wait_for(pattern, matches, 60, 0.2)
+        wait_for(pattern, matches, timeout, 0.2)
     except AssertionError as error:
         raise AssertionError(f"{error}; the last findings were {last}") from None
 

@@ -26,6 +26,9 @@ const BENCHMARKS: &[Benchmark] = &[
     benchmark("change-capture", "Change capture beside Debezium's", || {
         with_jars("change_capture", install::connect()?)
     }),
+    benchmark("churn", "Whether memory levels off while topics, groups and producers come and go", || {
+        module(install::confluent()?, "churn")
+    }),
     benchmark("cluster", "One broker and three replicated brokers beside Apache Kafka's", || {
         module(install::python("plots", install::PLOTS)?, "cluster")
     }),

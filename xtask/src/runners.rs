@@ -114,6 +114,14 @@ pub fn cluster(selection: &Selection) -> anyhow::Result<()> {
     run(process_tests("cluster", selection)?.args(["-o", "tmp_path_retention_policy=failed"]))
 }
 
+pub fn weeks() -> anyhow::Result<()> {
+    run(process_tests("year", &Selection::default())?.env("YEAR_WEEKS", "3"))
+}
+
+pub fn year() -> anyhow::Result<()> {
+    run(process_tests_of("year", &build_release()?, &Selection::default())?.env("YEAR_WEEKS", "52"))
+}
+
 pub fn power_cuts(selection: &Selection) -> anyhow::Result<()> {
     run(&mut process_tests("power", selection)?)
 }

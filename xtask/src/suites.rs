@@ -70,6 +70,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "tiered", "Tiered storage, backups and restores", runners::tiered),
     tests(Brokers, "mirror", "Mirrors of Apache Kafka 4.4.0 and Vltava", runners::mirror),
     tests(Brokers, "chaos", "A minute of faults with a checked history", runners::chaos),
+    whole(Brokers, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
     tests(Brokers, "queues", "Share groups and dead letters", runners::queues),
     tests(Brokers, "streams", "Streams beside Kafka Streams 4.3.1, and the examples", runners::streams),
@@ -119,6 +120,7 @@ const SUITES: &[Suite] = &[
     whole(Long, "long-chaos", "Fifteen minutes of faults from a random seed. Needs root", || {
         runners::chaos_on_release(&["--minutes", "15", "--disk-mib", "1500"])
     }),
+    whole(Long, "year", "A year of faked time with default timers", runners::year),
     whole(Long, "rolling-upgrade", "From the last release and back, under load", || upgrade::roll(None)),
     whole(Long, "release", "The README's builds, and the suite `cluster` on a release build", runners::release),
     whole(Long, "portable", "The tests of storage and the broker without Linux-only calls", runners::portable),

@@ -41,6 +41,17 @@ pub struct Report {
     /// The log end offsets of at most [`MAX_PARTITIONS`] partitions without a leader.
     #[serde(default)]
     pub log_ends: Vec<((String, i32), i64)>,
+    /// Those in the key stores of all listeners.
+    #[serde(default)]
+    pub certificates: Vec<Certificate>,
+}
+
+/// A certificate that a node presents.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Certificate {
+    pub listener: String,
+    pub subject: String,
+    pub expires_at_ms: i64,
 }
 
 /// A dynamic broker config that is stored and has no effect.

@@ -41,4 +41,12 @@ pub enum Request {
     RestoreBackupGroups { from: String, time: i64, topics: BTreeSet<String>, metadata_offset: i64, is_dry_run: bool },
     /// Returns a [`restore::SettingsReport`].
     RestoreSettings { from: String, time: i64, kind: crate::inventory::Kind, is_dry_run: bool },
+    /// Returns a [`restore::PointList`] that ends with the point for this time.
+    Points { from: String, at: Option<i64> },
+    /// Returns a [`restore::DeletedTopic`] for each name, of one generation or of any.
+    DeletedTopics { from: String, generation: Option<u64> },
+    /// Returns [`restore::SavedSchemas`].
+    SavedSchemas { from: String, time: i64, subjects: BTreeSet<String> },
+    /// As `RestoreBackupTopic`, under the name `target`. With `is_newest`, later tiered segments extend the point.
+    RestoreAs { from: String, time: i64, topic: String, target: String, is_newest: bool, options: restore::Options },
 }

@@ -1,6 +1,7 @@
-//! Restores another cluster's backup, or its tiered topics. The brokers copy the records. This starts them, waits, and
+//! Restores a backup, or tiered topics. The brokers copy the records. This starts them, waits, and
 //! then asks for the groups and the settings.
 
+mod schemas;
 mod scope;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +12,11 @@ use tokio::time::{Instant, sleep};
 use vltava_client::Admin;
 
 use crate::Monitor;
+use crate::failures::some_of;
 use crate::inventory::{Kind, SCHEMAS_TOPIC};
-use crate::tiering::restore::{Options, PartitionReport, RestoreAdmin, State};
+use crate::tiering::Failure;
+use crate::tiering::restore::{GroupsReport, Options, PartitionReport, Point, PointList, RestoreAdmin, State};
+use schemas::Lost;
 use scope::Scope;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +30,7 @@ pub struct Request {
     pub topics: Option<String>,
     /// The old cluster's id or directory.
     pub from: Option<String>,
-    /// The time of the backup point, or a later one.
+    /// Nothing that was written after this time is restored.
     pub at: Option<i64>,
     /// Ignores the backup, and takes the newest uploads of the tiered topics.
     pub is_tiered_only: bool,
@@ -34,6 +38,16 @@ pub struct Request {
     /// Chooses deleted topics instead of the others.
     pub deleted: Option<Deleted>,
     pub options: Options,
+}
+
+/// What only a restore of single topics takes.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Extras {
+    /// Another name for the one restored topic. Its groups get no positions.
+    pub target: Option<String>,
+    /// This cluster's registry, which gets back the topics' permanently deleted schemas.
+    pub registry: Option<vltava_schema_client::Client>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,12 +80,33 @@ pub async fn run(
     max_stall: Duration,
     monitor: &mut dyn Monitor,
 ) -> anyhow::Result<Restored> {
+    run_with(admin, request, Extras::default(), max_stall, monitor).await
+}
+
+/// The last backup points up to `at`, of the directory `from` or else of the only one with a backup.
+pub async fn points(admin: Admin, from: Option<&str>, at: Option<i64>) -> anyhow::Result<PointList> {
     let mut admin = RestoreAdmin::new(admin);
-    let scope = Scope::choose(&mut admin, &request, monitor).await?;
+    let source = scope::source_of_points(&mut admin, from).await?;
+    Ok(admin.points(&source, at).await?)
+}
+
+/// [`run`] with [`Extras`].
+pub async fn run_with(
+    admin: Admin,
+    request: Request,
+    extras: Extras,
+    max_stall: Duration,
+    monitor: &mut dyn Monitor,
+) -> anyhow::Result<Restored> {
+    let mut admin = RestoreAdmin::new(admin);
+    let scope = Scope::choose(&mut admin, &request, extras.target, monitor).await?;
     let mut run = Run { admin, scope, options: request.options, monitor, restored: Restored::default() };
     run.restored.problems.extend(run.scope.refusal.take());
     // The defaults decide what retention deletes of the restored topics.
     run.settings(Kind::ClusterConfigs).await?;
+    if let Some(registry) = extras.registry.as_ref().filter(|_| run.scope.is_own) {
+        run.import_schemas(registry).await?;
+    }
     let begun = run.begin_topics().await?;
     if !begun.is_empty() {
         if !run.options.is_dry_run {
@@ -79,7 +114,12 @@ pub async fn run(
             run.restored.partitions = waited.context(UNFINISHED)?;
         }
         run.restored.problems.extend(damage(&run.restored.partitions));
-        run.groups(&begun).await;
+        if run.scope.is_own || request.deleted.is_some() {
+            run.summarize()?;
+        }
+        if run.scope.target.is_none() {
+            run.groups(&begun).await;
+        }
     }
     for kind in LATE_SETTINGS {
         run.settings(kind).await?;
@@ -88,14 +128,62 @@ pub async fn run(
 }
 
 impl Run<'_> {
-    /// Returns the topics whose restores have begun.
+    /// Precedes the records. A registry that cannot be asked is only a warning, because the topics may have no schemas.
+    async fn import_schemas(&mut self, registry: &vltava_schema_client::Client) -> anyhow::Result<()> {
+        let mut topics: BTreeMap<i64, Vec<&str>> = BTreeMap::new();
+        for topic in &self.scope.topics {
+            topics.entry(self.scope.point_of(topic).time).or_default().push(topic);
+        }
+        // A registry that returns whole has nothing to compare with yet.
+        let is_returning = self.scope.topics.iter().any(|topic| topic == SCHEMAS_TOPIC);
+        for (time, topics) in topics.into_iter().filter(|(time, _)| *time > 0 && !is_returning) {
+            match Lost::find((&mut self.admin, &self.scope.source, time), registry, &topics).await {
+                Ok(lost) if lost.subjects().is_empty() => {}
+                Ok(lost) => {
+                    let (subjects, is_dry_run) = (some_of(lost.subjects()), self.options.is_dry_run);
+                    if !is_dry_run {
+                        let refusal =
+                            "cannot import the deleted schemas; --leave-behind schemas restores the records alone";
+                        lost.import(registry).await.context(refusal)?;
+                    }
+                    let verb = if is_dry_run { "to import" } else { "imported" };
+                    self.monitor
+                        .notice(format!("deleted schemas {verb} under their ids: {}", subjects.escape_debug()))?;
+                }
+                Err(error) => self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Says how much of each topic returns.
+    fn summarize(&mut self) -> anyhow::Result<()> {
+        let mut topics: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
+        for it in self.restored.partitions.iter().filter(|it| it.topic != SCHEMAS_TOPIC) {
+            let (count, newest) = topics.entry(&it.topic).or_insert((0, -1));
+            *count += it.end_offset - it.start_offset - it.missing.iter().map(|(start, end)| end - start).sum::<i64>();
+            *newest = it.max_timestamp.max(*newest);
+        }
+        for (topic, (count, newest)) in topics {
+            let until = time(newest).map(|time| format!(", up to {time}")).unwrap_or_default();
+            self.monitor.notice(format!("topic {topic}: {count} record(s) by their offsets{until}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the new names of the topics whose restores have begun.
     async fn begin_topics(&mut self) -> anyhow::Result<Vec<String>> {
-        let (Scope { source, point, is_from_backup, topics, .. }, mut begun) = (&self.scope, vec![]);
+        let (Scope { source, point, topics, target, deleted, .. }, mut begun) = (&self.scope, vec![]);
         for topic in topics {
-            let plan = if *is_from_backup || topic == SCHEMAS_TOPIC {
-                self.admin.begin_from_backup((source, point), topic, self.options.clone()).await
-            } else {
-                self.admin.begin(source, topic, self.options.clone()).await
+            let (options, saved) = (self.options.clone(), (source, self.scope.point_of(topic)));
+            let target = target.as_ref().filter(|_| topic != SCHEMAS_TOPIC).unwrap_or(topic);
+            let plan = match self.scope.is_in_backup(topic) {
+                _ if topic == SCHEMAS_TOPIC => self.admin.begin_from_backup((source, point), topic, options).await,
+                true if target == topic && deleted.is_empty() => {
+                    self.admin.begin_from_backup(saved, topic, options).await
+                }
+                true => self.admin.begin_as(saved, (topic, target), !deleted.is_empty(), options).await,
+                false => self.admin.begin(source, topic, options).await,
             };
             match plan {
                 Ok(plan) => {
@@ -103,7 +191,7 @@ impl Run<'_> {
                         self.monitor.notice(format!("warning: topic {topic}: {warning}"))?;
                     }
                     self.restored.partitions.extend(plan.partitions);
-                    begun.push(topic.clone());
+                    begun.push(target.clone());
                 }
                 Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
                 // No record may come back without its schema.
@@ -115,19 +203,32 @@ impl Run<'_> {
     }
 
     async fn groups(&mut self, topics: &[String]) {
-        let (Scope { source, point, is_from_backup, .. }, Restored { groups, problems, .. }) =
-            (&self.scope, &mut self.restored);
-        let report = if *is_from_backup {
-            self.admin.groups_of_backup((source, point), topics, self.options.is_dry_run).await
-        } else {
-            self.admin.groups(source, topics, self.options.is_dry_run).await
-        };
+        let mut by_point: BTreeMap<Option<i64>, (Point, Vec<String>)> = BTreeMap::new();
+        for topic in topics.iter().filter(|topic| *topic != SCHEMAS_TOPIC) {
+            let point = self.scope.point_of(topic);
+            let time = self.scope.is_in_backup(topic).then_some(point.time);
+            let (shared, topics) = by_point.entry(time).or_insert_with(|| (point.clone(), vec![]));
+            shared.topics.extend(point.topics.get(topic).map(|id| (topic.clone(), id.clone())));
+            topics.push(topic.clone());
+        }
+        for (time, (point, topics)) in by_point {
+            let (source, is_dry_run) = (&self.scope.source, self.options.is_dry_run);
+            let report = match time {
+                Some(_) => self.admin.groups_of_backup((source, &point), &topics, is_dry_run).await,
+                None => self.admin.groups(source, &topics, is_dry_run).await,
+            };
+            self.on_groups(report);
+        }
+    }
+
+    fn on_groups(&mut self, report: Result<GroupsReport, Failure>) {
+        let Restored { groups, problems, .. } = &mut self.restored;
         match report {
             Ok(report) => {
                 problems.extend(report.problems.iter().map(|problem| format!("groups: {problem}")));
                 for (group, result) in report.groups {
                     match result {
-                        Ok(count) => _ = groups.insert(group, count),
+                        Ok(count) => *groups.entry(group).or_default() += count,
                         Err(failure) => problems.push(format!("group {}: {failure}", group.escape_debug())),
                     }
                 }

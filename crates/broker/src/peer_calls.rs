@@ -8,12 +8,12 @@ use vltava_metadata::{ClusterImage, Endpoint};
 use vltava_peer::CallError;
 use vltava_peer::client::NodeAddress;
 use vltava_peer::failures::Transfer;
-use vltava_types::{BrokerId, LeaderEpoch, TopicPartition};
+use vltava_types::{Backoff, BrokerId, LeaderEpoch, TopicPartition};
 
 use crate::Broker;
 
-const MIN_BACKOFF: Duration = Duration::from_millis(2);
-const MAX_BACKOFF: Duration = Duration::from_millis(50);
+/// Between the attempts of a call.
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
 
 /// Cached clients of the other brokers.
 pub(crate) struct Peers<C>(Mutex<BTreeMap<BrokerId, (Endpoint, C)>>);
@@ -63,17 +63,6 @@ pub(crate) async fn unless_replaced<T>(
         _ = replaced => return None,
     };
     outcome.inspect_err(record).ok()
-}
-
-/// The growing pause between failed attempts.
-#[derive(Default)]
-pub(crate) struct Backoff(Duration);
-
-impl Backoff {
-    pub async fn wait(&mut self) {
-        self.0 = (self.0 * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
-        tokio::time::sleep(self.0).await;
-    }
 }
 
 pub(crate) fn check_cluster(broker: &Broker, cluster_id: &str) -> Result<(), CallError> {

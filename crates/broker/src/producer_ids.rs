@@ -91,7 +91,7 @@ async fn allocate(
         match controller.call(request, Instant::now() + ALLOCATION_TIMEOUT).await {
             Ok(ControllerResponse::AllocateProducerIds(Ok(block))) => return Some(block),
             Ok(ControllerResponse::AllocateProducerIds(Err(error))) => {
-                tracing::warn!("the controller rejected a producer id allocation: {} {}", error.code, error.message);
+                tracing::warn!(name: "every-30-seconds", "the controller rejected a producer id allocation: {} {}", error.code, error.message);
                 images.changed().await.ok()?;
             }
             Ok(_) | Err(_) => {}

@@ -72,7 +72,7 @@ impl TransactionCoordinators {
         let config = TransactionConfig {
             max_timeout_ms: values.int("transaction.max.timeout.ms"),
             id_expiration_ms: values.int("transactional.id.expiration.ms"),
-            expiration_interval_ms: values.int("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            expiration_interval_ms: 0,
         };
         let load_buffer_bytes = values.size("transaction.state.log.load.buffer.size");
         let shards = ShardSet::start(
@@ -85,6 +85,9 @@ impl TransactionCoordinators {
                 task::spawn(task::critical("transaction markers", completion::run(Weak::clone(&broker), shard)));
             },
         );
+        let interval_ms = values.int("transaction.remove.expired.transaction.cleanup.interval.ms").max(1);
+        let interval = Duration::from_millis(interval_ms.unsigned_abs().into());
+        shards.schedule_expiry(replicas.scheduler().job("transactional-id-expiry"), interval);
         Self { config, shards, peers: Peers::default(), commit_gate: Arc::default() }
     }
 

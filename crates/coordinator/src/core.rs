@@ -56,6 +56,14 @@ pub trait Coordinator: Send + 'static {
     /// Sets the time by which [`Coordinator::expire`] deletes stored state, in place of [`Now::wall_clock`].
     fn set_deletion_time(&mut self, _time: TimestampMs) {}
 
+    /// Begins a search for expired state, which [`Coordinator::expire`] carries out.
+    fn begin_expiry(&mut self, _now: Now) {}
+
+    /// Whether such a search has further rounds.
+    fn is_expiring(&self) -> bool {
+        false
+    }
+
     /// Handles the earliest expired timer. `None` if no timer has expired.
     fn expire(&mut self, now: Now) -> Option<Decision<Self>>;
 

@@ -85,6 +85,7 @@ pub struct GroupConfig {
     /// `offsets.retention.minutes`, in milliseconds
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
+    /// With zero, only [`Coordinator::begin_expiry`] starts a check.
     pub offsets_retention_check_interval_ms: u64,
 }
 
@@ -427,6 +428,14 @@ impl Coordinator for GroupCoordinator {
 
     fn next_deadline_ms(&self) -> Option<u64> {
         self.timers.next_deadline_ms()
+    }
+
+    fn begin_expiry(&mut self, now: Now) {
+        self.timers.schedule(Timer::Retention, now.monotonic_ms);
+    }
+
+    fn is_expiring(&self) -> bool {
+        self.offset_expiry.last_examined.is_some()
     }
 
     fn set_deletion_time(&mut self, time: TimestampMs) {

@@ -15,6 +15,10 @@ mod tests;
 mod unfinished;
 mod update;
 
+use std::time::Duration;
+
+use vltava_types::Backoff;
+
 pub use acknowledge::{AcknowledgeError, Acknowledgements};
 pub use acquire::{Acquired, Acquisition, Demand, LogBatch};
 pub use dead_letters::{Cause, DeadLetter, DeadLetterBatch, Source};
@@ -85,8 +89,9 @@ impl ShareConfig {
 
     /// How long a record waits after its failed delivery of this number.
     fn backoff_after(&self, delivery_count: i16) -> u64 {
-        let doubled = u64::from(self.backoff_ms.unsigned_abs()) << (delivery_count.clamp(1, 32) - 1);
-        doubled.min(self.max_backoff_ms.max(self.backoff_ms).unsigned_abs().into())
+        let [first, max] = [self.backoff_ms, self.max_backoff_ms.max(self.backoff_ms)]
+            .map(|ms| Duration::from_millis(ms.unsigned_abs().into()));
+        Backoff::new(first, max).after(delivery_count.max(1).unsigned_abs().into()).as_millis() as u64
     }
 
     fn lock_deadline_ms(&self, now_ms: u64) -> u64 {

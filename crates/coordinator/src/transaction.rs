@@ -44,6 +44,7 @@ pub struct TransactionConfig {
     /// `transactional.id.expiration.ms`
     pub id_expiration_ms: i32,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
+    /// With zero, only a load and [`Coordinator::begin_expiry`] start a check.
     pub expiration_interval_ms: i32,
 }
 
@@ -150,6 +151,14 @@ impl Coordinator for TransactionCoordinator {
 
     fn next_deadline_ms(&self) -> Option<u64> {
         self.timers.next_deadline_ms()
+    }
+
+    fn begin_expiry(&mut self, now: Now) {
+        self.timers.schedule(Timer::IdExpiration, now.monotonic_ms);
+    }
+
+    fn is_expiring(&self) -> bool {
+        self.last_examined.is_some()
     }
 
     fn set_deletion_time(&mut self, time: TimestampMs) {
@@ -307,9 +316,11 @@ impl TransactionCoordinator {
         let start = self.last_examined.take().map_or(Bound::Unbounded, Bound::Excluded);
         let round = self.transactions.range((start, Bound::Unbounded)).take(IDS_PER_ROUND);
         self.last_examined = round.clone().nth(IDS_PER_ROUND - 1).map(|(id, _)| id.clone());
-        let interval_ms = u64::from(self.config.expiration_interval_ms.max(1).unsigned_abs());
-        let pause_ms = if self.last_examined.is_some() { 0 } else { interval_ms };
-        self.timers.schedule(Timer::IdExpiration, now.monotonic_ms + pause_ms);
+        if self.last_examined.is_some() {
+            self.timers.schedule(Timer::IdExpiration, now.monotonic_ms);
+        } else if let pause_ms @ 1.. = self.config.expiration_interval_ms {
+            self.timers.schedule(Timer::IdExpiration, now.monotonic_ms + u64::from(pause_ms.unsigned_abs()));
+        }
         let deletion_time = self.deletion_time.unwrap_or(now.wall_clock);
         let expired = round.filter(|(_, metadata)| {
             let idle_ms = deletion_time.value().saturating_sub(metadata.last_update.value());

@@ -25,4 +25,6 @@ mod os;
 pub mod output;
 pub mod process;
 pub mod random;
+pub mod rate;
+pub mod schedule;
 pub mod task;

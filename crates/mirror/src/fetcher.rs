@@ -73,7 +73,7 @@ pub async fn run(link: Arc<Link>, mut source: Source, assignments: watch::Receiv
         let appends = round.await.unwrap_or_else(|failure| {
             if report_at <= Instant::now() {
                 report_at = Instant::now() + REPORT_INTERVAL;
-                tracing::warn!(error = %failure, "a mirror cannot fetch from its source; retrying");
+                tracing::warn!(name: "every-5-minutes", error = %failure, "a mirror cannot fetch from its source; retrying");
             }
             assignments.borrow().iter().for_each(|(partition, _)| partition.fail(&failure));
             link.reroute.notify_one();

@@ -51,7 +51,7 @@ pub async fn run(link: Arc<Link>) {
         if !flags.is_empty()
             && let Err(failure) = link.node.change(&link.name, MirrorChange::Flag(flags)).await
         {
-            tracing::warn!(mirror = link.name, "cannot record the state of mirrored partitions: {failure}");
+            tracing::warn!(name: "every-30-seconds", mirror = link.name, "cannot record the state of mirrored partitions: {failure}");
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -84,7 +84,7 @@ fn abort_transactions(partition: &LedPartition) {
         match partition.replica.append_marker(&marker, partition.leader_epoch) {
             Ok(_) => tracing::warn!(partition = %name, first_offset, "a forced promotion aborted a transaction"),
             Err(error) => {
-                tracing::warn!(partition = %name, first_offset, %error, "cannot abort a mirrored transaction")
+                tracing::warn!(name: "every-30-seconds", partition = %name, first_offset, %error, "cannot abort a mirrored transaction")
             }
         }
     }
@@ -101,6 +101,8 @@ fn skip_schema_ids(partition: &LedPartition) {
     stamp::set_partition_leader_epoch(&mut batch, partition.leader_epoch);
     match partition.replica.append_in_phase(Phase::Aborting, partition.leader_epoch, end, &batch.freeze()) {
         Ok(appended) => partition.state.lock().skipped_ids_at = appended.map(|_| end),
-        Err(error) => tracing::warn!(%error, "cannot skip the schema ids that the source may have given out"),
+        Err(error) => {
+            tracing::warn!(name: "every-30-seconds", %error, "cannot skip the schema ids that the source may have given out")
+        }
     }
 }

@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use tower::Service;
 use vltava_host::net;
 use vltava_metadata::Endpoint;
+use vltava_types::Backoff;
 
 use crate::client::FIRST_CALL_TIMEOUT;
 use crate::transport::{DATA_PREAMBLE, Transport};
@@ -48,10 +49,12 @@ pub(crate) struct Connector {
 
 #[derive(Default)]
 struct State {
-    /// The pause before the next attempt.
-    backoff: Duration,
+    /// The attempts that have failed since the last connection.
+    failures: u32,
     /// Where the latest connection leads.
     address: Option<SocketAddr>,
+    /// Whether the latest connection has reached another node.
+    is_wrong_node: bool,
 }
 
 impl Connector {
@@ -91,7 +94,14 @@ impl Connector {
     /// The latest connection has reached another node, so the next one needs a new lookup.
     pub fn on_wrong_node(&self) {
         net::forget_addresses(&self.endpoint.host);
-        *self.state.lock() = State { backoff: WRONG_NODE_BACKOFF, address: None };
+        *self.state.lock() = State { failures: u32::MAX, address: None, is_wrong_node: true };
+    }
+
+    /// The pause before the next attempt.
+    fn backoff(&self) -> Duration {
+        let mut state = self.state.lock();
+        let pause = Backoff::new(MIN_BACKOFF, max_backoff(self.plane)).after(state.failures);
+        if std::mem::take(&mut state.is_wrong_node) { WRONG_NODE_BACKOFF } else { pause }
     }
 
     async fn open(&self) -> io::Result<Transport> {
@@ -115,16 +125,16 @@ impl Service<Uri> for Connector {
     fn call(&mut self, _uri: Uri) -> Self::Future {
         let connector = self.clone();
         Box::pin(async move {
-            let backoff = connector.state.lock().backoff;
+            let backoff = connector.backoff();
             if !backoff.is_zero() {
                 tokio::time::sleep(backoff).await;
             }
             let opened = connector.open().await;
             let mut state = connector.state.lock();
-            state.backoff = (backoff * 2).clamp(MIN_BACKOFF, max_backoff(connector.plane));
+            state.failures = state.failures.saturating_add(1);
             let stream = opened?;
             let address = stream.peer_address().map(|address| SocketAddr::new(address, connector.endpoint.port));
-            *state = State { backoff: Duration::ZERO, address };
+            *state = State { address, ..State::default() };
             Ok(TokioIo::new(Watched::new(stream, connector.plane, DATA_SILENCE_TIMEOUT).with_drain_time()))
         })
     }

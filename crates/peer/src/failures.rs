@@ -56,6 +56,7 @@ impl TransferFailures {
         let mut streaks = self.0.lock();
         if streaks.entry((transfer, broker)).or_insert_with(|| Streak::new(now)).on_failure(now) {
             tracing::warn!(
+                name: "every-5-minutes",
                 %kind, %broker, %error,
                 "transfers with another broker keep failing; check that it runs, and the network between the two"
             );

@@ -145,7 +145,7 @@ impl Gate {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // Out of descriptors, most likely: wait for some to be closed instead of spinning.
-                    tracing::warn!(%error, "cannot accept a peer's connection");
+                    tracing::warn!(name: "every-second", %error, "cannot accept a peer's connection");
                     sleep(Duration::from_millis(50)).await;
                     continue;
                 }

@@ -162,7 +162,7 @@ impl Target {
     fn reconnect(&self, other: BrokerId) -> Channel {
         if WARNINGS.is_due() {
             let (Endpoint { host, port, .. }, node_id) = (&*self.connector.endpoint, self.node_id);
-            tracing::warn!("node {other} answers at {host}:{port}, the address of node {node_id}; connecting again");
+            tracing::warn!(name: "every-30-seconds", "node {other} answers at {host}:{port}, the address of node {node_id}; connecting again");
         }
         let _entered = self.runtime.enter();
         self.connector.on_wrong_node();

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_host::net::{self, TcpStream};
+use vltava_host::rate::TokenBucket;
 use vltava_metadata::Endpoint;
 use vltava_security::tls::{Connector, HandshakeError};
 use vltava_security::{SecurityProtocol, sasl};
@@ -132,7 +133,7 @@ pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
         && error.kind() == io::ErrorKind::PermissionDenied
     {
         if dialer.warnings.is_due() {
-            tracing::warn!("cannot connect to the node at {}:{}: {error}", endpoint.host, endpoint.port);
+            tracing::warn!(name: "every-30-seconds", "cannot connect to the node at {}:{}: {error}", endpoint.host, endpoint.port);
         }
         sleep(REFUSAL_BACKOFF).await;
     }
@@ -141,20 +142,15 @@ pub(crate) async fn dial(endpoint: &Endpoint) -> io::Result<Transport> {
 
 /// Limits a repeated warning to one in [`WARNING_INTERVAL`].
 #[derive(Default)]
-pub(crate) struct Throttle(Mutex<Option<Instant>>);
+pub(crate) struct Throttle(Mutex<TokenBucket>);
 
 impl Throttle {
     pub(crate) const fn new() -> Self {
-        Self(Mutex::new(None))
+        Self(Mutex::new(TokenBucket::new()))
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
+        self.0.lock().admit(WARNING_INTERVAL, 1, Instant::now())
     }
 }
 

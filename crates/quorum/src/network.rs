@@ -149,6 +149,7 @@ impl PeerConnection {
         let Some((error, metrics)) = error.zip(metrics) else { return failures.clear(self.target) };
         if failures.on_failure(self.target, metrics.current_term, Instant::now()) {
             tracing::warn!(
+                name: "every-30-seconds",
                 node_id = self.target,
                 %error,
                 "sending metadata {what} to a running node keeps failing; check its log, its disk and the network"

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, Probe, probe_process};
 use vltava_peer::raft::{DescribeResponse, RaftClient};
-use vltava_types::IncarnationId;
+use vltava_types::{Backoff, IncarnationId};
 
 use crate::identity::incarnation_from_wire;
 use crate::peers::{Peers, address};
@@ -39,18 +39,18 @@ pub(crate) async fn is_dead(
 ) -> bool {
     let deadline = Instant::now() + max_wait;
     let last_address = known.and_then(|known| peers.known(node_id)?.address_of(known));
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::new(FIRST_PAUSE, max_wait);
     loop {
         match timeout_at(deadline, probe_once(endpoint, node_id, known, last_address)).await {
             Ok(Liveness::Dead) => return true,
             Ok(Liveness::Alive) | Err(_) => return false,
             Ok(Liveness::Unknown) => {}
         }
+        let pause = backoff.on_failure();
         if Instant::now() + pause >= deadline {
             return false;
         }
         sleep(pause).await;
-        pause *= 2;
     }
 }
 

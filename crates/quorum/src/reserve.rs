@@ -72,7 +72,7 @@ impl Reserve {
                 Ok(()) => state.is_held = true,
                 Err(error) => {
                     let _ = fs::remove_file(&self.path);
-                    tracing::warn!(%error, "cannot reserve disk space for the metadata log");
+                    tracing::warn!(name: "every-30-seconds", %error, "cannot reserve disk space for the metadata log");
                 }
             }
         }

@@ -127,6 +127,7 @@ pub(crate) fn counts(identity: &Identity, voter: u64, last: Option<LogId>, candi
     if logs.reported_at.is_none_or(|at| at + REPORT_INTERVAL <= now) {
         logs.reported_at = Some(now);
         tracing::warn!(
+            name: "every-30-seconds",
             "voter {voter} has lost committed metadata, as after a restore from a backup, so its vote does not count \
              until it has caught up. Start the other voters; if they are lost, see `vltava quorum recover`"
         );

@@ -7,7 +7,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use vltava_client::admin::{EARLIEST, LATEST};
 use vltava_host::task::{self, JoinHandle};
-use vltava_types::Offset;
+use vltava_types::{Backoff, Offset};
 
 use crate::error::Result;
 use crate::log::{Chunk, Log};
@@ -29,8 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A shorter outage is an ordinary change of leader, which is not logged and which [`Reader::find_latest`] waits for.
 const FAILOVER_TIME: Duration = Duration::from_secs(5);
 
-const MIN_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
 
 /// The skipped records that are logged, of one pass over the log.
 const MAX_WARNINGS: usize = 10;
@@ -165,7 +164,7 @@ impl Drop for Reader {
 }
 
 async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progress>) {
-    let (mut backoff, mut is_reported) = (MIN_BACKOFF, false);
+    let (mut backoff, mut is_reported) = (BACKOFF, false);
     demand.notified().await;
     loop {
         let started = Instant::now();
@@ -176,7 +175,7 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
         let known = Arc::clone(&progress.borrow().snapshot);
         match catch_up(&mut log, known).await {
             Ok(snapshot) => {
-                backoff = MIN_BACKOFF;
+                backoff.reset();
                 if std::mem::take(&mut is_reported) {
                     tracing::info!("the schema registry is available again");
                 }
@@ -199,8 +198,7 @@ async fn follow(mut log: Log, demand: Arc<Notify>, progress: watch::Sender<Progr
                     demand.notify_one();
                 }
                 progress.send_modify(|progress| progress.failure = Some((started, error)));
-                sleep(backoff).await;
-                backoff = MAX_BACKOFF.min(backoff * 2);
+                sleep(backoff.on_failure()).await;
             }
         }
         // After the topic's deletion, one more attempt brings the state up to date.

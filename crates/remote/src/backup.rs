@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use vltava_admin_messages::inventory::Kind;
 use vltava_admin_messages::tiering::BackupStatus;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::configs::ConfigValue;
@@ -28,6 +29,7 @@ use crate::node::Node;
 use crate::status::Job;
 
 const ENABLE: &str = "vltava.backup.enable";
+const EXCLUDE: &str = "vltava.backup.exclude";
 const INTERVAL: &str = "vltava.backup.interval.ms";
 
 /// The time that a point may take beyond two intervals.
@@ -101,9 +103,15 @@ pub(crate) fn kept(node: &Node) -> Option<BackupPoint> {
     newest(&node.image()).filter(|_| is_true(node, ENABLE))
 }
 
-/// A topic that is being restored serves no snapshot, so the points leave it out.
-fn is_restoring(image: &ClusterImage, topic_id: TopicId) -> bool {
-    image.remote.restores_of(topic_id).any(|(_, restore)| !matches!(restore.state, RestoreState::Finished { .. }))
+/// Whether the points leave a topic out: on request, or because it is being restored and serves no snapshot.
+fn is_left_out(node: &Node, image: &ClusterImage, topic_id: TopicId) -> bool {
+    let value = node.config.with_image(image).topic_value(topic_id, EXCLUDE).and_then(|it| it.value);
+    let is_excluded = value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    (is_excluded && image.topic_name(topic_id).is_some_and(|name| Kind::of_topic(name) == Kind::Topics))
+        || image
+            .remote
+            .restores_of(topic_id)
+            .any(|(_, restore)| !matches!(restore.state, RestoreState::Finished { .. }))
 }
 
 fn is_true(node: &Node, setting: &str) -> bool {

@@ -5,10 +5,11 @@
 mod joining;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, sleep};
 use vltava_host::random;
+use vltava_host::schedule::Stopwatch;
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::remote::{RemoteSegment, SegmentId};
@@ -38,13 +39,13 @@ struct Merge {
 
 /// One merge runs at a time, which leaves half of the memory to the uploads.
 pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
-    let (mut failed_at, mut has_merged) = (BTreeMap::<(TopicPartition, SegmentId), Instant>::new(), false);
+    let (mut failed_at, mut has_merged) = (BTreeMap::<(TopicPartition, SegmentId), Stopwatch>::new(), false);
+    let mut job = node.job("segment-merges");
     loop {
-        if !std::mem::take(&mut has_merged) {
-            sleep(node.task_interval()).await;
-        }
+        job.wait(if std::mem::take(&mut has_merged) { Duration::ZERO } else { node.task_interval() }).await;
         let interval_ms = node.number("vltava.remote.storage.merge.interval.ms") as i64;
         if interval_ms == 0 || node.access().is_none() || REMOTE_STORAGE_VERSION.level(&node.image()) < 2 {
+            job.succeed_if(node.access().is_some());
             continue;
         }
         failed_at.retain(|_, at| at.elapsed() < node.task_interval() * RETRY_INTERVALS);
@@ -61,10 +62,11 @@ pub async fn run(node: &Node, store: &dyn Store, uploader: &Uploader<'_>) {
         for merge in due.await {
             let (id, result) = (merge.leader.partition, merge.run(node, store, uploader).await);
             has_merged |= result == Ok(true);
-            failed_at.extend(result.is_err().then(|| ((id, merge.parts[0].id), Instant::now())));
+            failed_at.extend(result.is_err().then(|| ((id, merge.parts[0].id), Stopwatch::start())));
             let problem = result.err().map(|error| format!("cannot merge segments of {}: {error}", merge.name));
             node.problems.report(Job::Merge(id), problem);
         }
+        job.succeed_if(has_merged || failed_at.is_empty());
     }
 }
 

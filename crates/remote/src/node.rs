@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_config::BrokerConfig;
+use vltava_host::schedule::Job;
 use vltava_host::task;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::controller::{ControllerError, ControllerRequest, ControllerResponse};
@@ -99,6 +100,10 @@ impl Node {
 
     pub fn task_interval(&self) -> Duration {
         self.duration("remote.log.manager.task.interval.ms")
+    }
+
+    pub fn job(&self, name: &'static str) -> Job {
+        self.replicas.scheduler().job(name)
     }
 
     /// The tiered partitions that this broker leads.

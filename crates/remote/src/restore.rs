@@ -2,14 +2,16 @@
 //!
 //! Any broker plans a topic's restore and has the controller create it (`planning`). Each leader then copies its
 //! partition as a series of uploads (`copier`), or into its log if it is not tiered (`refill`). The image and the logs hold
-//! the progress, so a restore survives any restart. `points` and `settings` serve restores from a backup.
+//! the progress, so a restore survives any restart. `points`, `deleted`, `schemas` and `settings` serve restores from a backup.
 
 mod contents;
 pub(crate) mod copier;
+mod deleted;
 mod groups;
 mod planning;
 mod points;
 pub(crate) mod refill;
+mod schemas;
 mod selection;
 mod settings;
 

@@ -17,8 +17,9 @@ const CONCURRENT_CHANGES: usize = 8;
 const FOLLOWER_CHECK_PAUSE: Duration = Duration::from_millis(250);
 
 pub async fn run(node: &Node) {
+    let mut job = node.job("tiered-retention");
     loop {
-        tokio::time::sleep(node.task_interval()).await;
+        job.wait(node.task_interval()).await;
         let paused_until_ms = node.number(CLEANUP_PAUSED_UNTIL);
         let image = node.image();
         let changes = node.survey(move |partition, position| {
@@ -35,12 +36,15 @@ pub async fn run(node: &Node) {
         });
         let mut results =
             stream::iter(changes.await).map(|change| node.change(change)).buffer_unordered(CONCURRENT_CHANGES);
-        // After a timeout, the remaining decisions may rest on outdated configs.
-        while results
-            .next()
-            .await
-            .is_some_and(|result| !result.is_err_and(|error| error.code == ErrorCode::RequestTimedOut))
-        {}
+        let mut has_succeeded = true;
+        while let Some(result) = results.next().await {
+            has_succeeded &= result.is_ok();
+            // After a timeout, the remaining decisions may rest on outdated configs.
+            if result.is_err_and(|error| error.code == ErrorCode::RequestTimedOut) {
+                break;
+            }
+        }
+        job.succeed_if(has_succeeded);
     }
 }
 

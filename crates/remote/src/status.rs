@@ -208,12 +208,17 @@ impl Problems {
         });
     }
 
-    /// Sets or clears a job's problem, and logs a new one.
+    /// Sets or clears a job's problem, and logs its beginning and its end.
     pub fn report(&self, job: Job, problem: Option<String>) {
         match problem {
             Some(problem) if self.set(job, &problem) => tracing::warn!("{problem}; retrying"),
             Some(_) => {}
-            None => _ = self.clear(job),
+            None => {
+                let ended = self.0.lock().remove(&job);
+                if let Some((problem, _)) = ended {
+                    tracing::info!("this has ended: {problem}");
+                }
+            }
         }
     }
 

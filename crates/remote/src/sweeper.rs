@@ -9,7 +9,7 @@ pub mod notice;
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tokio::time::{Instant, sleep};
+use vltava_host::schedule::Stopwatch;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::remote::{Generation, RemoteLog, RestoreSource, RestoreState, SegmentId};
 use vltava_types::{PartitionIndex, TopicId, TopicPartition, mutation};
@@ -59,8 +59,9 @@ pub fn has_ended(image: &ClusterImage, generation: Generation) -> bool {
 
 pub async fn run(node: &Node, store: &dyn Store) {
     let (mut topics, mut tenure, mut noticed, mut swept_at) = (TopicCatalog::default(), None, None, None);
+    let mut job = node.job("bucket-sweep");
     loop {
-        sleep(node.task_interval()).await;
+        job.wait(node.task_interval()).await;
         let image = node.image();
         let Some(access) = node.access().filter(|it| image.remote.store_id == Some(it.store_id)) else { continue };
         let current = Some((access.store_id, access.adoptions));
@@ -71,10 +72,11 @@ pub async fn run(node: &Node, store: &dyn Store) {
             node.problems.clear(Job::Sweep);
             node.problems.clear(Job::Catalog);
             topics = TopicCatalog::default();
+            job.succeed();
             continue;
         }
         let interval = node.duration("vltava.remote.storage.sweep.interval.ms");
-        let is_due = swept_at.is_none_or(|at: Instant| interval <= at.elapsed());
+        let is_due = swept_at.is_none_or(|at: Stopwatch| interval <= at.elapsed());
         let (sweep, generations) =
             (Sweep { node, store, access }, (image.remote.next_generation, image.remote.topics.len()));
         // The catalog is first, or a restore would take trimmed segments for lost ones. A failure does not prevent the
@@ -90,13 +92,13 @@ pub async fn run(node: &Node, store: &dyn Store) {
         if is_due {
             match sweep.everything().await {
                 Ok(()) => {
-                    node.problems.clear(Job::Sweep);
-                    swept_at = Some(Instant::now());
+                    node.problems.report(Job::Sweep, None);
+                    swept_at = Some(Stopwatch::start());
                 }
                 Err(error) => {
                     // A lock can last for years, so it waits for the next regular sweep.
                     if let StoreError::Refused(_) = error {
-                        swept_at = Some(Instant::now());
+                        swept_at = Some(Stopwatch::start());
                     }
                     if sweep.access().is_ok() && node.problems.set(Job::Sweep, &error) {
                         tracing::warn!(%error, "cannot delete obsolete objects; retrying");
@@ -104,6 +106,7 @@ pub async fn run(node: &Node, store: &dyn Store) {
                 }
             }
         }
+        job.succeed_if(node.problems.get(Job::Sweep).or_else(|| node.problems.get(Job::Catalog)).is_none());
     }
 }
 

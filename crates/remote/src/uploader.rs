@@ -15,14 +15,15 @@ use bytes::Bytes;
 use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt, TryStreamExt};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
+use vltava_host::schedule::{self, Stopwatch};
 use vltava_host::{clock, random, task};
 use vltava_metadata::controller::remote::{RemoteChange, RemoteLeader};
 use vltava_metadata::remote::{SegmentId, StoreId};
 use vltava_replica::partition::{Partition, TierPosition};
 use vltava_replica::quota::Quota;
 use vltava_storage::{LogReader, PacedJob, PartitionName, ReadLimits, StorageError};
-use vltava_types::{ErrorCode, Offset, TopicPartition, mutation};
+use vltava_types::{ErrorCode, Offset, TimestampMs, TopicPartition, mutation};
 
 use crate::layout::{self, SegmentKeys};
 use crate::manifest::Manifest;
@@ -64,33 +65,39 @@ struct Backlog {
     end: Option<Offset>,
     /// Replaces `end` once the records have waited for the upload interval.
     overdue_end: Option<Offset>,
+    /// The time of the last upload, or else of the oldest pending segment.
+    known_since: TimestampMs,
 }
 
 pub async fn run(node: &Node, uploader: &Uploader<'_>) {
-    let survey = || async {
-        sleep(node.task_interval()).await;
-        node.survey(Backlog::of).await
+    let survey = |mut job: schedule::Job| async move {
+        job.wait(node.task_interval()).await;
+        (node.survey(Backlog::of).await, job)
     };
-    let mut next_survey = Box::pin(survey());
+    let (mut next_survey, started_at) = (Box::pin(survey(node.job("uploads"))), clock::now());
     let (mut uploads, mut uploading) = (FuturesUnordered::new(), BTreeSet::new());
     // When each partition's pending offset was first seen with records.
-    let mut waiting: BTreeMap<(TopicPartition, Offset), Instant> = BTreeMap::new();
+    let mut waiting: BTreeMap<(TopicPartition, Offset), Stopwatch> = BTreeMap::new();
     loop {
-        let backlogs = tokio::select! {
+        let (backlogs, job) = tokio::select! {
             biased;
             Some(id) = uploads.next() => {
                 uploading.remove(&id);
                 continue;
             }
-            backlogs = &mut next_survey => backlogs,
+            surveyed = &mut next_survey => surveyed,
         };
-        next_survey.set(survey());
+        job.succeed_if(uploading.iter().all(|id| node.problems.get(Job::Upload(*id)).is_none()));
+        next_survey.set(survey(job));
         let (before, interval) =
             (std::mem::take(&mut waiting), node.duration("vltava.remote.storage.upload.interval.ms"));
-        for Backlog { partition, leader, pending_offset, end, overdue_end } in backlogs {
+        for Backlog { partition, leader, pending_offset, end, overdue_end, known_since } in backlogs {
             let key = (partition.id(), pending_offset);
-            let since = *waiting.entry(key).or_insert_with(|| before.get(&key).copied().unwrap_or_else(Instant::now));
-            let end = if interval <= since.elapsed() { overdue_end } else { end };
+            let since =
+                *waiting.entry(key).or_insert_with(|| before.get(&key).copied().unwrap_or_else(Stopwatch::start));
+            // Records that began to wait before this process started must not wait anew.
+            let inherited = Duration::from_millis(started_at.0.saturating_sub(known_since.0).max(0).unsigned_abs());
+            let end = if interval <= since.elapsed().saturating_add(inherited) { overdue_end } else { end };
             if let Some(end) = end.filter(|end| pending_offset < *end)
                 && uploading.insert(partition.id())
             {
@@ -110,12 +117,14 @@ impl Backlog {
             position.last_stable_offset
         };
         let end = |is_overdue| plan::upload_end(&pending, &config, stable_end, is_overdue, clock::now());
-        (!pending.is_empty()).then(|| Self {
+        let last_upload = position.tier.log.as_ref().and_then(|log| log.segments().last());
+        pending.first().map(|oldest| Self {
             partition: Arc::clone(partition),
             leader: position.leader,
             pending_offset: position.pending_offset(),
             end: end(false),
             overdue_end: end(true),
+            known_since: last_upload.map_or(oldest.max_timestamp, |segment| segment.uploaded_at),
         })
     }
 }
@@ -129,7 +138,7 @@ impl<'a> Uploader<'a> {
         let (job, problems) = (Job::Upload(partition.id()), &self.node.problems);
         loop {
             match self.upload_next(&partition, leader, end).await {
-                Ok(true) => _ = problems.clear(job),
+                Ok(true) => problems.report(job, None),
                 Ok(false) => return partition.id(),
                 Err(error) => {
                     if problems.set(job, &error) {

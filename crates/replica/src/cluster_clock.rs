@@ -2,9 +2,13 @@
 //!
 //! A clock that is ahead would delete live data. One that is behind would write timestamps for which the other brokers
 //! delete it. Both use the median of the nodes' clocks instead. The other clocks are extrapolated with the monotonic
-//! clock, so a jump of the local one is corrected at once.
+//! clock, so a jump of the local one deletes nothing.
+//!
+//! The monotonic clock stops while a machine sleeps. A sleep therefore looks like a jump, although the other clocks have
+//! moved too. Until they have been read again, timestamps follow the later time and deletions the earlier.
 
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use vltava_host::clock;
 use vltava_types::{TimestampMs, mutation};
@@ -23,6 +27,8 @@ pub const NOTHING_EXPIRED: TimestampMs = TimestampMs(0);
 pub struct ClusterClock {
     started: Instant,
     others: RwLock<OtherClocks>,
+    /// Asks for new readings.
+    pub(crate) has_jumped: Notify,
 }
 
 /// The time at one moment.
@@ -33,7 +39,7 @@ pub struct ClusterTime {
     pub now: TimestampMs,
     /// For timestamps: `now`, or a later clock that no majority contradicts. A late timestamp only delays a deletion.
     pub latest: TimestampMs,
-    /// No other clock has been read yet, although the cluster has other nodes.
+    /// The cluster has other nodes, whose clocks have not been read since the start, or since the local clock jumped.
     pub awaits_reading: bool,
     /// For deletions by age. Never later than the local clock, which sets the modification times of files.
     pub deletion_time: TimestampMs,
@@ -52,17 +58,25 @@ pub(crate) struct OtherClocks {
     pub valid_until_ms: i64,
     /// Without a reading, nothing may be deleted by age.
     pub are_required: bool,
+    /// The local clock's offset when the others were read.
+    pub local_offset_ms: Option<i64>,
+    /// Its offset when it was last compared with all nodes, whether or not they answered.
+    pub compared_offset_ms: Option<i64>,
 }
 
 impl ClusterClock {
     /// The clock of a node without peers.
     pub(crate) fn new() -> Self {
-        Self { started: Instant::now(), others: RwLock::default() }
+        Self { started: Instant::now(), others: RwLock::default(), has_jumped: Notify::new() }
     }
 
     #[must_use]
     pub fn read(&self) -> ClusterTime {
-        self.others.read().check(clock::now(), self.monotonic_ms())
+        let (others, local, monotonic_ms) = (self.others.read(), clock::now(), self.monotonic_ms());
+        if has_jumped(others.compared_offset_ms, local.value() - monotonic_ms) {
+            self.has_jumped.notify_one();
+        }
+        others.check(local, monotonic_ms)
     }
 
     /// See [`ClusterTime::latest`].
@@ -87,6 +101,11 @@ impl ClusterClock {
         i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
+    /// The local wall clock minus [`ClusterClock::monotonic_ms`].
+    pub(crate) fn local_offset_ms(&self) -> i64 {
+        clock::now().value() - self.monotonic_ms()
+    }
+
     pub(crate) fn set(&self, others: OtherClocks) {
         if !mutation::is_off("cluster-clock") {
             *self.others.write() = others;
@@ -94,8 +113,22 @@ impl ClusterClock {
     }
 }
 
+/// Whether the local clock has jumped since it had the offset `earlier_ms`.
+pub(crate) fn has_jumped(earlier_ms: Option<i64>, offset_ms: i64) -> bool {
+    earlier_ms.is_some_and(|earlier_ms| earlier_ms.abs_diff(offset_ms) > TOLERANCE_MS.unsigned_abs())
+}
+
 impl OtherClocks {
     fn check(&self, local: TimestampMs, monotonic_ms: i64) -> ClusterTime {
+        let (mut time, offset_ms) = (self.compare(local, monotonic_ms), local.value() - monotonic_ms);
+        if has_jumped(self.local_offset_ms, offset_ms) {
+            (time.now, time.latest) = (time.now.min(local), time.latest.max(local));
+        }
+        time.awaits_reading |= self.are_required && has_jumped(self.compared_offset_ms, offset_ms);
+        time
+    }
+
+    fn compare(&self, local: TimestampMs, monotonic_ms: i64) -> ClusterTime {
         let local = local.value();
         let other = |index: usize| self.offsets_ms.get(index).map(|offset| offset.saturating_add(monotonic_ms));
         // The clock at this index, if the local one is sorted in among the others.
@@ -136,7 +169,12 @@ mod tests {
     /// Takes clocks in seconds, and returns the time for timestamps, the time for deletions and the skew.
     fn check(local: i64, others: &[i64], elapsed: i64) -> [i64; 3] {
         let offsets_ms = others.iter().map(|seconds| seconds * 1000).collect();
-        let others = OtherClocks { offsets_ms, valid_until_ms: MAX_READING_AGE_MS, are_required: true };
+        let others = OtherClocks {
+            offsets_ms,
+            valid_until_ms: MAX_READING_AGE_MS,
+            are_required: true,
+            ..OtherClocks::default()
+        };
         let time = others.check(TimestampMs(local * 1000), elapsed * 1000);
         [time.latest.value(), time.deletion_time.value(), time.skew_ms].map(|ms| ms / 1000)
     }
@@ -163,6 +201,29 @@ mod tests {
             let unread = OtherClocks { are_required, ..OtherClocks::default() };
             assert_eq!(unread.check(TimestampMs(7), 1).awaits_reading, are_required);
         }
+    }
+
+    #[test]
+    fn after_a_jump_either_time_may_be_right_until_the_others_are_read_again() {
+        let mut others = OtherClocks {
+            offsets_ms: vec![500_000; 2],
+            valid_until_ms: MAX_READING_AGE_MS,
+            are_required: true,
+            local_offset_ms: Some(500_000),
+            compared_offset_ms: Some(500_000),
+        };
+        let check = |others: &OtherClocks, local: i64| {
+            let time = others.check(TimestampMs(local * 1000), 0);
+            ([time.now, time.latest, time.deletion_time].map(|it| it.value() / 1000), time.awaits_reading)
+        };
+        assert_eq!(check(&others, 503), ([503; 3], false));
+        assert_eq!(check(&others, 900), ([500, 900, 500], true));
+        assert_eq!(check(&others, 100), ([100, 500, 100], true));
+        // Nobody has answered.
+        others.compared_offset_ms = Some(900_000);
+        assert_eq!(check(&others, 900), ([500, 900, 500], false));
+        others.local_offset_ms = Some(900_000);
+        assert_eq!(check(&others, 900), ([500; 3], false));
     }
 
     #[test]

@@ -63,13 +63,14 @@ pub(crate) async fn send_proposals(
             Ok(ControllerResponse::AlterPartitions(Ok(outcomes))) => (outcomes.into_iter().collect(), None),
             Ok(ControllerResponse::AlterPartitions(Err(error))) => {
                 tracing::warn!(
-                    code = %error.code, message = %error.message, "the controller rejected a request for isr changes"
+                    name: "every-30-seconds",
+                    code = %error.code, reason = %error.message, "the controller rejected a request for isr changes"
                 );
                 (BTreeMap::new(), Some(error.code))
             }
             Ok(other) => unreachable!("unexpected response to AlterPartitions: {other:?}"),
             Err(unavailable) => {
-                tracing::warn!(%unavailable, "the controller did not answer a request for isr changes");
+                tracing::warn!(name: "every-30-seconds", %unavailable, "the controller did not answer a request for isr changes");
                 (BTreeMap::new(), None)
             }
         };

@@ -66,6 +66,7 @@ pub use inspection::{Inspection, InspectionSummary, LeaderInspection};
 pub use leader::{FollowerRead, NotLeading};
 pub(crate) use leader::{ReadSource, ThrottledSides};
 use lock::PartitionLock;
+pub(crate) use maintenance::IdleMark;
 pub use mirroring::MirrorPosition;
 pub use read::{FetchResult, Isolation, ReadRequest, ReadResult};
 pub(crate) use relocation::{COPY_BYTES, RelocationError};

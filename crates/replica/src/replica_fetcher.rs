@@ -26,7 +26,7 @@ use vltava_peer::replica::{
 };
 use vltava_peer::{CallError, Plane};
 use vltava_replication::catch_up::Grant;
-use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
+use vltava_types::{Backoff, BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, TopicPartition, mutation};
 
 use self::granter::{Granter, StreamGrants};
 use crate::dirty_set::DirtySet;
@@ -34,9 +34,8 @@ use crate::disk::Disk;
 use crate::partition::{LeaderUpdateError, Partition};
 use crate::stream_memory::MemoryShare;
 
-/// The backoff after a stream breaks. It doubles up to [`MAX_BACKOFF`] while no stream can be opened.
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// After a stream breaks. It grows while no stream can be opened.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 /// How long opening a stream may take. The connection's own timeouts detect a silent leader much sooner.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -252,7 +251,7 @@ async fn run(
     streams: Arc<AtomicU64>,
     granter: Arc<Granter>,
 ) {
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         while assignment.is_empty() {
             assignment.changed.notified().await;
@@ -276,7 +275,7 @@ async fn run(
                         context.on_stream_lost(leader);
                     }
                     if stream.has_received || outcome.is_ok() {
-                        backoff = MIN_BACKOFF;
+                        backoff.reset();
                     }
                     outcome
                 }
@@ -286,8 +285,7 @@ async fn run(
                 context.failures().record(Transfer::ReplicaStream, leader, &error);
             }
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        tokio::time::sleep(backoff.on_failure()).await;
     }
 }
 
@@ -548,6 +546,7 @@ impl<'a> Stream<'a> {
             self.outgoing.unsubscribe.push(update.id);
         } else if let Err(error) = outcome {
             tracing::warn!(
+                name: "every-30-seconds",
                 partition = %partition.name(), leader = %self.leader, %error, "rejected an update from the leader"
             );
             pause = REJECTION_PAUSE;

@@ -43,6 +43,7 @@ mod log_remover;
 mod maintenance;
 mod moves;
 mod peer_requests;
+mod progress;
 mod promises;
 mod repair;
 mod roles;
@@ -63,6 +64,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Duration, Instant};
 use vltava_config::BrokerConfig;
+use vltava_host::schedule::Scheduler;
 use vltava_metadata::ClusterImage;
 use vltava_metadata::controller::{FullReplica, LogEnd, LogEvidence};
 use vltava_peer::CallError;
@@ -98,6 +100,7 @@ use maintenance::Maintenance;
 pub use moves::FutureReplica;
 use moves::LogMover;
 use peer_requests::PeerRequests;
+use progress::JobProgress;
 use repair::Repairer;
 use roles::RoleAssigner;
 use scrub::Scrubber;
@@ -185,21 +188,32 @@ impl ReplicaManager {
         let opener = LogOpener::new(&broker, &context, &log_dirs, &partitions, &remover, found, absent);
         let roles = RoleAssigner::new(&broker, &partitions, &fetchers, &log_ends, &remover);
         let repairer = Repairer::new(&broker, &fetchers);
-        let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &assigned);
+        let progress = JobProgress::load(&log_dirs);
+        let checkpointer = Checkpointer::new(broker.id(), &log_dirs, &partitions, &progress, &assigned);
         let closer =
             LogCloser::new(&broker, previous_broker_epoch, &log_dirs, &partitions, &opener, &remover, &checkpointer);
         let handovers = Handovers::new(&broker, &partitions);
         let jobs = Jobs {
+            scheduler: Scheduler::default(),
             links: LinkMonitor::new(&broker, &context, &handovers),
             slow_disks: DiskMonitor::new(&broker, &log_dirs, &partitions, &handovers),
             recorder: Arc::clone(opener.recorder()),
             set_aside: SetAsideSweeper::new(&broker, &log_dirs, &partitions, &applied),
             applier: ImageApplier::new(&broker, roles, opener, remover, &mover, assigned_sender, applied_sender),
             isolation: IsolationDetector::new(&broker, &context, &partitions, &applied),
-            maintenance: Maintenance::new(&broker, &config, &context, &log_dirs, &partitions, repairer, &assigned),
+            maintenance: Maintenance::new(
+                &broker,
+                &config,
+                &context,
+                &log_dirs,
+                &partitions,
+                &progress,
+                repairer,
+                &assigned,
+            ),
             cleaner: LogCleaner::new(&config, &partitions, &context.clock),
             checkpointer,
-            scrubber: Scrubber::new(&broker.config, &partitions),
+            scrubber: Scrubber::new(&broker, &partitions, &progress, &applied),
             log_dir_failures: LogDirFailureHandler::new(&broker, &context, &log_dirs, &partitions, &fetchers, offline),
         };
         Self {
@@ -261,6 +275,12 @@ impl ReplicaManager {
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {
         &self.context.clock
+    }
+
+    /// The scheduler of all periodic jobs of this broker.
+    #[must_use]
+    pub const fn scheduler(&self) -> &Scheduler {
+        &self.jobs.scheduler
     }
 
     /// The set-aside data of each directory, by reason. It is measured every ten seconds.

@@ -274,6 +274,15 @@ impl ProducerStates {
         });
     }
 
+    /// Records that the producers without a batch from `offset` on were already idle at `since`. Snapshots do not store
+    /// that time.
+    pub fn on_idle_below(&mut self, offset: Offset, since: TimestampMs) {
+        let is_idle = |entry: &&mut ProducerEntry| entry.batches.back().is_none_or(|last| last.last_offset < offset);
+        for entry in self.producers.values_mut().filter(is_idle) {
+            entry.idle_since.0 = Some(entry.idle_since.0.map_or(since, |known| known.min(since)));
+        }
+    }
+
     /// All state as snapshot entries, ordered by producer and then by offset.
     pub fn snapshot(&self) -> impl Iterator<Item = ProducerSnapshotEntry> + '_ {
         self.producers.iter().flat_map(|(&producer_id, entry)| entry.snapshot(producer_id))

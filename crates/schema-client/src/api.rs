@@ -153,6 +153,32 @@ impl Client {
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
+    /// Registers a schema under its former id, and returns its version. `body` is the request's JSON, with `id` and perhaps
+    /// `version`. The subject is in the mode `IMPORT` meanwhile.
+    pub async fn import(&self, subject: &str, body: &serde_json::Value) -> Result<i32, Error> {
+        let mode_path = format!("/mode/{}", segment(subject)?);
+        let own_mode = match self.mode_at(mode_path.clone()).await {
+            Err(error) if error.status() == Some(404) => None,
+            mode => Some(mode?),
+        };
+        let forced = format!("{mode_path}?force=true");
+        let set_mode = |mode: &str| self.send(Method::PUT, &forced, serde_json::json!({ "mode": mode }));
+        set_mode("IMPORT").await?;
+        let imported = self.send(Method::POST, &format!("{}/versions", path(subject)?), body.clone()).await;
+        match own_mode {
+            Some(mode) => set_mode(&mode).await?,
+            None => self.transport().send(Method::DELETE, &mode_path, Bytes::new()).await?,
+        };
+        let version = imported?["version"].as_i64().and_then(|version| i32::try_from(version).ok());
+        version.ok_or_else(|| Error::Config("the registry has not named the imported version".to_owned()))
+    }
+
+    /// Sets how the subject's records count nested Protobuf messages: `COMPILED` or `DECLARED`. Only Vltava's registry has that.
+    pub async fn set_message_indexes(&self, subject: &str, indexes: &str) -> Result<(), Error> {
+        let body = serde_json::json!({ "messageIndexes": indexes });
+        self.send(Method::PUT, &format!("/config/{}", segment(subject)?), body).await.map(drop)
+    }
+
     /// Which of `WRITE`, `DELETE` and `ALTER_CONFIGS` the user's ACLs allow on a subject. Only Vltava's registry answers.
     pub async fn operations(&self, subject: &str) -> Result<Vec<String>, Error> {
         self.get(format!("/v1/operations/{}", segment(subject)?)).await
@@ -183,8 +209,11 @@ impl Client {
     }
 
     async fn set_level_at(&self, path: &str, level: Level) -> Result<(), Error> {
-        let body = serde_json::json!({ "compatibility": level }).to_string();
-        self.transport().send::<serde_json::Value>(Method::PUT, path, body.into()).await.map(drop)
+        self.send(Method::PUT, path, serde_json::json!({ "compatibility": level })).await.map(drop)
+    }
+
+    async fn send(&self, method: Method, path: &str, body: serde_json::Value) -> Result<serde_json::Value, Error> {
+        self.transport().send(method, path, body.to_string().into()).await
     }
 
     async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T, Error> {

@@ -16,7 +16,6 @@ mod pass;
 mod range;
 mod retention;
 mod swap;
-mod throttle;
 mod transactions;
 
 use std::sync::Arc;
@@ -28,7 +27,6 @@ pub use pass::{CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, Cleanin
 pub use range::{CleanableRange, LogFacts, SegmentFacts, cleanable_range, dirtiest};
 pub use swap::CleanedSegment;
 pub(crate) use swap::finish_interrupted_swaps;
-pub use throttle::Throttle;
 
 use crate::transaction_index::overlapping;
 use crate::{Log, StorageError};

@@ -1,7 +1,9 @@
 //! Deprecated aliases of renamed public items, so that released programs keep compiling.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use vltava_host::rate::TokenBucket;
 use vltava_types::{LeaderEpoch, Offset};
 
 use crate::{
@@ -108,5 +110,21 @@ impl LogReader {
     #[deprecated(since = "0.1.2", note = "renamed to `end_of_corruption`")]
     pub fn end_of_damage(&self, offset: Offset) -> Result<Offset, StorageError> {
         self.end_of_corruption(offset)
+    }
+}
+
+/// Spreads bytes over time so that their rate stays below a limit.
+#[deprecated(since = "0.1.4", note = "use `vltava_host::rate::TokenBucket`")]
+#[derive(Clone, Debug, Default)]
+pub struct Throttle(TokenBucket, i64);
+
+#[expect(deprecated, reason = "the methods of the deprecated type")]
+impl Throttle {
+    /// How long to pause after `bytes` were read or written.
+    pub fn pause_after(&mut self, bytes: u64, max_bytes_per_second: f64, now_ms: i64) -> Duration {
+        let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.1, now_ms)).max(0);
+        self.0.charge(-(elapsed_ms as f64) / 1000.0 * max_bytes_per_second.max(1.0));
+        self.0.charge(bytes as f64);
+        self.0.pause(max_bytes_per_second)
     }
 }

@@ -65,7 +65,7 @@ enum Existence {
     Deferred,
     /// It was deferred and has been created, but its directory is not synced yet.
     Created,
-    /// It was never created, and its log was deleted. Its path may belong to another log now.
+    /// It has left its log without being open, or was never created. Its path may belong to another file now.
     Cancelled,
 }
 
@@ -172,6 +172,29 @@ impl LazyFile {
         if self.existence() == Existence::Cancelled { Ok(()) } else { self.open_and_hold(true).map(drop) }
     }
 
+    /// Whether the file is deferred or has an unwritten tail, so that it cannot leave its log without being opened.
+    pub fn is_incomplete(&self) -> bool {
+        self.existence() == Existence::Deferred || self.unwritten_bytes() > 0
+    }
+
+    /// [`LazyFile::keep_open`], unless the limit is reached.
+    pub fn keep_open_within_limit(&self) -> Result<(), StorageError> {
+        if HELD.load(Ordering::Relaxed) < *MAX_HELD { self.keep_open() } else { Ok(()) }
+    }
+
+    /// Runs `unlink`, which renames or removes the files or their directory. If it succeeds, the files that are not held
+    /// are never opened again: their reads fail with [`StorageError::Truncated`].
+    pub fn unlink_all<'a, E>(
+        files: impl IntoIterator<Item = &'a Arc<Self>>,
+        unlink: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut closed = Vec::from_iter(files.into_iter().map(|file| file.descriptor.lock()));
+        closed.retain(|descriptor| descriptor.held.is_none());
+        unlink()?;
+        closed.iter_mut().for_each(|descriptor| descriptor.existence = Existence::Cancelled);
+        Ok(())
+    }
+
     /// Whether the descriptor is held.
     pub fn is_open(&self) -> bool {
         self.descriptor.lock().held.is_some()
@@ -221,8 +244,8 @@ impl LazyFile {
     }
 
     fn open_and_hold(&self, ignore_limit: bool) -> Result<Arc<File>, StorageError> {
-        // The lock is held until the file is open. Code that renames or removes the file calls `keep_open` first, so
-        // the path is valid whenever no descriptor is held.
+        // The lock is held until the file is open. Code that renames or removes the file does so in `unlink_all`, so the
+        // path is valid unless the file is held or cancelled.
         let locked =
             if fs::may_wait() { Some(self.descriptor.lock()) } else { self.descriptor.try_lock_for(MAX_LOCK_WAIT) };
         let mut descriptor = locked.ok_or_else(would_wait).at(&self.path)?;

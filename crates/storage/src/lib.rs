@@ -59,10 +59,10 @@ mod truncation;
 pub use checkpoint::OffsetCheckpoint;
 pub use cleaner::{
     CleanableRange, CleanedSegment, CleanedUpTo, CleanerOptions, CleaningError, CleaningPass, CleaningStats,
-    CleaningStep, LogFacts, OffsetMapLimits, SegmentFacts, Throttle, cleanable_range, dirtiest,
+    CleaningStep, LogFacts, OffsetMapLimits, SegmentFacts, cleanable_range, dirtiest,
 };
 #[allow(deprecated)]
-pub use compat::Rival;
+pub use compat::{Rival, Throttle};
 pub use config::LogConfig;
 pub use deletion_guard::LogCheckpoint;
 pub use error::StorageError;

@@ -7,7 +7,7 @@ mod flush;
 mod journaling;
 mod producers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -125,7 +125,9 @@ pub struct Log {
     /// The last `directory_version` that was synced.
     pub(crate) directory_flushed: u64,
     /// Files renamed to `.deleted`, and when.
-    pub(crate) deleted: Vec<(TimestampMs, PathBuf)>,
+    pub(crate) deleted: BTreeMap<PathBuf, TimestampMs>,
+    /// Retention has deleted segments that the segment list still names.
+    pub(crate) is_deleting: bool,
     pub(crate) recovery_points: Option<RecoveryPoints>,
     pub(crate) journal_tail: JournalTail,
 }
@@ -223,7 +225,8 @@ impl Log {
             unflushed: Vec::new(),
             directory_version: 0,
             directory_flushed: 0,
-            deleted: Vec::new(),
+            deleted: BTreeMap::new(),
+            is_deleting: false,
             recovery_points: options.recovery_points,
             journal_tail: JournalTail::default(),
         };
@@ -433,8 +436,9 @@ impl Log {
     /// Removes a segment's files at once.
     pub(crate) fn remove_files(&mut self, segment: &Segment) -> Result<(), StorageError> {
         self.directory_version += 1;
-        for path in segment.paths() {
-            fs::remove_file(path).at(path)?;
+        for file in segment.files() {
+            let path = file.path();
+            LazyFile::unlink_all([file], || fs::remove_file(path).at(path))?;
             self.unflushed.retain(|unflushed| unflushed.file.path() != path);
         }
         Ok(())

@@ -53,6 +53,7 @@ pub(crate) const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 pub(crate) const FAILED_FILE: &str = "vltava-failed";
 const UNREPLICATED_TAILS_FILE: &str = "vltava-unreplicated-tails";
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
+const JOB_PROGRESS_FILE: &str = "vltava-job-progress";
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
 pub(crate) const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub(crate) const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -290,7 +291,7 @@ impl LogDir {
     }
 
     /// Renames the log's directory to `<topic>-<partition>.<uuid>-delete` and removes its checkpoints, durably.
-    /// [`LogDir::remove_deleted`] removes the files later. Existing readers keep working.
+    /// [`LogDir::remove_deleted`] removes the files later. Existing readers keep working, within the limit on open files.
     ///
     /// If there is no space for the new name, or no file descriptors for the readers, the directory is unchanged and
     /// the caller can retry.
@@ -314,7 +315,7 @@ impl LogDir {
     /// [`LogDir::delete`] for a directory that is not open: a stray one, whose topic is gone or has another id.
     pub fn delete_directory(&self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
         let mut removal = self.begin_removal([directory])?;
-        removal.delete_directory(directory, now)?;
+        removal.delete_directory(directory, &[], now)?;
         removal.finish()
     }
 
@@ -329,6 +330,23 @@ impl LogDir {
     #[cfg_attr(vltava_sim, track_caller)]
     pub(crate) fn sync(&self) -> Result<(), StorageError> {
         self.directory.sync().at(&self.path)
+    }
+
+    /// What [`LogDir::save_job_progress`] has written last. `None` if it is missing or corrupt.
+    #[must_use]
+    pub fn job_progress(&self) -> Option<String> {
+        crate::checked_file::read(&self.path.join(JOB_PROGRESS_FILE))
+    }
+
+    /// Stores the progress of the broker's periodic jobs. Losing it only repeats or delays their work.
+    pub fn save_job_progress(&self, text: &str) -> Result<(), StorageError> {
+        crate::checked_file::write(&self.path.join(JOB_PROGRESS_FILE), text)
+    }
+
+    /// Whether [`LogDir::remove_deleted`] has directories to remove, now or later.
+    #[must_use]
+    pub fn has_deleted(&self) -> bool {
+        !self.deleted.lock().is_empty()
     }
 
     /// Removes directories that were deleted at least `delay_ms` ago (`file.delete.delay.ms`).

@@ -36,8 +36,9 @@ pub struct TimestampedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// A snapshot of the log from the time of [`crate::Log::reader`]. Cheap to create and to clone. Deleting segments does
-/// not affect it. After a truncation its reads fail with [`StorageError::Truncated`], and never return different bytes.
+/// A snapshot of the log from the time of [`crate::Log::reader`]. Cheap to create and to clone. It never returns
+/// different bytes. Its reads fail with [`StorageError::Truncated`] after a truncation, and in segments that were deleted
+/// while too many files were open.
 #[derive(Clone, Debug)]
 pub struct LogReader {
     segments: Arc<Vec<Arc<Segment>>>,

@@ -42,7 +42,7 @@ mod producers;
 mod rebuild;
 mod transactions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -220,7 +220,8 @@ impl Log {
             unflushed: Vec::new(),
             directory_version: 1,
             directory_flushed: 0,
-            deleted: Vec::new(),
+            deleted: BTreeMap::new(),
+            is_deleting: false,
             recovery_points: options.recovery_points,
             journal_tail: JournalTail::default(),
         };

@@ -143,7 +143,7 @@ impl LogDir {
             .and_then(|()| self.release_from_journal(&to))
             .and_then(|()| self.prepare(future, partition, source, source_directory, &options))
             // The caller must not run out of file descriptors when it deletes the source.
-            .and_then(|()| Segment::keep_all_open(&source.segments))
+            .and_then(|()| Segment::prepare_unlink(&source.segments))
             .and_then(|()| fs::rename(&from, &to).at(&from))
             .inspect_err(|_| {
                 let _ = fs::remove_dir_all(&from);

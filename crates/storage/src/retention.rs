@@ -7,6 +7,7 @@ use vltava_host::fs;
 use vltava_types::{Offset, TimestampMs};
 
 use crate::error::AtPath;
+use crate::lazy_file::LazyFile;
 use crate::log::ignore_if_full;
 use crate::segment::{DELETED_SUFFIX, SNAPSHOT_SUFFIX, Segment, file_path, remove_if_present};
 use crate::{Log, Pacer, StorageError};
@@ -58,8 +59,21 @@ impl Log {
     }
 
     /// Like [`Log::delete_old_segments`] for one segment, so that the owner can release its lock between disk
-    /// operations. Returns the segment's size, or `None` if no segment can be deleted.
+    /// operations. Returns the segment's size, or `None` if no segment can be deleted. Call it until then.
     pub fn delete_oldest_segment(
+        &mut self,
+        now: TimestampMs,
+        high_watermark: Offset,
+    ) -> Result<Option<u64>, StorageError> {
+        let deleted = self.delete_oldest_unlisted(now, high_watermark)?;
+        // The list names every segment, so it is written once, after the last deletion.
+        if std::mem::replace(&mut self.is_deleting, deleted.is_some()) && deleted.is_none() {
+            self.write_segment_list()?;
+        }
+        Ok(deleted)
+    }
+
+    fn delete_oldest_unlisted(
         &mut self,
         now: TimestampMs,
         high_watermark: Offset,
@@ -86,10 +100,10 @@ impl Log {
             fs::sync_dir(&self.directory).at(&self.directory)?;
         }
         let segment = Arc::clone(&self.segments[0]);
+        Segment::prepare_unlink(&self.segments[..1])?;
         self.rename_deleted(&segment, now)?;
         self.rename_deleted_snapshot(segment.base_offset, now)?;
-        self.segments = Arc::new(self.segments[1..].to_vec());
-        self.write_segment_list()?;
+        Arc::make_mut(&mut self.segments).remove(0);
         if !segment.aborted.read().is_empty() {
             // The segment must not come back after a crash without its index.
             let synced = fs::sync_dir(&self.directory).at(&self.directory);
@@ -112,10 +126,9 @@ impl Log {
     /// Takes one such file, to be removed without the log's lock.
     pub fn take_deleted_file(&mut self, now: TimestampMs) -> Option<DeletedFile> {
         let delay_ms = self.config.file_delete_delay_ms;
-        let is_due =
-            |(deleted_at, _): &(TimestampMs, PathBuf)| now.value().saturating_sub(deleted_at.value()) >= delay_ms;
-        let index = self.deleted.iter().position(is_due)?;
-        Some(DeletedFile(self.deleted.remove(index).1))
+        let is_due = |deleted_at: &TimestampMs| now.value().saturating_sub(deleted_at.value()) >= delay_ms;
+        let (path, _) = self.deleted.extract_if(.., |_, deleted_at| is_due(deleted_at)).next()?;
+        Some(DeletedFile(path))
     }
 
     /// The active segment can be deleted too, if all of its records have expired or `retention.bytes` is 0.
@@ -163,6 +176,7 @@ impl Log {
         // A caller that does not know the time passes zero.
         if now.value() > 0 && largest_timestamp.saturating_sub(now.value()) > CLOCK_SKEW_MS {
             tracing::warn!(
+                name: "every-5-minutes",
                 segment = %segment.path().display(), largest_timestamp,
                 "a record's timestamp lies in the future and keeps its segment from being deleted by age"
             );
@@ -171,10 +185,10 @@ impl Log {
             || vltava_types::mutation::is_off("retention"))
     }
 
-    /// Renames a segment's files to `.deleted`. They are opened first, because existing readers may still use them.
+    /// Renames a segment's files to `.deleted`, after [`Segment::prepare_unlink`].
     pub(crate) fn rename_deleted(&mut self, segment: &Segment, now: TimestampMs) -> Result<(), StorageError> {
-        segment.keep_open()?;
-        segment.paths().into_iter().try_for_each(|path| self.rename_deleted_file(path, now))
+        let rename = |file: &Arc<LazyFile>| LazyFile::unlink_all([file], || self.rename_deleted_file(file.path(), now));
+        segment.files().into_iter().try_for_each(rename)
     }
 
     /// Renames the producer snapshot at `offset` to `.deleted`, if there is one.
@@ -191,11 +205,8 @@ impl Log {
         renamed.push(DELETED_SUFFIX);
         let renamed = PathBuf::from(renamed);
         match fs::rename(path, &renamed).at_or_full(path) {
-            Ok(()) => {
-                // Compaction may have deleted a file of this name before, which the rename has replaced.
-                self.deleted.retain(|(_, deleted)| *deleted != renamed);
-                self.deleted.push((now, renamed));
-            }
+            // Compaction may have deleted a file of this name before, which the rename has replaced.
+            Ok(()) => drop(self.deleted.insert(renamed, now)),
             // There is no space for the new name, so remove the file at once. Readers have it open.
             Err(error) if error.is_full() => fs::remove_file(path).at(path)?,
             Err(error) => return Err(error),

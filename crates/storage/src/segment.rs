@@ -289,17 +289,24 @@ impl Segment {
         [Arc::clone(self.offset_index.file()), Arc::clone(self.time_index.file())]
     }
 
-    /// Keeps all files open, so that readers can continue after the files are renamed or removed.
+    /// Keeps all files open, so that no operation on the segment needs another file descriptor.
     pub fn keep_open(&self) -> Result<(), StorageError> {
         self.files().into_iter().try_for_each(|file| file.keep_open())
     }
 
-    /// [`Segment::keep_open`] for many segments. If file descriptors run out, closes the files that this call opened.
-    pub fn keep_all_open(segments: &[Arc<Self>]) -> Result<(), StorageError> {
-        let files = segments.iter().flat_map(|segment| segment.files());
-        let closed: Vec<_> = files.filter(|file| !file.is_open()).collect();
-        let opened = closed.iter().try_for_each(|file| file.keep_open());
-        opened.inspect_err(|_| closed.iter().for_each(|file| file.close()))
+    /// Prepares segments for [`LazyFile::unlink_all`]. It opens the files that may still be written or flushed, and within
+    /// the limit on open files those that only readers may want. After an error, it closes the files that it has opened.
+    pub fn prepare_unlink(segments: &[Arc<Self>]) -> Result<(), StorageError> {
+        let (mut needed, mut wanted) = (vec![], vec![]);
+        for segment in segments {
+            for file in segment.files().into_iter().filter(|file| !file.is_open()) {
+                let may_be_flushed = Arc::ptr_eq(file, &segment.file) && Arc::strong_count(file) > 1;
+                if may_be_flushed || file.is_incomplete() { &mut needed } else { &mut wanted }.push(file);
+            }
+        }
+        let opened = needed.iter().try_for_each(|file| file.keep_open());
+        let opened = opened.and_then(|()| wanted.iter().try_for_each(|file| file.keep_open_within_limit()));
+        opened.inspect_err(|_| needed.iter().chain(&wanted).for_each(|file| file.close()))
     }
 
     /// Releases the file descriptors. Current users keep theirs. Call it only when everything is on disk: the kernel

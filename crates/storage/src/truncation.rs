@@ -220,7 +220,8 @@ impl Log {
         start_offset: Offset,
     ) -> Result<Directory, StorageError> {
         let directory = Directory::open(&self.directory).at(&self.directory)?;
-        Segment::keep_all_open(&self.segments[index..])?;
+        self.segments[index].keep_open()?;
+        Segment::prepare_unlink(&self.segments[index..])?;
         self.active_segment().file().write_tail()?;
         self.release_journal_entries()?;
         self.truncations.fetch_add(1, Ordering::AcqRel);

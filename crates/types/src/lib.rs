@@ -1,8 +1,9 @@
 //! The basic types of all other crates: offsets, epochs, ids, addresses and error codes, each a distinct type.
 //!
-//! This crate has no logic beyond parsing, comparison and printing, and depends on no other Vltava crate.
+//! This crate has no logic beyond parsing, arithmetic and printing, and depends on no other Vltava crate.
 
 mod address;
+mod backoff;
 mod durability;
 mod error_code;
 mod ids;
@@ -12,6 +13,7 @@ pub mod share;
 mod transactions;
 
 pub use address::{BootstrapError, HostPort};
+pub use backoff::Backoff;
 pub use durability::Durability;
 pub use error_code::ErrorCode;
 pub use ids::{DirectoryId, IncarnationId, ParseUuidError, TopicId, TopicPartition, Uuid};

@@ -4,11 +4,11 @@
 //! written.
 
 pub mod audit;
+mod lasting;
 mod levels;
 mod line;
 mod main_log;
 mod queue;
-mod raft_warnings;
 mod rate_limit;
 mod rotating_file;
 
@@ -27,10 +27,10 @@ use vltava::node::ErrorRecorder;
 use vltava_security::AUDIT;
 
 use audit::AuditLayer;
+use lasting::LastingConditions;
 use levels::Levels;
 use line::Format;
 use main_log::EventWriter;
-use raft_warnings::RaftWarningLimit;
 
 /// How long an audit event or a panic waits for its line to be written.
 const LINE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -79,16 +79,14 @@ pub fn init(file: Option<LogFile>) -> anyhow::Result<()> {
     let is_hidden = directives.parse::<Targets>().is_ok_and(|targets| !targets.would_enable(AUDIT, &Level::INFO));
     let audit = AuditLayer::new(!is_hidden);
     let is_debugging = EnvFilter::new(&directives).max_level_hint().is_none_or(|level| level >= LevelFilter::DEBUG);
-    let raft_limit = (!is_debugging).then(RaftWarningLimit::new);
+    let lasting = (!is_debugging).then(|| LastingConditions::new(ErrorRecorder::default()));
     let errors = ErrorRecorder::default();
     let (levels, filter) = Levels::new(directives);
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(|| EventWriter);
     match format {
-        Format::Human => registry.with(layer.with_ansi(is_terminal)).with(audit).with(raft_limit).with(errors).init(),
-        Format::Json => {
-            registry.with(layer.json().flatten_event(true)).with(audit).with(raft_limit).with(errors).init()
-        }
+        Format::Human => registry.with(layer.with_ansi(is_terminal)).with(audit).with(lasting).with(errors).init(),
+        Format::Json => registry.with(layer.json().flatten_event(true)).with(audit).with(lasting).with(errors).init(),
     }
     vltava_broker::loggers::install(Box::new(levels));
     Ok(())

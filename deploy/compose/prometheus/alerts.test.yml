@@ -271,6 +271,23 @@ tests:
             exp_annotations:
               summary: "the clock of a differs from the other nodes'; synchronize the clocks"
 
+  - name: an overdue job is named
+    interval: 1m
+    input_series:
+      - series: vltava_job_overdue{instance="a", name="scrub"}
+        values: 1x5
+      - series: vltava_job_overdue{instance="a", name="retention"}
+        values: 0x5
+    alert_rule_test:
+      - alertname: JobOverdue
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels:
+              instance: a
+              name: scrub
+            exp_annotations:
+              summary: "the job scrub of a is overdue; see vltava doctor"
+
   - name: the limit of remote segments is reported before it is reached
     interval: 1m
     input_series:

@@ -168,6 +168,12 @@ groups:
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from the other nodes'; synchronize the clocks"
 
+      - alert: JobOverdue
+        expr: vltava_job_overdue == 1
+        for: 5m
+        annotations:
+          summary: "the job {{ $labels.name }} of {{ $labels.instance }} is overdue; see vltava doctor"
+
       - alert: RestoreCatalogStale
         expr: vltava_remote_catalog_failing == 1 and vltava_remote_store_available == 1
         for: 15m

@@ -27,11 +27,14 @@ pub struct Backups {
 /// A backup point.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Point {
-    /// 0 if the source has saved none.
+    /// When it was begun, which names it. 0 if the source has saved none.
     pub time: i64,
+    /// It has nothing that was written after this time. 0 from older brokers.
+    #[serde(default)]
+    pub cut_at: i64,
     /// Otherwise it has only the schemas.
     pub is_whole: bool,
-    /// The time of the source's last point with the whole cluster.
+    /// The [`Point::cut_at`] of the source's last point with the whole cluster.
     pub last_whole: Option<i64>,
     /// An earlier run has chosen it.
     pub has_newer: bool,
@@ -41,6 +44,49 @@ pub struct Point {
     pub left_behind: LeftBehind,
     /// What a restore of only the tiered topics lacks.
     pub left_without_backup: LeftBehind,
+}
+
+/// Some consecutive points with the whole cluster, oldest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PointList {
+    pub points: Vec<PointSummary>,
+    /// How many points precede these.
+    pub earlier: usize,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PointSummary {
+    /// See [`Point::cut_at`]. For a damaged point, when it was begun.
+    pub cut_at: i64,
+    pub topics: usize,
+    /// Without the tiered segments.
+    pub bytes: u64,
+    pub damage: Option<String>,
+}
+
+/// The newest deleted topic of a name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedTopic {
+    /// Its id in the last point that has it. `None` if only its tiered segments remain.
+    pub id: Option<String>,
+    /// The [`Point::time`] of that point, or else of the one to take its schemas from.
+    pub time: i64,
+    /// Whether a point has an earlier topic of this name, while no point has this one.
+    pub has_predecessor: bool,
+}
+
+/// The subjects in a backup point.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SavedSchemas {
+    pub subjects: BTreeSet<String>,
+    /// The values of the records in `_schemas` for the requested subjects, by version.
+    pub versions: BTreeMap<String, BTreeMap<i32, String>>,
+    /// The values of their configs' records.
+    pub configs: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The messages of a restore, and their client.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vltava_client::Admin;
@@ -54,6 +54,49 @@ impl RestoreAdmin {
     ) -> Result<Plan, Failure> {
         let (from, topic) = (source.directory.clone(), topic.to_owned());
         self.plan(Request::RestoreBackupTopic { from, time: point.time, topic, options }).await
+    }
+
+    /// As [`RestoreAdmin::begin_from_backup`], under the name `target`. With `is_newest`, later tiered segments are included.
+    pub async fn begin_as(
+        &mut self,
+        (source, point): (&Source, &Point),
+        (topic, target): (&str, &str),
+        is_newest: bool,
+        options: Options,
+    ) -> Result<Plan, Failure> {
+        let (from, topic, target) = (source.directory.clone(), topic.to_owned(), target.to_owned());
+        self.plan(Request::RestoreAs { from, time: point.time, topic, target, is_newest, options })
+            .await
+            .map_err(if_older)
+    }
+
+    /// The last points up to `at`.
+    pub async fn points(&mut self, source: &Source, at: Option<i64>) -> Result<PointList, Failure> {
+        self.channel.call(&Request::Points { from: source.directory.clone(), at }).await.map_err(if_older)
+    }
+
+    /// `None` if the cluster runs a release that looks for deleted topics only among the tiered ones.
+    pub async fn deleted_topics(
+        &mut self,
+        source: &Source,
+        generation: Option<u64>,
+    ) -> Result<Option<BTreeMap<String, DeletedTopic>>, Failure> {
+        match self.channel.call(&Request::DeletedTopics { from: source.directory.clone(), generation }).await {
+            Err(failure) if failure == Failure::malformed() => Ok(None),
+            topics => topics.map(Some),
+        }
+    }
+
+    pub async fn saved_schemas(
+        &mut self,
+        source: &Source,
+        time: i64,
+        subjects: BTreeSet<String>,
+    ) -> Result<SavedSchemas, Failure> {
+        self.channel
+            .call(&Request::SavedSchemas { from: source.directory.clone(), time, subjects })
+            .await
+            .map_err(if_older)
     }
 
     pub async fn settings(
@@ -113,7 +156,8 @@ impl RestoreAdmin {
         is_dry_run: bool,
     ) -> Result<GroupsReport, Failure> {
         let mut topics = BTreeSet::from_iter(topics.iter().filter_map(|topic| point.topics.get(topic).cloned()));
-        if topics.len() == point.topics.len() {
+        // Any other point may list only some of its topics.
+        if topics.len() == point.topics.len() && point.is_whole {
             topics.clear();
         }
         let (from, time, metadata_offset) = (source.directory.clone(), point.time, self.metadata_offset);
@@ -145,5 +189,13 @@ impl RestoreAdmin {
         let plan: Plan = self.channel.call(&request).await?;
         self.metadata_offset = self.metadata_offset.max(plan.metadata_offset);
         Ok(plan)
+    }
+}
+
+fn if_older(failure: Failure) -> Failure {
+    if failure == Failure::malformed() {
+        Failure::new("the brokers run a release that cannot do this")
+    } else {
+        failure
     }
 }

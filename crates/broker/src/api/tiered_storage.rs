@@ -64,6 +64,22 @@ async fn respond(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<T
             }
             TIERED_STORAGE.encode(&result)
         }
+        Request::RestoreAs { from, time, topic, target, is_newest, options } => {
+            let is_dry_run = options.is_dry_run;
+            let result = restorer()?.begin_as((&from, time), (&topic, &target), is_newest, options).await;
+            if !is_dry_run {
+                let action = format!("restore topic {topic:.249} as {target:.249} from the backup of {from:.100}");
+                audit_result(context, action, &result);
+            }
+            TIERED_STORAGE.encode(&result)
+        }
+        Request::Points { from, at } => TIERED_STORAGE.encode(&restorer()?.list_points(&from, at).await),
+        Request::DeletedTopics { from, generation } => {
+            TIERED_STORAGE.encode(&restorer()?.deleted_topics(&from, generation).await)
+        }
+        Request::SavedSchemas { from, time, subjects } => {
+            TIERED_STORAGE.encode(&restorer()?.saved_schemas(&from, time, &subjects).await)
+        }
         Request::RestoreBackupGroups { from, time, topics, metadata_offset, is_dry_run } => {
             let result = restorer()?.groups_of_backup((&from, time), &topics, metadata_offset, is_dry_run).await;
             if !is_dry_run {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
+use vltava_host::rate::TokenBucket;
 use vltava_host::task::{self, JoinHandle};
 use vltava_metadata::ClusterImage;
 use vltava_types::BrokerId;
@@ -49,8 +50,7 @@ struct Allowance {
     length: Duration,
     interval: Duration,
     burst: u32,
-    /// When every period that was granted has been earned.
-    settled_at: Instant,
+    periods: TokenBucket,
     /// The end of the last period. The elections of one event may arrive in several images.
     granted_until: Instant,
 }
@@ -138,7 +138,7 @@ impl Allowance {
             length: Duration::from_millis(length_ms),
             interval: Duration::from_secs(interval_s),
             burst,
-            settled_at: now,
+            periods: TokenBucket::new(),
             granted_until: now,
         }
     }
@@ -148,12 +148,12 @@ impl Allowance {
         if now < self.granted_until {
             return None;
         }
-        let (settled_at, limit) = (self.settled_at.max(now) + self.interval, now + self.interval * self.burst);
-        self.settled_at = settled_at.min(limit);
-        (settled_at <= limit).then(|| {
-            self.granted_until = now + self.length;
-            self.granted_until
-        })
+        if !self.periods.admit(self.interval, self.burst, now) {
+            self.periods.charge(f64::from(self.burst) - self.periods.debt());
+            return None;
+        }
+        self.granted_until = now + self.length;
+        Some(self.granted_until)
     }
 }
 

@@ -51,8 +51,7 @@ pub(super) fn group_config(settings: &GroupSettings) -> GroupConfig {
         max_size: settings.max_size,
         offset_metadata_max_bytes: settings.offset_metadata_max_bytes,
         offsets_retention_ms: i64::try_from(settings.offsets_retention.as_millis()).unwrap_or(i64::MAX),
-        offsets_retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval.as_millis())
-            .unwrap_or(u64::MAX),
+        offsets_retention_check_interval_ms: 0,
     }
 }
 

@@ -245,7 +245,7 @@ async fn accept(listener: TcpListener, name: String, listener_security: Listener
                     thread = (thread + 1) % data_threads::count();
                 }
                 Err(error) => {
-                    warn!(listener = name, "cannot accept a connection: {error}");
+                    warn!(name: "every-second", listener = name, "cannot accept a connection: {error}");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             },

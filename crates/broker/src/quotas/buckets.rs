@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_host::rate::TokenBucket;
 
 /// Clients choose their ids, so the number of buckets needs a limit.
 const MAX_BUCKETS: usize = 100_000;
@@ -36,16 +37,8 @@ pub(super) struct Buckets {
 /// A missing bucket is equivalent to one without usage.
 #[derive(Clone, Copy)]
 struct Bucket {
-    /// Usage that the quota has not yet paid for.
-    used: f64,
+    usage: TokenBucket,
     rate: f64,
-    at: Instant,
-}
-
-impl Bucket {
-    fn used_at(&self, now: Instant) -> f64 {
-        (self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.rate).max(0.0)
-    }
 }
 
 impl Buckets {
@@ -56,12 +49,13 @@ impl Buckets {
     /// Adds `amount` to an account's usage. Returns how long its clients must wait to be within their quota.
     pub fn charge(&mut self, account: Account, amount: f64, now: Instant) -> Duration {
         let id = if self.has_capacity_for(account.id, now) { account.id } else { account.overflow_id };
-        let bucket = self.buckets.entry(id).or_insert(Bucket { used: 0.0, rate: account.rate, at: now });
+        let Bucket { usage, rate } =
+            self.buckets.entry(id).or_insert(Bucket { usage: TokenBucket::new(), rate: account.rate });
         // Usage within the burst of a higher quota must not turn into a long delay when the quota is lowered.
-        let carried = bucket.used_at(now) * (account.rate / bucket.rate).min(1.0);
-        *bucket = Bucket { used: carried + amount, rate: account.rate, at: now.max(bucket.at) };
-        let backlog = Duration::try_from_secs_f64(bucket.used / bucket.rate).unwrap_or(Duration::MAX);
-        backlog.saturating_sub(self.burst).min(MAX_DELAY)
+        let forgiven = usage.pay(*rate, now).debt() * (1.0 - (account.rate / *rate).min(1.0));
+        usage.charge(amount - forgiven);
+        *rate = account.rate;
+        usage.backlog(*rate).saturating_sub(self.burst).min(MAX_DELAY)
     }
 
     /// Adds `amount` unless the account is over its quota already. The error is how long that lasts.
@@ -76,7 +70,7 @@ impl Buckets {
 
     fn has_capacity_for(&mut self, id: u64, now: Instant) -> bool {
         if self.buckets.len() >= MAX_BUCKETS && now >= self.next_sweep {
-            self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);
+            self.buckets.retain(|_, bucket| bucket.usage.pay(bucket.rate, now).debt() > 0.0);
             self.next_sweep = now + SWEEP_INTERVAL;
         }
         self.buckets.len() < MAX_BUCKETS || self.buckets.contains_key(&id)

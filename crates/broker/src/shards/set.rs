@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use vltava_coordinator::{Coordinator, Outcome, Token, partition_for};
+use vltava_host::schedule::Job;
 use vltava_host::task;
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -58,6 +60,20 @@ impl<C: Coordinator> ShardSet<C> {
         });
         task::spawn(task::critical("coordinators", follow(Arc::downgrade(&set), Arc::downgrade(replicas))));
         set
+    }
+
+    /// Has the shards delete their expired state after each interval, until the set is dropped.
+    pub fn schedule_expiry(self: &Arc<Self>, mut job: Job, interval: Duration) {
+        let set = Arc::downgrade(self);
+        task::spawn(async move {
+            loop {
+                job.wait(interval).await;
+                let Some(shards) = set.upgrade().map(|set| set.handles()) else { return };
+                let outcomes =
+                    join_all(shards.into_iter().filter(ShardHandle::is_loaded).map(ShardHandle::expire)).await;
+                job.succeed_if(outcomes.iter().all(|it| matches!(it, Ok(()) | Err(ErrorCode::NotCoordinator))));
+            }
+        });
     }
 
     /// The partition that holds a key; `None` until the topic exists.

@@ -59,6 +59,7 @@ pub(crate) enum Request<C: Coordinator> {
     },
     Tell(C::Event),
     WriteMarker(Marker, oneshot::Sender<Outcome<()>>),
+    Expire(oneshot::Sender<Outcome<()>>),
 }
 
 impl<C: Coordinator> Request<C> {
@@ -152,6 +153,14 @@ impl<C: Coordinator> ShardHandle<C> {
         answered.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
     }
 
+    /// Deletes the state that has expired, and waits until that is committed.
+    pub async fn expire(self) -> Outcome<()> {
+        let (answer, answered) = oneshot::channel();
+        // A shard that has ended drops the request.
+        let _ = self.requests.send(Request::Expire(answer)).await;
+        answered.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+    }
+
     /// Completes when the shard has ended.
     pub async fn closed(&self) {
         self.requests.closed().await;
@@ -208,6 +217,7 @@ async fn run<C: Coordinator, L: CoordinatorLog>(
         last_marker: None,
         taken: 0,
         has_expired_waits: false,
+        expiry: None,
     };
     let serve = async {
         if running.load(&changed).await.is_continue() {
@@ -233,7 +243,7 @@ struct Uncommitted<C: Coordinator> {
 
 enum Waiter<C: Coordinator> {
     Decision(C::Completion),
-    Marker(oneshot::Sender<Outcome<()>>),
+    Answer(oneshot::Sender<Outcome<()>>),
 }
 
 struct Running<C: Coordinator, L: CoordinatorLog> {
@@ -257,6 +267,8 @@ struct Running<C: Coordinator, L: CoordinatorLog> {
     taken: usize,
     /// The last slice ended before all expired waits were failed.
     has_expired_waits: bool,
+    /// Waits for the search for expired state.
+    expiry: Option<oneshot::Sender<Outcome<()>>>,
 }
 
 impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
@@ -389,7 +401,15 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         self.coordinator.set_deletion_time(self.log.deletion_time());
         let mut slice = Slice::begin();
         while slice.admit() {
-            let Some(decision) = self.coordinator.expire(self.now()) else { return true };
+            let Some(decision) = self.coordinator.expire(self.now()) else {
+                if let Some(answer) = self.expiry.take_if(|_| !self.coordinator.is_expiring()) {
+                    match self.uncommitted.last_key_value() {
+                        Some((&(offset, _), _)) => self.wait_for_commit(offset, None, Some(Waiter::Answer(answer))),
+                        None => self.finish(Some(Waiter::Answer(answer)), Ok(())),
+                    }
+                }
+                return true;
+            };
             self.execute(decision);
         }
         false
@@ -412,6 +432,10 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
         let (event, transaction) = match request {
             Request::Tell(event) => (event, None),
             Request::WriteMarker(marker, answer) => return self.write_marker(marker, answer),
+            Request::Expire(answer) => {
+                self.expiry = Some(answer);
+                return self.coordinator.begin_expiry(self.now());
+            }
             Request::Ask { answer, even_if_replaced: false, .. } if !self.log.is_serving() => {
                 // The requester may have disconnected.
                 let _ = answer.send(Err(ErrorCode::NotCoordinator));
@@ -429,7 +453,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
     }
 
     fn write_marker(&mut self, marker: Marker, answer: oneshot::Sender<Outcome<()>>) {
-        let waiter = Some(Waiter::Marker(answer));
+        let waiter = Some(Waiter::Answer(answer));
         match (marker.append)(self.leader_epoch) {
             Ok(offset) => {
                 self.coordinator.replay_marker(marker.producer_id, marker.committed);
@@ -468,7 +492,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 Ok(None) => Ok(()),
                 Err(error) => {
                     let (partition, count) = (self.log.name(), records.len());
-                    tracing::warn!(partition, %error, count, "cannot append a coordinator's records");
+                    tracing::warn!(name: "every-30-seconds", partition, %error, count, "cannot append a coordinator's records");
                     Err(error)
                 }
             };
@@ -571,7 +595,7 @@ impl<C: Coordinator, L: CoordinatorLog> Running<C, L> {
                 let decision = self.coordinator.complete(completion, result, self.now());
                 self.execute(decision);
             }
-            Some(Waiter::Marker(answer)) => {
+            Some(Waiter::Answer(answer)) => {
                 // The transaction coordinator may have stopped waiting.
                 let _ = answer.send(result);
             }

@@ -15,7 +15,7 @@ use vltava_metadata::controller::{ControllerRequest, ControllerResponse, CreateT
 use vltava_metadata::features::SHARE_VERSION;
 use vltava_peer::failures::Transfer;
 use vltava_protocol::batch::{self, MAX_DECOMPRESSED_BYTES, Record};
-use vltava_types::{ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
+use vltava_types::{Backoff, ErrorCode, Offset, PartitionIndex, TopicPartition, mutation};
 
 use super::delivery::read_request;
 use super::hosted::HostedPartition;
@@ -26,8 +26,7 @@ use crate::partition::Isolation;
 use crate::peer_calls::unless_replaced;
 use crate::topic_creation::{default_topic, is_internal};
 
-const MIN_RETRY_PAUSE: Duration = Duration::from_millis(100);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const GROUP_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -49,7 +48,7 @@ struct Built {
 type Oversized = BTreeMap<Offset, usize>;
 
 pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) -> Job {
-    let (mut pause, mut oversized) = (Duration::ZERO, Oversized::new());
+    let (mut backoff, mut oversized) = (BACKOFF, Oversized::new());
     loop {
         let pending = hosted.wait_for(|machine| {
             let letters: Vec<_> = machine.pending_dead_letters().collect();
@@ -60,15 +59,14 @@ pub(super) async fn run(broker: &Weak<Broker>, hosted: &Arc<HostedPartition>) ->
         let problem = Box::pin(write_all(&upgrade(broker)?, hosted, letters, &mut oversized)).await.err();
         let previous = std::mem::replace(&mut *hosted.problem.lock(), problem.clone());
         let Some(problem) = problem else {
-            pause = Duration::ZERO;
+            backoff.reset();
             continue;
         };
         if previous.as_ref() != Some(&problem) {
             let (group, partition) = (&*hosted.group_id, hosted.log.name());
             tracing::warn!(group, %partition, "dead letters stay pending: {problem}");
         }
-        pause = (pause * 2).clamp(MIN_RETRY_PAUSE, MAX_RETRY_PAUSE);
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(backoff.on_failure()).await;
         // Only a write finds out if the coordinator has lost the state, as in an unclean election.
         hosted.update_quietly(|machine, _| machine.raise_version());
     }

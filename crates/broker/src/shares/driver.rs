@@ -16,7 +16,7 @@ use super::job::{Job, UNLOADED, upgrade};
 use super::{dead_letters, state_writer};
 use crate::Broker;
 use crate::partition::Isolation;
-use crate::peer_calls::Backoff;
+use crate::peer_calls::BACKOFF;
 
 /// How soon delayed records notice that their back-off was lowered.
 const BACKOFF_CHECK_INTERVAL_MS: u64 = 1_000;
@@ -55,7 +55,7 @@ async fn follow_log(hosted: &HostedPartition) -> Job {
 }
 
 async fn load(broker: &Weak<Broker>, hosted: &HostedPartition) -> Result<SharePartition, ErrorCode> {
-    let (mut backoff, mut initial) = (Backoff::default(), None);
+    let (mut backoff, mut initial) = (BACKOFF, None);
     loop {
         match try_load(&upgrade(broker)?, hosted, &mut initial).await {
             Ok(machine) => return Ok(machine),
@@ -63,7 +63,7 @@ async fn load(broker: &Weak<Broker>, hosted: &HostedPartition) -> Result<SharePa
             Err(_) if !hosted.has_sessions() => return Err(UNLOADED),
             Err(_) => {}
         }
-        backoff.wait().await;
+        tokio::time::sleep(backoff.on_failure()).await;
     }
 }
 

@@ -15,7 +15,7 @@ use vltava_types::{ErrorCode, TopicPartition};
 
 use super::peers::leader_of;
 use crate::Broker;
-use crate::peer_calls::{Backoff, unless_replaced};
+use crate::peer_calls::{BACKOFF, unless_replaced};
 use crate::topic_creation::CONSUMER_OFFSETS_TOPIC;
 
 const MAX_WRITES_PER_CALL: usize = 100;
@@ -44,14 +44,14 @@ pub(super) async fn write(broker: &Arc<Broker>, group_id: &Arc<str>, write: Stat
 }
 
 async fn drain(broker: Arc<Broker>, group_id: Arc<str>) {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     while let Some((writes, replies)) = broker.shares.writer.take(&group_id) {
         let Some(results) = send(&broker, &group_id, writes).await else {
             drop(replies);
-            backoff.wait().await;
+            tokio::time::sleep(backoff.on_failure()).await;
             continue;
         };
-        backoff = Backoff::default();
+        backoff = BACKOFF;
         for (reply, result) in replies.into_iter().zip(results) {
             // The share partition may have ended.
             let _ = reply.send(result);

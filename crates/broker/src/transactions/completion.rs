@@ -16,7 +16,7 @@ use vltava_types::{BrokerId, EndTxnMarker, ErrorCode, LeaderEpoch, TopicPartitio
 
 use super::peers;
 use crate::Broker;
-use crate::peer_calls::Backoff;
+use crate::peer_calls::BACKOFF;
 use crate::shards::shard::ShardHandle;
 
 type Shard = ShardHandle<TransactionCoordinator>;
@@ -32,19 +32,19 @@ pub(super) async fn run(broker: Weak<Broker>, shard: Shard) {
 }
 
 async fn take_prepared(shard: &Shard) -> Vec<PreparedTransaction> {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         match shard.clone().ask_even_if_replaced(|token| TransactionEvent::TakePrepared { token }).await {
             Ok(TransactionResponse::Prepared(prepared)) => return prepared,
             Ok(other) => super::mismatched(&other),
             // The shard is loading.
-            Err(_) => backoff.wait().await,
+            Err(_) => tokio::time::sleep(backoff.on_failure()).await,
         }
     }
 }
 
 async fn complete(broker: &Weak<Broker>, shard: &Shard, mut transaction: PreparedTransaction) {
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         match try_complete(broker, shard, &mut transaction).await {
             Ok(()) => return,
@@ -54,7 +54,7 @@ async fn complete(broker: &Weak<Broker>, shard: &Shard, mut transaction: Prepare
             }
             Err(error) => tracing::debug!(transaction.transactional_id, %error, "cannot complete the transaction yet"),
         }
-        backoff.wait().await;
+        tokio::time::sleep(backoff.on_failure()).await;
     }
 }
 

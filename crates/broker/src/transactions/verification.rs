@@ -14,7 +14,7 @@ use super::peers;
 use super::{check_enabled, downgrade_fenced};
 use crate::Broker;
 use crate::partition::Partition;
-use crate::peer_calls::Backoff;
+use crate::peer_calls::BACKOFF;
 use crate::topic_creation::TRANSACTION_STATE_TOPIC;
 
 /// How long an unavailable coordinator is retried before the client gets the error. A failover usually takes less.
@@ -77,7 +77,7 @@ pub(crate) async fn verify_all(
 
 async fn ask_coordinator(broker: &Broker, request: &Verify) -> Results {
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let mut backoff = Backoff::default();
+    let mut backoff = BACKOFF;
     loop {
         let results = match state_partition(&broker.image(), &request.transactional_id) {
             Some(partition) => peers::verify(broker, partition, request.clone()).await,
@@ -88,7 +88,7 @@ async fn ask_coordinator(broker: &Broker, request: &Verify) -> Results {
         if deadline <= Instant::now() || !results.iter().any(|result| result.is_err_and(is_coordinator_unavailable)) {
             return results;
         }
-        backoff.wait().await;
+        tokio::time::sleep(backoff.on_failure()).await;
     }
 }
 

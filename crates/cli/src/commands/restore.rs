@@ -3,9 +3,10 @@
 use clap::Args;
 use serde_json::json;
 use vltava_admin::inventory::Kind;
-use vltava_admin::restore::{self, Request, time};
+use vltava_admin::restore::{self, Extras, Request, time};
 use vltava_admin::tiering::restore::{Options, PartitionReport, State};
 
+use super::registry::Registry;
 use super::report::Report;
 use super::{Common, Outcome, pair};
 use crate::console::Console;
@@ -19,7 +20,7 @@ pub struct Arguments {
     /// The old cluster's id or directory, if the object store holds several.
     #[arg(long, value_name = "CLUSTER", allow_hyphen_values = true)]
     from: Option<String>,
-    /// Use the last backup point up to this time, such as 2026-01-31T09:00:00Z [default: the newest].
+    /// Use the last backup point that has nothing from after this time, such as 2026-01-31T09:00:00Z [default: the newest].
     #[arg(long, value_name = "TIME", conflicts_with = "tiered_only")]
     at: Option<jiff::Timestamp>,
     /// Ignore the backup, and restore the tiered topics up to their newest uploads.
@@ -31,6 +32,12 @@ pub struct Arguments {
     /// Restore deleted topics that are within their grace period, also this cluster's [default: the newest of each name].
     #[arg(long, value_name = "GENERATION", require_equals = true, conflicts_with_all = ["at", "tiered_only"])]
     deleted: Option<Option<u64>>,
+    /// Restore the one topic under this name, beside the live one.
+    #[arg(long = "as", value_name = "NAME", requires = "topics", conflicts_with = "tiered_only")]
+    target: Option<String>,
+    /// List the last 100 backup points, or those up to --at, and restore nothing.
+    #[arg(long, conflicts_with_all = ["topics", "deleted", "tiered_only", "dry_run"])]
+    list_points: bool,
     /// The number of replicas [default: as in the old cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -43,6 +50,8 @@ pub struct Arguments {
     /// Show what would be restored, without reading the records or changing anything.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    registry: Registry,
     #[command(flatten)]
     common: Common,
 }
@@ -59,8 +68,15 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         config,
         skip_damaged,
         dry_run,
+        target,
+        list_points,
+        registry,
         common,
     } = arguments;
+    let at = at.map(jiff::Timestamp::as_millisecond);
+    if list_points {
+        return list(&common, from.as_deref(), at, console).await;
+    }
     let options = Options {
         replication_factor,
         configs: config.into_iter().collect(),
@@ -68,11 +84,19 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         is_dry_run: dry_run,
     };
     let deleted = deleted.map(|generation| restore::Deleted { generation });
-    let (at, leave_behind) = (at.map(jiff::Timestamp::as_millisecond), leave_behind.into_iter().collect());
+    let leave_behind = leave_behind.into_iter().collect();
     let request = Request { topics, from, at, is_tiered_only: tiered_only, leave_behind, deleted, options };
     let admin = common.admin(console).await?;
+    let mut extras = Extras::default();
+    extras.target = target;
+    if (request.topics.is_some() || request.deleted.is_some()) && !request.leave_behind.contains(&Kind::Schemas) {
+        match registry.find(&common, &[]).await {
+            Ok(found) => extras.registry = found,
+            Err(error) => console.complain(format_args!("warning: cannot check for deleted schemas: {error:#}"))?,
+        }
+    }
     let mut monitor = ConsoleMonitor(Progress::new("offsets restored", 0), console);
-    let restored = restore::run(admin, request, common.limit(), &mut monitor).await?;
+    let restored = restore::run_with(admin, request, extras, common.limit(), &mut monitor).await?;
     if !restored.partitions.is_empty() {
         common.show(&report(&restored.partitions), console)?;
     }
@@ -85,6 +109,25 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         }
     }
     anyhow::ensure!(restored.problems.is_empty(), "{}", restored.problems.join("\n"));
+    Ok(())
+}
+
+async fn list(common: &Common, from: Option<&str>, at: Option<i64>, console: &mut Console<'_>) -> Outcome {
+    let list = restore::points(common.admin(console).await?, from, at).await?;
+    let mut report = Report::new(&["time", "topics", "bytes", "state"])
+        .with_alarm(|column, value| column == "state" && value != "complete");
+    for it in &list.points {
+        report.push(vec![
+            json!(time(it.cut_at)),
+            json!(it.topics),
+            json!(it.bytes),
+            json!(it.damage.as_deref().unwrap_or("complete")),
+        ]);
+    }
+    common.show(&report, console)?;
+    if let Some(first) = list.points.first().filter(|_| list.earlier > 0).and_then(|it| time(it.cut_at)) {
+        console.complain(format_args!("{} earlier point(s); to list them, add --at {first}", list.earlier))?;
+    }
     Ok(())
 }
 

@@ -35,13 +35,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 use vltava_protocol::messages::{RequestResponsePair, StrBytes};
-use vltava_types::ErrorCode;
+use vltava_types::{Backoff, ErrorCode};
 
 use crate::{Client, ClientError, Options, Security, SettingError, Settings};
 
-/// The first retry backoff. It doubles with each attempt, up to `MAX_BACKOFF`.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 /// No further attempt starts if less time than this remains.
 const MIN_ATTEMPT: Duration = Duration::from_millis(100);
@@ -121,7 +119,7 @@ pub struct Admin {
     client: Client,
     limit: Duration,
     deadline: Instant,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Admin {
@@ -135,7 +133,7 @@ impl Admin {
     #[must_use]
     pub fn with_security(bootstrap: &str, options: Options, security: Security, limit: Duration) -> Self {
         let client = Client::with_security(bootstrap, options, security);
-        Self { client, limit, deadline: Instant::now() + limit, backoff: MIN_BACKOFF }
+        Self { client, limit, deadline: Instant::now() + limit, backoff: BACKOFF }
     }
 
     /// Takes the connection's settings, those of [`Security`] and `default.api.timeout.ms`, and leaves the others.
@@ -162,7 +160,7 @@ impl Admin {
     pub async fn reach_any(&mut self, wait: Duration) -> Result<(), ClientError> {
         self.restart_time_limit();
         let give_up = self.deadline.min(Instant::now() + wait);
-        self.backoff = MIN_BACKOFF;
+        self.backoff.reset();
         loop {
             match self.client.discover(self.deadline).await {
                 Err(error) if error.is_retriable() && self.pause_before(give_up).await => {}
@@ -178,7 +176,7 @@ impl Admin {
 
     async fn reach_before(&mut self, deadline: Instant, on_wait: impl FnOnce(&ClientError)) -> Result<(), ClientError> {
         let mut on_wait = Some(on_wait);
-        self.backoff = MIN_BACKOFF;
+        self.backoff.reset();
         let mut last_error = ClientError::TimedOut;
         loop {
             let attempt = timeout_at(deadline, self.client.metadata(Some(&[]), false)).await;
@@ -203,7 +201,7 @@ impl Admin {
     /// A client of the same brokers with the same deadline, for requests in parallel. It opens its own connections.
     #[must_use]
     pub fn fork(&self) -> Self {
-        Self { client: self.client.fork(), backoff: MIN_BACKOFF, ..*self }
+        Self { client: self.client.fork(), backoff: BACKOFF, ..*self }
     }
 
     /// The client, for requests to leaders.
@@ -238,7 +236,7 @@ impl Admin {
                     }
                 }
                 outcome => {
-                    self.backoff = MIN_BACKOFF;
+                    self.backoff.reset();
                     return outcome;
                 }
             }
@@ -273,8 +271,7 @@ impl Admin {
         let left = deadline.saturating_duration_since(Instant::now());
         // Leave enough time for an attempt after the backoff.
         let Some(longest) = left.checked_sub(MIN_ATTEMPT) else { return false };
-        sleep(self.backoff.min(longest)).await;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        sleep(self.backoff.on_failure().min(longest)).await;
         true
     }
 

@@ -11,10 +11,11 @@
 //!   any first sequence number (KIP-360), so it could accept the second batch after rejecting the first.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use vltava_protocol::batch::{self, BatchBuilder, stamp};
-use vltava_types::{ErrorCode, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use super::step::{BatchFacts, Outcome, Step, Written, next_step};
 use super::{ProduceError, Rules};
@@ -233,9 +234,9 @@ impl<T> PartitionQueue<T> {
                 Ok(written)
             }
             Step::Retry => {
-                let doublings = batch.attempts.saturating_sub(1).min(16);
-                let backoff = (rules.retry_backoff_ms << doublings).min(rules.retry_backoff_max_ms);
-                self.retry_at = self.retry_at.max(now + backoff);
+                let [first, max] = [rules.retry_backoff_ms, rules.retry_backoff_max_ms].map(Duration::from_millis);
+                let backoff = Backoff::new(first, max).after(batch.attempts.max(1));
+                self.retry_at = self.retry_at.max(now + backoff.as_millis() as u64);
                 return None;
             }
             Step::BumpEpoch if !self.has_fixed_epoch => {

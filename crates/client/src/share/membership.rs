@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_protocol::make;
 use vltava_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, WireId as _};
-use vltava_types::{ErrorCode, TopicId, Uuid};
+use vltava_types::{Backoff, ErrorCode, TopicId, Uuid};
 
 use super::{PartitionId, ShareConsumerConfig, ShareError};
 use crate::error::is_retriable;
@@ -83,7 +83,7 @@ impl Membership {
 
     async fn send_heartbeats(&self) -> Result<(), AdminError> {
         let backoff = self.config.retry_backoff.max(Duration::from_millis(1));
-        let (mut epoch, mut known_topics, mut pause) = (JOIN_EPOCH, None, backoff);
+        let (mut epoch, mut known_topics, mut heartbeats) = (JOIN_EPOCH, None, 0_u32);
         while self.is_polled() {
             let topics = self.state.lock().topics.clone();
             // A request with topics gets the assignment even if that is unchanged, which repairs a lost response.
@@ -94,7 +94,8 @@ impl Membership {
                     self.assign(&response);
                     // Kafka assigns a topic only after it has initialized its state, so the first heartbeats are early.
                     let interval = Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap_or(0));
-                    pause = if is_full { backoff } else { (pause * 2).min(interval).max(backoff) };
+                    heartbeats = if is_full { 1 } else { heartbeats.saturating_add(1) };
+                    let pause = Backoff::new(backoff, interval.max(backoff)).after(heartbeats);
                     let _ = timeout(pause, self.subscribed.notified()).await;
                     continue;
                 }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 use vltava_host::task::{self, JoinHandle};
+use vltava_types::Backoff;
 
 use super::context::{Context, stopped};
 use super::pipeline::{Definition, End, Pipeline};
@@ -44,8 +45,8 @@ impl Supervisor {
 }
 
 async fn supervise(worker: &Shared, definition: &Definition, status: &Arc<Status>, stop: &watch::Receiver<()>) {
-    let (first_backoff, max_backoff) = (worker.config.restart_backoff, worker.config.restart_backoff_max);
-    let mut backoff = first_backoff;
+    let max_backoff = worker.config.restart_backoff_max;
+    let mut backoff = Backoff::new(worker.config.restart_backoff, max_backoff);
     let mut refusals = Refusals::default();
     loop {
         tracing::info!("the task starts");
@@ -63,11 +64,11 @@ async fn supervise(worker: &Shared, definition: &Definition, status: &Arc<Status
             return status.on_failure(error.to_string(), None);
         }
         if started.elapsed() > max_backoff {
-            backoff = first_backoff;
+            backoff.reset();
         }
-        status.on_failure(error.to_string(), Some(backoff));
+        status.on_failure(error.to_string(), Some(backoff.on_failure()));
         tokio::select! {
-            () = sleep(backoff) => backoff = max_backoff.min(backoff * 2),
+            () = sleep(backoff.pause()) => {}
             () = stopped(stop) => return,
         }
     }

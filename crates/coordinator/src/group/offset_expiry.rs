@@ -23,7 +23,7 @@ const MAX_EXAMINED_PER_ROUND: usize = 4000;
 #[derive(Default)]
 pub(super) struct OffsetExpiry {
     /// The last group that the current retention check has examined.
-    last_examined: Option<String>,
+    pub last_examined: Option<String>,
     orphans: Option<Orphans>,
     pub deletion_time: Option<TimestampMs>,
 }
@@ -110,8 +110,9 @@ impl GroupCoordinator {
     }
 
     pub(super) fn schedule_retention(&mut self, now: Now) {
-        let pause_ms = self.config.offsets_retention_check_interval_ms;
-        self.timers.schedule(Timer::Retention, now.monotonic_ms + pause_ms);
+        if let pause_ms @ 1.. = self.config.offsets_retention_check_interval_ms {
+            self.timers.schedule(Timer::Retention, now.monotonic_ms + pause_ms);
+        }
     }
 
     fn expire_group(&self, group_id: &str, now: TimestampMs, records: &mut Vec<LogRecord>) {

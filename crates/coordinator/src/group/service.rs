@@ -187,6 +187,14 @@ impl Coordinator for GroupService {
         self.0.next_deadline_ms()
     }
 
+    fn begin_expiry(&mut self, now: Now) {
+        self.0.begin_expiry(now);
+    }
+
+    fn is_expiring(&self) -> bool {
+        self.0.is_expiring()
+    }
+
     fn set_deletion_time(&mut self, time: TimestampMs) {
         self.0.set_deletion_time(time);
     }

@@ -110,3 +110,15 @@ pub fn runnable_threads() -> Vec<String> {
     };
     std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(runnable).collect()
 }
+
+/// How far the coarse monotonic clock is ahead of the precise one, rounded. The kernel's never is.
+pub fn scheduler_lead_seconds() -> u64 {
+    let [coarse, precise] = [libc::CLOCK_MONOTONIC_COARSE, libc::CLOCK_MONOTONIC].map(|clock| {
+        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+        // SAFETY: `time` is valid for the call. A failure leaves it zero.
+        #[allow(unsafe_code, reason = "rustix bypasses libc, so a preloaded library could not answer")]
+        let _ = unsafe { libc::clock_gettime(clock, &raw mut time) };
+        time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+    });
+    (coarse - precise).round() as u64
+}

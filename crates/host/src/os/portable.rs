@@ -82,3 +82,8 @@ pub fn limit_socket(_socket: RawFd, _limit: Limit) {}
 pub fn runnable_threads() -> Vec<String> {
     Vec::new()
 }
+
+/// The scheduler runs on the monotonic clock itself.
+pub const fn scheduler_lead_seconds() -> u64 {
+    0
+}

@@ -213,6 +213,9 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .synonyms(from![same_unit("unclean.leader.election.enable")])
         .honoured()
         .doc("Whether a replica that may lack committed records can become leader when no other is left."),
+    boolean("vltava.backup.exclude", "false", Low)
+        .honoured()
+        .doc("Whether backup points leave this topic out. They always include _schemas."),
     string("vltava.durability", "flush", Low)
         .one_of(&["flush", "page-cache"])
         .synonyms(from![same_unit("vltava.durability")])

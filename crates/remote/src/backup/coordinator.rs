@@ -7,19 +7,20 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::{join_all, try_join_all};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use vltava_admin_messages::inventory::{self, Carriage, Carrier, Kind, SCHEMAS_TOPIC};
+use vltava_host::schedule::Stopwatch;
 use vltava_metadata::controller::remote::RemoteChange;
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::mirrors::MirrorRecord;
 use vltava_metadata::remote::{BackupPoint, StoreId};
 use vltava_metadata::{ClusterImage, MetadataRecord, codec, configs};
-use vltava_types::{BrokerId, TimestampMs};
+use vltava_types::{Backoff, BrokerId, TimestampMs};
 
 use super::participant::{Inbox, STEP_TIMEOUT, UPLOAD_TIMEOUT};
 use super::point::{self, Head, Topic};
 use super::steps::{Covered, Reply, Request, Stage, Step};
-use super::{ENABLE, Host, INTERVAL, expiry, is_restoring, is_true};
+use super::{ENABLE, EXCLUDE, Host, INTERVAL, expiry, is_left_out, is_true};
 use crate::catalog::topics::TopicDocument;
 use crate::document;
 use crate::node::Node;
@@ -57,18 +58,20 @@ impl<'a> Coordinator<'a> {
     }
 
     pub async fn run(mut self) {
-        let (node, mut swept_at, mut backoff) = (self.node, None::<Instant>, Duration::ZERO);
+        let (node, mut swept_at, mut failures) = (self.node, None::<Stopwatch>, 0_u32);
+        let mut job = node.job("backup");
         loop {
-            sleep(node.task_interval().max(backoff)).await;
+            // Each failed attempt may have paused commits.
+            let backoff = Backoff::new(node.task_interval().saturating_mul(2), node.duration(INTERVAL));
+            job.wait(node.task_interval().max(backoff.after(failures))).await;
             let Some(access) = node.access().filter(|access| access.is_on_duty) else {
                 node.problems.clear(Job::Backup);
                 node.problems.clear(Job::BackupExpiry);
+                job.succeed_if(node.access().is_some());
                 continue;
             };
             let failure = self.take_if_due(access.store_id).await.err();
-            // Each failed attempt may have paused commits.
-            let doubled = backoff.max(node.task_interval()).saturating_mul(2).min(node.duration(INTERVAL));
-            backoff = if failure.is_some() && is_true(node, ENABLE) { doubled } else { Duration::ZERO };
+            failures = if failure.is_some() && is_true(node, ENABLE) { failures.saturating_add(1) } else { 0 };
             node.problems.report(Job::Backup, failure.map(|error| format!("cannot take a backup point: {error}")));
             let is_due =
                 swept_at.is_none_or(|at| node.duration("vltava.remote.storage.sweep.interval.ms") <= at.elapsed());
@@ -78,8 +81,9 @@ impl<'a> Coordinator<'a> {
                 let swept = expiry::sweep(node, self.store, newest).await.map(|damaged| self.damaged = damaged);
                 node.problems
                     .report(Job::BackupExpiry, swept.err().map(|it| format!("cannot delete old backup points: {it}")));
-                swept_at = Some(Instant::now());
+                swept_at = Some(Stopwatch::start());
             }
+            job.succeed_if(node.problems.get(Job::Backup).or_else(|| node.problems.get(Job::BackupExpiry)).is_none());
         }
     }
 
@@ -103,6 +107,7 @@ impl<'a> Coordinator<'a> {
         let previous = last.map_or(0, |last| last.time.0);
         let point = BackupPoint { store_id, time: now.max(TimestampMs(previous + 1)), is_whole };
         let topics = image.topics.values().filter(|topic| is_whole || topic.name == SCHEMAS_TOPIC);
+        let topics = topics.filter(|topic| !is_left_out(node, &image, topic.topic_id));
         let leaders = BTreeSet::from_iter(topics.flat_map(|topic| &topic.partitions).filter_map(|it| it.leader));
         let round = Round { coordinator: self, point, brokers: leaders.into_iter().collect() };
         let taken = round.take(previous, last).await;
@@ -144,7 +149,7 @@ impl Round<'_> {
         });
         let image = image.await.ok().and_then(Result::ok).ok_or("this broker's metadata is out of date")?;
         let covered = Vec::from_iter(replies.into_iter().flat_map(|reply| reply.covered));
-        check_coverage(&image, &covered, is_whole)?;
+        check_coverage(node, &image, &covered, is_whole)?;
         let brokers = self.brokers.iter().map(|broker| broker.0).collect();
         let head = Head { previous, brokers, ..describe(node, &image, is_whole) };
         let is_same = |(point, old, ends): &(BackupPoint, Head, Vec<Covered>)| {
@@ -176,17 +181,23 @@ impl Round<'_> {
 }
 
 /// Each partition's current leader must have answered, and no former one.
-fn check_coverage(image: &ClusterImage, covered: &[Covered], is_whole: bool) -> Result<(), String> {
+fn check_coverage(node: &Node, image: &ClusterImage, covered: &[Covered], is_whole: bool) -> Result<(), String> {
     let mut epochs: BTreeMap<(&str, i32), Vec<i32>> = BTreeMap::new();
     for it in covered {
         epochs.entry((it.topic_id.as_str(), it.partition)).or_default().push(it.leader_epoch);
     }
     let topics = image.topics.values().filter(|topic| is_whole || topic.name == SCHEMAS_TOPIC);
-    for topic in topics.filter(|topic| !is_restoring(image, topic.topic_id)) {
+    for topic in topics.filter(|topic| !is_left_out(node, image, topic.topic_id)) {
         let id = topic.topic_id.to_string();
         for (index, state) in topic.indexed_partitions() {
             if epochs.get(&(id.as_str(), index.0)).is_none_or(|epochs| *epochs != [state.leader_epoch.0]) {
-                return Err(format!("{}-{index} has no leader, or has just got one", topic.name));
+                let problem = format!("{}-{index} has no leader, or has just got one", topic.name);
+                let can_exclude = state.leader.is_none() && Kind::of_topic(&topic.name) == Kind::Topics;
+                return Err(if can_exclude {
+                    format!("{problem}; the topic config {EXCLUDE}=true leaves it out")
+                } else {
+                    problem
+                });
             }
         }
     }
@@ -200,7 +211,7 @@ fn describe(node: &Node, image: &ClusterImage, is_whole: bool) -> Head {
     for record in inventory::records(image) {
         let kind = Kind::of_metadata(&record);
         let (name, is_tiered, is_withheld) = match &record {
-            MetadataRecord::Topic { topic_id, name } if is_restoring(image, *topic_id) => {
+            MetadataRecord::Topic { topic_id, name } if is_left_out(node, image, *topic_id) => {
                 (Some(name), image.remote.topics.contains_key(topic_id), true)
             }
             MetadataRecord::Topic { topic_id, name } if Stage::of(name).is_some() => {

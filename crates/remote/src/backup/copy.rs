@@ -1,12 +1,15 @@
 //! Uploads the records of one partition that its backup lacks.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use vltava_host::{random, task};
 use vltava_metadata::remote::StoreId;
+use vltava_protocol::batch::batches;
 use vltava_replica::partition::{Cut, Partition, Tier};
+use vltava_storage::LogReader;
 use vltava_types::{Offset, TimestampMs};
 
 use super::plan::{self, Log};
@@ -33,7 +36,7 @@ impl Copier<'_> {
         let cut = cut(partition).await?;
         // The point of a new leader can end above its high watermark.
         let end = Offset(entry.end_offset).min(cut.reader.log_end_offset()).max(cut.high_watermark);
-        let saved = plan::size(plan::kept(entry, &log(partition, &cut, entry, end)));
+        let saved = plan::size(plan::kept(entry, &log(partition, &cut, entry, end).await));
         if cut.local_bytes <= saved + MAX_BACKLOG_BYTES || (saved > 0 && cut.high_watermark < end) {
             return Ok(());
         }
@@ -89,7 +92,7 @@ impl Copier<'_> {
     }
 
     async fn extend(self, partition: &Arc<Partition>, cut: &Cut, end: Offset, entry: &mut Entry) -> Result<(), String> {
-        let log = log(partition, cut, entry, end);
+        let log = log(partition, cut, entry, end).await;
         entry.segments = plan::kept(entry, &log).to_vec();
         let mut next = Offset(entry.segments.last().map_or(log.first_offset, |last| last.end));
         loop {
@@ -124,9 +127,9 @@ async fn cut(partition: &Arc<Partition>) -> Result<Cut, String> {
     task::blocking(move || partition.cut()).await.map_err(|code| format!("it serves no client here ({code})"))
 }
 
-fn log(partition: &Partition, cut: &Cut, previous: &Entry, end: Offset) -> Log {
+async fn log(partition: &Arc<Partition>, cut: &Cut, previous: &Entry, end: Offset) -> Log {
     let tiered_end = cut.tier.as_ref().map_or(Offset(0), Tier::end_offset);
-    Log {
+    let log = Log {
         first_offset: cut.reader.log_start_offset().max(tiered_end).0,
         end_offset: end.0,
         epoch_at_previous_end: epoch_before(cut, previous.end_offset),
@@ -134,7 +137,30 @@ fn log(partition: &Partition, cut: &Cut, previous: &Entry, end: Offset) -> Log {
         cleaned_up_to: cut.cleaned_up_to.0,
         delete_retention_ms: cut.delete_retention_ms,
         now: partition.clock().read().now.0,
+        is_dense: false,
+    };
+    if previous.segments.is_empty() || !plan::may_be_cleaned(previous, &log) {
+        return log;
     }
+    let (partition, reader, offsets) = (Arc::clone(partition), cut.reader.clone(), Offset(previous.end_offset)..end);
+    Log { is_dense: task::blocking(move || is_dense(&partition, &reader, offsets)).await, ..log }
+}
+
+/// Whether every offset has its record. False if that cannot be read, which the upload then reports.
+fn is_dense(partition: &Partition, reader: &LogReader, mut offsets: Range<Offset>) -> bool {
+    while !offsets.is_empty() {
+        let read = uploader::read(partition, reader, offsets.clone(), 1);
+        let Some(block) = read.ok().and_then(|mut upload| upload.blocks.pop()) else { return false };
+        for batch in batches(&block) {
+            match batch {
+                Ok(it) if it.header.base_offset == offsets.start && it.header.has_all_records() => {
+                    offsets.start = it.header.next_offset();
+                }
+                _ => return false,
+            }
+        }
+    }
+    true
 }
 
 fn epoch_before(cut: &Cut, offset: i64) -> i32 {

@@ -18,7 +18,7 @@ use vltava_types::{LeaderEpoch, PartitionIndex, TimestampMs, TopicPartition};
 use super::copy::{Copier, REPLICATION_TIMEOUT};
 use super::point::{self, Entry, Part};
 use super::steps::{Covered, Reply, Request, Stage, Step};
-use super::{Host, is_restoring};
+use super::{Host, is_left_out};
 use crate::node::Node;
 use crate::store::{Store, StoreError};
 use crate::uploader::Uploader;
@@ -264,8 +264,10 @@ impl<'a> Participant<'a> {
 
     fn led(&self, is_chosen: impl Fn(&str) -> bool) -> Result<Vec<Arc<Partition>>, String> {
         let (image, mut led) = (self.node.image(), vec![]);
-        for topic in
-            image.topics.values().filter(|topic| is_chosen(&topic.name) && !is_restoring(&image, topic.topic_id))
+        for topic in image
+            .topics
+            .values()
+            .filter(|topic| is_chosen(&topic.name) && !is_left_out(self.node, &image, topic.topic_id))
         {
             for (partition, _) in topic.indexed_partitions().filter(|it| it.1.leader == Some(self.node.config.node_id))
             {

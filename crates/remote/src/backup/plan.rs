@@ -25,6 +25,8 @@ pub struct Log {
     /// `None` unless it is compacted.
     pub delete_retention_ms: Option<i64>,
     pub now: i64,
+    /// Whether the log is known to have a record at every offset after the previous entry.
+    pub is_dense: bool,
 }
 
 pub fn kept<'a>(previous: &'a Entry, log: &Log) -> &'a [Segment] {
@@ -33,10 +35,8 @@ pub fn kept<'a>(previous: &'a Entry, log: &Log) -> &'a [Segment] {
     let is_prefix = previous.end_offset <= log.end_offset
         && previous.last_epoch == log.epoch_at_previous_end
         && segments.first().is_some_and(|first| first.base <= log.first_offset);
-    // Compaction may have removed a tombstone or a marker that the backup lacks, while the backup has what it applied to.
     let has_grown = previous.end_offset < log.end_offset;
-    let is_late = |retention_ms: i64| has_grown && retention_ms / 2 <= log.now - previous.taken_at;
-    if !is_prefix || previous.end_offset < log.cleaned_up_to || log.delete_retention_ms.is_some_and(is_late) {
+    if !is_prefix || (may_be_cleaned(previous, log) && !log.is_dense) {
         return &[];
     }
     if log.delete_retention_ms.is_some() {
@@ -55,6 +55,14 @@ pub fn kept<'a>(previous: &'a Entry, log: &Log) -> &'a [Segment] {
         later += segment.bytes;
     }
     &segments[..count]
+}
+
+/// Whether compaction may have removed a tombstone or a marker that the backup lacks, while the backup has what it applied
+/// to. Another replica may have done that before this one copied the log.
+pub fn may_be_cleaned(previous: &Entry, log: &Log) -> bool {
+    let is_late =
+        |retention_ms: i64| previous.end_offset < log.end_offset && retention_ms / 2 <= log.now - previous.taken_at;
+    previous.end_offset < log.cleaned_up_to || log.delete_retention_ms.is_some_and(is_late)
 }
 
 pub fn size(segments: &[Segment]) -> u64 {
@@ -83,6 +91,7 @@ mod tests {
         assert_eq!(count(Log { cleaned_up_to: 20, delete_retention_ms: Some(100), ..log }), 2);
         assert_eq!(count(Log { cleaned_up_to: 21, delete_retention_ms: Some(100), ..log }), 0);
         assert_eq!(count(Log { delete_retention_ms: Some(80), ..log }), 0);
+        assert_eq!(count(Log { delete_retention_ms: Some(80), cleaned_up_to: 21, is_dense: true, ..log }), 2);
         assert_eq!(count(Log { delete_retention_ms: Some(80), end_offset: 20, ..log }), 2);
     }
 

@@ -96,6 +96,8 @@ pub struct Saved {
     pub head: Head,
     pub partitions: BTreeMap<(String, i32), Entry>,
     pub groups: Vec<Group<String>>,
+    /// The point has nothing that was written after this time. Its name is earlier, by the time of its first uploads.
+    pub cut_at: i64,
 }
 
 /// The point that was last loaded.
@@ -133,8 +135,11 @@ impl Saved {
         };
         let keys = Vec::from_iter(head.brokers.iter().map(|broker| part_key(store_id, time, *broker)));
         let parts = try_join_all(Vec::from_iter(keys.iter().map(|key| document::read::<Part>(store, key)))).await?;
-        let mut saved = Self { head, ..Self::default() };
+        let mut saved = Self { head, cut_at: time.0, ..Self::default() };
         for Part { partitions, groups } in parts {
+            // All brokers have cut their logs before any dates an entry. The clock that is furthest ahead counts.
+            let first_entry = partitions.iter().map(|entry| entry.taken_at).min();
+            saved.cut_at = saved.cut_at.max(first_entry.map_or(0, |taken_at| taken_at.saturating_add(1)));
             saved.partitions.extend(partitions.into_iter().map(|it| ((it.topic_id.clone(), it.partition), it)));
             saved.groups.extend(groups);
         }
@@ -157,12 +162,17 @@ impl Saved {
         Self {
             partitions: [((topic.id.clone(), 0), Entry::default())].into(),
             head: Head { topics: [(SCHEMAS_TOPIC.to_owned(), topic)].into(), ..Head::default() },
-            groups: vec![],
+            ..Self::default()
         }
     }
 }
 
 impl Entry {
+    /// The end offset after a restore, which aborts the open transactions.
+    pub fn restored_end(&self) -> i64 {
+        self.end_offset + self.open_transactions.len() as i64
+    }
+
     pub fn directory_name(&self) -> String {
         format!("{}-{}", self.topic_id, self.partition)
     }

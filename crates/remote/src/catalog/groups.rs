@@ -58,16 +58,17 @@ impl<T> Group<T> {
 
 pub async fn run(node: &Node, store: &dyn Store, coordinators: &dyn Coordinators) {
     let (mut saved, mut time) = (BTreeMap::new(), TimestampMs(0));
+    let mut job = node.job("group-positions");
     loop {
         let interval = node.duration("vltava.remote.storage.upload.interval.ms").min(MAX_INTERVAL);
-        tokio::time::sleep(interval.max(node.task_interval())).await;
+        job.wait(interval.max(node.task_interval())).await;
         let image = node.image();
-        let (Some(store_id), Some(topic)) = (node.store_id(), image.topic_by_name(CONSUMER_OFFSETS_TOPIC)) else {
+        let has_tiered = image.remote.next_generation != Generation::default();
+        let Some(topic) = image.topic_by_name(CONSUMER_OFFSETS_TOPIC).filter(|_| has_tiered) else {
+            job.succeed();
             continue;
         };
-        if image.remote.next_generation == Generation::default() {
-            continue;
-        }
+        let Some(store_id) = node.store_id() else { continue };
         time = clock::now().max(TimestampMs(time.0 + 1));
         let adoptions = node.access().map(|access| access.adoptions);
         let led = topic.indexed_partitions().filter(|(_, state)| state.leader == Some(node.config.node_id));
@@ -87,6 +88,7 @@ pub async fn run(node: &Node, store: &dyn Store, coordinators: &dyn Coordinators
             }
             saved.insert(key, groups);
         }
+        job.succeed_if(failure.is_none());
         node.problems.report(Job::Groups, failure);
     }
 }

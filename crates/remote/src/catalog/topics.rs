@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 use vltava_host::clock;
+use vltava_host::schedule::Stopwatch;
 use vltava_metadata::remote::{Generation, RestoreState, StoreId};
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_types::{TimestampMs, TopicId, TopicPartition};
@@ -35,7 +35,7 @@ pub struct TopicDocument {
 
 /// The documents that this broker has written, with their times.
 #[derive(Default)]
-pub struct TopicCatalog(BTreeMap<(StoreId, Generation), (TopicDocument, Instant)>);
+pub struct TopicCatalog(BTreeMap<(StoreId, Generation), (TopicDocument, Stopwatch)>);
 
 impl TopicCatalog {
     /// Writes the documents that differ from the image.
@@ -67,7 +67,7 @@ impl TopicCatalog {
         };
         let mut writes = stream::iter(changed).map(write).buffer_unordered(CONCURRENT_WRITES);
         while let Some((generation, document)) = writes.next().await.transpose()? {
-            self.0.insert((store_id, generation), (document, Instant::now()));
+            self.0.insert((store_id, generation), (document, Stopwatch::start()));
         }
         Ok(())
     }

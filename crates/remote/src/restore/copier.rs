@@ -35,6 +35,8 @@ struct Copier<'a> {
 /// What is left of a partition's restore in one leader epoch.
 pub(super) struct Task {
     pub name: PartitionName,
+    /// Differs if the topic is restored under another name.
+    source_name: PartitionName,
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     /// `None` unless the new topic is tiered.
@@ -73,8 +75,10 @@ fn tasks(node: &Node, copying: &BTreeSet<TopicPartition>) -> Vec<Task> {
         };
         let state = image.partition(id.topic_id, id.partition)?;
         (state.leader == Some(node.config.node_id) && !copying.contains(id) && node.store_id().is_some()).then(|| {
+            let name = PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition };
             Task {
-                name: PartitionName { topic: image.topics[&id.topic_id].name.clone(), partition: id.partition },
+                source_name: name.clone(),
+                name,
                 partition: *id,
                 leader_epoch: state.leader_epoch,
                 generation: image.remote.topics.get(&id.topic_id).copied(),
@@ -105,10 +109,16 @@ impl Copier<'_> {
         let mut entry = None;
         if let Some(BackupSource { store_id, time, topic_id }) = task.backup {
             let saved = self.points.load(self.store, store_id, time).await.map_err(|error| error.to_string())?;
-            let found = saved.entry(TopicPartition { topic_id, ..task.partition });
-            entry = Some(found.ok_or("the backup point lacks the partition")?.clone());
+            let id = topic_id.to_string();
+            let (name, _) =
+                saved.head.topics.iter().find(|(_, it)| it.id == id).ok_or("the backup point lacks the topic")?;
+            task.source_name.topic.clone_from(name);
+            // A plan that ends beyond the point has chosen the later tiered segments instead.
+            let is_planned =
+                |it: &&Entry| task.source.generation == contents::UNTIERED || task.end_offset.0 <= it.restored_end();
+            entry = saved.entry(TopicPartition { topic_id, ..task.partition }).filter(is_planned).cloned();
         }
-        let (source, offsets) = ((task.source, &task.name, entry.as_ref()), task.next_offset..task.end_offset);
+        let (source, offsets) = ((task.source, &task.source_name, entry.as_ref()), task.next_offset..task.end_offset);
         let pieces = contents::pieces(self.store, source, offsets, task.leader_epoch).await;
         let pieces = pieces.map_err(|error| error.to_string())?;
         match (task.generation, &entry) {
@@ -119,7 +129,7 @@ impl Copier<'_> {
             (None, Some(entry)) => {
                 refill::run((self.node, self.store, self.uploader), task, entry, &pieces).await.map(|()| true)
             }
-            (None, None) => unreachable!("only a backup has topics that are not tiered"),
+            (None, None) => Err("only tiered segments have its newest records, so it must stay tiered".to_owned()),
         }
     }
 
@@ -219,7 +229,8 @@ impl Task {
     /// The reason to stop, if no segment has these offsets.
     pub fn gap(&self, offsets: Range<Offset>) -> Option<String> {
         (!offsets.is_empty() && !self.skips_damaged).then(|| {
-            let directory = layout::partition_directory(self.source.store_id, &self.name, self.source.generation);
+            let directory =
+                layout::partition_directory(self.source.store_id, &self.source_name, self.source.generation);
             format!("offsets {}-{} are missing from {directory}", offsets.start, offsets.end.plus(-1))
         })
     }

@@ -63,7 +63,9 @@ impl Restorer<'_> {
         options: &Options,
     ) -> Result<Plan, Failure> {
         if !is_same {
-            return Err(Failure::new("a topic of this name already exists; delete it, or leave it out with --topics"));
+            return Err(Failure::new(
+                "a topic of this name already exists; delete it, leave it out with --topics, or choose another name with --as",
+            ));
         }
         if !options.is_dry_run {
             self.change(RemoteChange::ResumeRestore { topic_id, skips_damaged: options.skips_damaged }).await?;
@@ -78,14 +80,26 @@ impl Restorer<'_> {
         if topic.contains('/') {
             return Err(Failure::new("the topic's name is invalid"));
         }
+        let (document, surveys) = self.survey_tiered(source, topic).await?.ok_or_else(|| {
+            let directory = layout::topic_directory(source.store_id, topic, source.generation);
+            Failure::new(format!("{directory} has no topic-*.json; the topic may have been deleted"))
+        })?;
+        self.create_surveyed(source, None, &document, surveys, options).await
+    }
+
+    /// `None` if the topic's directory has no document.
+    pub(super) async fn survey_tiered(
+        &self,
+        source: RestoreSource,
+        topic: &str,
+    ) -> Result<Option<(TopicDocument, Vec<Survey>)>, StoreError> {
         let directory = layout::topic_directory(source.store_id, topic, source.generation);
         let document = catalog::read::<TopicDocument>(self.store, &directory).await?.filter(|it| it.name == topic);
-        let document = document
-            .ok_or_else(|| Failure::new(format!("{directory} has no topic-*.json; the topic may have been deleted")))?;
+        let Some(document) = document else { return Ok(None) };
         let surveys =
             stream::iter(0..document.start_offsets.len()).map(|index| self.survey(&directory, &document, index));
-        let surveys: Vec<Survey> = surveys.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-        self.create_surveyed(source, None, &document, surveys, options).await
+        let surveys = surveys.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+        Ok(Some((document, surveys)))
     }
 
     pub(super) async fn create_surveyed(

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::inventory::{Kind, SCHEMAS_TOPIC};
 use vltava_admin_messages::tiering::Failure;
-use vltava_admin_messages::tiering::restore::{Backups, Options, PartitionReport, Plan, Point, Schemas, State};
+use vltava_admin_messages::tiering::restore::{
+    Backups, Options, PartitionReport, Plan, Point, PointList, PointSummary, Schemas, State,
+};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::features::REMOTE_STORAGE_VERSION;
 use vltava_metadata::remote::{BackupPoint, BackupSource, Generation, RestoreSource, StoreId};
@@ -22,6 +24,11 @@ use crate::{layout, ownership};
 /// The registry needs its other configs as they were.
 const SCHEMAS_OVERRIDE: &str = "min.insync.replicas";
 
+const MAX_LISTED_POINTS: usize = 100;
+
+/// Each holds the entries of all partitions.
+pub(super) const CONCURRENT_POINTS: usize = 8;
+
 impl Restorer<'_> {
     pub async fn backups(&self) -> Result<Backups, Failure> {
         let mut backups = Backups { own_directory: layout::cluster_directory(self.own), sources: vec![] };
@@ -33,27 +40,59 @@ impl Restorer<'_> {
         Ok(backups)
     }
 
-    /// The last whole point up to `at`. Without `at`, the point of an earlier run, or else the newest one.
+    /// The last whole points up to `at`.
+    pub async fn list_points(&self, from: &str, at: Option<i64>) -> Result<PointList, Failure> {
+        let (store_id, at) = (self.source(from)?, at.unwrap_or(i64::MAX));
+        let (mut points, mut list) = (point::list(self.store, store_id).await?, PointList::default());
+        points.retain(|point| point.is_whole && point.time.0 <= at);
+        list.earlier = points.len().saturating_sub(MAX_LISTED_POINTS);
+        let summary = |time: TimestampMs| async move {
+            let mut summary = PointSummary::default();
+            match Saved::load(self.store, store_id, time).await {
+                Ok(saved) => {
+                    summary.cut_at = saved.cut_at;
+                    summary.topics = saved.head.topics.keys().filter(|name| *name != SCHEMAS_TOPIC).count();
+                    summary.bytes = saved.partitions.values().flat_map(|it| &it.segments).map(|it| it.bytes).sum();
+                }
+                Err(error @ StoreError::Failed(_)) => return Err(error),
+                Err(damage) => (summary.cut_at, summary.damage) = (time.0, Some(damage.to_string())),
+            }
+            Ok(summary)
+        };
+        let summaries = Vec::from_iter(points[list.earlier..].iter().map(|point| summary(point.time).boxed()));
+        list.points = stream::iter(summaries).buffered(CONCURRENT_POINTS).try_collect().await?;
+        list.points.retain(|point| point.cut_at <= at);
+        Ok(list)
+    }
+
+    /// The last whole point that has nothing from after `at`. Without `at`, the point of an earlier run, or else the newest one.
     pub async fn point(&self, from: &str, at: Option<i64>) -> Result<Point, Failure> {
         let (store_id, image) = (self.source(from)?, self.node.image());
         let points = point::list(self.store, store_id).await?;
         let used = image.remote.backup_sources.values().filter(|it| it.store_id == store_id).map(|it| it.time).max();
         let mut whole = points.iter().filter(|point| point.is_whole);
         let chosen = match at {
-            Some(at) => Some(
-                whole
-                    .rfind(|point| point.time.0 <= at)
-                    .ok_or_else(|| Failure::new(format!("{from} has no backup point from that time or earlier")))?,
-            ),
+            Some(at) => loop {
+                let none = || Failure::new(format!("{from} has no backup point from that time or earlier"));
+                let point = whole.rfind(|point| point.time.0 <= at).ok_or_else(none)?;
+                if self.saved(store_id, point.time.0).await?.cut_at <= at {
+                    break Some(point);
+                }
+            },
             None => whole.find(|point| Some(point.time) == used && store_id != self.own).or(points.last()),
         };
         let chosen = chosen.copied().unwrap_or(BackupPoint { store_id, time: UNSAVED, is_whole: false });
+        let mut last_whole = None;
+        if let Some(point) = points.iter().rfind(|point| point.is_whole) {
+            last_whole = Some(self.saved(store_id, point.time.0).await.map_or(point.time.0, |saved| saved.cut_at));
+        }
         let saved = self.saved(store_id, chosen.time.0).await?;
         let topics = saved.head.topics.iter().filter(|(name, _)| *name != SCHEMAS_TOPIC);
         Ok(Point {
             time: chosen.time.0,
             is_whole: chosen.is_whole,
-            last_whole: points.iter().rfind(|point| point.is_whole).map(|point| point.time.0),
+            cut_at: saved.cut_at,
+            last_whole,
             has_newer: at.is_none() && points.last().is_some_and(|last| chosen.time < last.time),
             topics: topics.map(|(name, topic)| (name.clone(), topic.id.clone())).collect(),
             schemas: self.schemas(&image, chosen, &saved),
@@ -68,8 +107,25 @@ impl Restorer<'_> {
         from: &str,
         time: i64,
         name: &str,
+        options: Options,
+    ) -> Result<Plan, Failure> {
+        self.begin_as((from, time), (name, name), false, options).await
+    }
+
+    /// [`Restorer::begin_from_backup`] under the name `target`. With `is_newest`, a partition whose tiered segments reach
+    /// beyond the point comes from those alone.
+    pub async fn begin_as(
+        &self,
+        (from, time): (&str, i64),
+        (name, target): (&str, &str),
+        is_newest: bool,
         mut options: Options,
     ) -> Result<Plan, Failure> {
+        if name != target && [name, target].iter().any(|it| Kind::of_topic(it) != Kind::Topics) {
+            return Err(Failure::new(
+                "a topic that Vltava itself uses cannot be renamed, nor give its name to another",
+            ));
+        }
         let (store_id, image) = (self.source(from)?, self.node.image());
         if REMOTE_STORAGE_VERSION.level(&image) < 2 {
             return Err(Failure::new("backups need remote.storage.version 2; run `vltava features upgrade`"));
@@ -80,7 +136,7 @@ impl Restorer<'_> {
             topic.id.parse().map(TopicId).map_err(|_| Failure::new("the backup point has an invalid topic id"))?;
         let backup = BackupSource { store_id, time: TimestampMs(time), topic_id };
         options.configs.retain(|config, _| name != SCHEMAS_TOPIC || config == SCHEMAS_OVERRIDE);
-        let plan = if let Some(existing) = image.topic_id(name) {
+        let plan = if let Some(existing) = image.topic_id(target) {
             let is_same = |it: &BackupSource| *it == backup || (name == SCHEMAS_TOPIC && it.store_id == store_id);
             self.resume(&image, existing, image.remote.backup_sources.get(&existing).is_some_and(is_same), &options)
                 .await?
@@ -93,8 +149,17 @@ impl Restorer<'_> {
                 let name = PartitionName { topic: name.to_owned(), partition: PartitionIndex(index) };
                 surveys.push(self.survey_entry(source, name, entry).boxed());
             }
-            let surveys = stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
-            self.create_surveyed(source, Some(backup), &topic.document, surveys, options).await?
+            let mut surveys: Vec<Survey> = stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+            let mut document = topic.document.clone();
+            if is_newest
+                && topic.generation.is_some()
+                && let Some((newer, tiered)) = self.survey_tiered(source, name).await?
+            {
+                (document, surveys) = (newer, newest(surveys, tiered));
+            }
+            target.clone_into(&mut document.name);
+            surveys.iter_mut().for_each(|survey| target.clone_into(&mut survey.report.topic));
+            self.create_surveyed(source, Some(backup), &document, surveys, options).await?
         };
         Ok(Plan { metadata_offset: self.node.image().offset.0, ..plan })
     }
@@ -143,16 +208,23 @@ impl Restorer<'_> {
             None => -1,
         };
         // The markers that abort the open transactions, and the registry's record, follow the saved records.
-        let added = entry.open_transactions.len() as i64 + i64::from(name.topic == SCHEMAS_TOPIC);
+        let end_offset = entry.restored_end() + i64::from(name.topic == SCHEMAS_TOPIC);
         let report = PartitionReport {
             topic: name.topic,
             partition: name.partition.0,
             start_offset: entry.start_offset,
-            end_offset: entry.end_offset + added,
+            end_offset,
             max_timestamp: entry.segments.last().map_or(-1, |last| last.max_timestamp),
             missing,
             state: State::Planned,
         };
         Ok(Survey { report, leader_epoch: entry.last_epoch, first_timestamp })
     }
+}
+
+/// For each partition, the survey that reaches further. Partitions may have been added after the point.
+fn newest(saved: Vec<Survey>, tiered: Vec<Survey>) -> Vec<Survey> {
+    let (mut saved, mut tiered) = (saved.into_iter(), tiered.into_iter());
+    let next = || [tiered.next(), saved.next()].into_iter().flatten().max_by_key(|it| it.report.end_offset);
+    std::iter::from_fn(next).collect()
 }

@@ -111,10 +111,13 @@ impl Partition {
             return AfterFailure::TryLater;
         }
         match error {
-            CleaningError::Truncated | CleaningError::Deleted => AfterFailure::TryLater,
+            CleaningError::Truncated | CleaningError::Deleted | CleaningError::Storage(StorageError::Truncated) => {
+                AfterFailure::TryLater
+            }
             CleaningError::Storage(error) if error.is_full() => {
                 self.disk.read().on_error(error);
                 tracing::warn!(
+                    name: "every-30-seconds",
                     partition = %self.name, %error, "not enough free space to compact the log; will retry"
                 );
                 AfterFailure::TryLater

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use vltava_host::task::block_in_place;
+use vltava_types::Backoff;
 
 /// Longer than an append holds the lock.
 const MAX_WORKER_WAIT: Duration = Duration::from_millis(1);
@@ -37,11 +38,10 @@ impl<T> PartitionLock<T> {
 
     /// Polls instead of queuing, because a connection whose client does not read would keep its place in a queue.
     pub async fn wait_for_short_queue(&self) {
-        let mut backoff = MAX_WORKER_WAIT;
+        let mut backoff = Backoff::new(MAX_WORKER_WAIT, MAX_BACKOFF);
         while self.queued.load(Relaxed) >= LONG_QUEUE {
             // Boxed, so that the rare wait does not enlarge every request.
-            Box::pin(tokio::time::sleep(backoff)).await;
-            backoff = MAX_BACKOFF.min(2 * backoff);
+            Box::pin(tokio::time::sleep(backoff.on_failure())).await;
         }
     }
 

@@ -12,7 +12,35 @@ use super::{Partition, ReplicaOffline, Role, State};
 use crate::cluster_clock::{ClusterClock, NOTHING_EXPIRED};
 use crate::disk::Disk;
 
+/// The log's end at some time. The producers that have written nothing beyond it have been idle since then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IdleMark {
+    pub time: TimestampMs,
+    pub end_offset: Offset,
+    /// [`Log::truncation_count`], which is zero after a start.
+    pub truncations: u64,
+}
+
 impl Partition {
+    /// Restores the producers' idle times, which a restart forgets, from a stored mark. Returns the mark to store: the same
+    /// one until its producers are due to expire, and then a new one.
+    pub(crate) fn age_producers(
+        &self,
+        mark: Option<IdleMark>,
+        now: TimestampMs,
+        expiration_ms: i64,
+    ) -> Option<IdleMark> {
+        let mut state = self.state.lock();
+        let Some(log) = state.log.as_mut().filter(|_| now != NOTHING_EXPIRED) else { return mark };
+        let new = IdleMark { time: now, end_offset: log.log_end_offset(), truncations: log.truncation_count() };
+        let mark = mark.filter(|it| it.truncations == new.truncations && it.end_offset <= new.end_offset);
+        if let Some(mark) = mark {
+            log.producers_mut().on_idle_below(mark.end_offset, mark.time);
+        }
+        let is_pending = |mark: &IdleMark| (0..expiration_ms).contains(&now.value().saturating_sub(mark.time.value()));
+        (!log.producers().is_empty()).then(|| mark.filter(is_pending).unwrap_or(new))
+    }
+
     /// The clock by which this partition's data expires.
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {

@@ -17,6 +17,7 @@ use vltava_types::BrokerId;
 
 use super::hosted_partitions::HostedPartitions;
 use super::log_dirs::{FREE_SPACE_INTERVAL, LogDirs, report_to_disk};
+use super::progress::JobProgress;
 use crate::disk::Disk;
 use crate::partition::{Partition, PartitionContext};
 
@@ -24,6 +25,7 @@ pub(super) struct Checkpointer {
     broker_id: BrokerId,
     log_dirs: Arc<LogDirs>,
     partitions: Arc<HostedPartitions>,
+    progress: Arc<JobProgress>,
     assigned: watch::Receiver<Arc<ClusterImage>>,
 }
 
@@ -38,10 +40,11 @@ impl Checkpointer {
         broker_id: BrokerId,
         log_dirs: &Arc<LogDirs>,
         partitions: &Arc<HostedPartitions>,
+        progress: &Arc<JobProgress>,
         assigned: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
         let (log_dirs, partitions) = (Arc::clone(log_dirs), Arc::clone(partitions));
-        Arc::new(Self { broker_id, log_dirs, partitions, assigned: assigned.clone() })
+        Arc::new(Self { broker_id, log_dirs, partitions, progress: Arc::clone(progress), assigned: assigned.clone() })
     }
 
     /// Checkpoints the log start offsets whenever a partition asks for it, so that DeleteRecords and followers need not
@@ -63,25 +66,29 @@ impl Checkpointer {
         }
     }
 
-    pub fn checkpoint_high_watermarks(&self) {
+    /// Returns whether nothing has failed, like the other periodic checkpoints.
+    pub fn checkpoint_high_watermarks(&self) -> bool {
         let partitions = self.partitions.all();
-        for disk in self.log_dirs.healthy_disks() {
-            let high_watermarks = DiskOffsets::of(&partitions, disk).high_watermarks;
-            report_to_disk(disk, &disk.log_dir.checkpoint_high_watermarks(high_watermarks));
-        }
+        self.log_dirs.on_each_disk(|disk| {
+            disk.log_dir.checkpoint_high_watermarks(DiskOffsets::of(&partitions, disk).high_watermarks)
+        })
     }
 
-    /// Checkpoints recovery points and log start offsets, requests a journal checkpoint, and closes unused files.
-    pub fn checkpoint_logs(&self) {
+    /// Checkpoints recovery points, log start offsets and the jobs' progress, requests a journal checkpoint, and closes
+    /// unused files.
+    pub fn checkpoint_logs(&self) -> bool {
         let partitions = self.partitions.all();
-        for disk in self.log_dirs.healthy_disks() {
-            report_to_disk(disk, &disk.log_dir.checkpoint_recovery_points(recovery_points(&partitions, disk)));
+        let has_succeeded = self.log_dirs.on_each_disk(|disk| {
+            let written = disk.log_dir.checkpoint_recovery_points(recovery_points(&partitions, disk));
             self.checkpoint_log_starts(disk);
             disk.log_dir.journal().request_checkpoint();
-        }
+            written
+        });
+        self.progress.save();
         for partition in &partitions {
             partition.close_unused_files();
         }
+        has_succeeded
     }
 
     /// Returns whether the disk's checkpoint file is up to date.
@@ -107,11 +114,9 @@ impl Checkpointer {
     }
 
     /// Records that possibly incomplete logs are complete once their replicas are in sync. Writes only on a change.
-    pub fn mark_in_sync_logs_complete(&self) {
+    pub fn mark_in_sync_logs_complete(&self) -> bool {
         let partitions = self.partitions.all();
-        for disk in self.log_dirs.healthy_disks() {
-            report_to_disk(disk, &disk.log_dir.mark_complete(&self.newly_complete_logs(&partitions, disk)));
-        }
+        self.log_dirs.on_each_disk(|disk| disk.log_dir.mark_complete(&self.newly_complete_logs(&partitions, disk)))
     }
 
     /// A replica that is in the ISR of an image from this run of the broker holds every committed record.

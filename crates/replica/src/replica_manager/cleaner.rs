@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use vltava_host::schedule::Job;
 use vltava_host::task::JoinHandle;
 use vltava_host::{clock, task};
 use vltava_storage::{CleaningPass, dirtiest};
@@ -23,7 +24,8 @@ use super::hosted_partitions::HostedPartitions;
 use crate::cleaner_config::CleanerConfig;
 use crate::cluster_clock::ClusterClock;
 use crate::partition::Partition;
-use pass::{IoBudget, Outcome, clean};
+use crate::quota::Quota;
+use pass::{Outcome, clean};
 pub use status::CleanerStatus;
 
 pub(super) struct LogCleaner {
@@ -34,13 +36,15 @@ pub(super) struct LogCleaner {
 }
 
 /// The state of the cleaner's task. Dropping it aborts the passes in progress.
-struct Scheduler {
+struct Passes {
     in_progress: BTreeMap<TopicPartition, JoinHandle<()>>,
     /// Logs that cannot be cleaned, with their truncation counts. No other change of a log makes it cleanable again.
     uncleanable: BTreeMap<TopicPartition, u64>,
     /// Logs whose last pass was abandoned, with the end of their backoff. Without it, a log on a full disk would at
     /// once be chosen as the dirtiest again.
     backing_off: BTreeMap<TopicPartition, Instant>,
+    /// Whether a pass has cleaned a log since [`Passes::has_progressed`].
+    has_cleaned: bool,
     config: Option<CleanerConfig>,
     status: Arc<Mutex<CleanerStatus>>,
 }
@@ -56,9 +60,9 @@ impl LogCleaner {
     }
 
     /// Runs until the cleaner is dropped.
-    pub async fn run(cleaner: Weak<Self>) {
-        let Some(mut scheduler) = cleaner.upgrade().map(|cleaner| Scheduler::new(&cleaner.status)) else { return };
-        let budget = Arc::new(IoBudget::new());
+    pub async fn run(cleaner: Weak<Self>, mut job: Job) {
+        let Some(mut passes) = cleaner.upgrade().map(|cleaner| Passes::new(&cleaner.status)) else { return };
+        let budget = Arc::new(Quota::default());
         // Bounded in effect: each pass sends once, and there are at most as many passes as cleaner threads.
         let (outcome_sender, mut outcomes) = mpsc::unbounded_channel::<(Arc<Partition>, Outcome)>();
         loop {
@@ -66,14 +70,14 @@ impl LogCleaner {
             tokio::select! {
                 biased;
                 // The channel never closes, because this task holds a sender.
-                Some((partition, outcome)) = outcomes.recv() => scheduler.on_pass_ended(&partition, &outcome),
-                () = tokio::time::sleep(backoff) => {
+                Some((partition, outcome)) = outcomes.recv() => passes.on_pass_ended(&partition, &outcome),
+                _ = job.wait(backoff) => {
                     let Some(cleaner) = cleaner.upgrade() else { return };
                     task::blocking(move || cleaner.remove_deleted_files()).await;
                 }
             }
             let Some(cleaner) = cleaner.upgrade() else { return };
-            while let Some((partition, pass, config)) = scheduler.next_pass(&cleaner).await {
+            while let Some((partition, pass, config)) = passes.next_pass(&cleaner).await {
                 let (id, outcome_sender, budget) = (partition.id(), outcome_sender.clone(), Arc::clone(&budget));
                 let task = task::spawn(async move {
                     let cleaning = AssertUnwindSafe(clean(&partition, pass, &config, &budget)).catch_unwind().await;
@@ -88,7 +92,10 @@ impl LogCleaner {
                     // The receiver is gone at shutdown.
                     let _ = outcome_sender.send((partition, outcome));
                 });
-                scheduler.in_progress.insert(id, task);
+                passes.in_progress.insert(id, task);
+            }
+            if passes.has_progressed() {
+                job.succeed_now();
             }
         }
     }
@@ -99,6 +106,7 @@ impl LogCleaner {
         for partition in self.partitions.all() {
             if let Err(error) = partition.remove_deleted_files(now) {
                 tracing::error!(
+                    name: "every-30-seconds",
                     partition = %partition.name(), %error, is_disk_full = error.is_full(),
                     "removing deleted files failed"
                 );
@@ -107,12 +115,13 @@ impl LogCleaner {
     }
 }
 
-impl Scheduler {
+impl Passes {
     fn new(status: &Arc<Mutex<CleanerStatus>>) -> Self {
         Self {
             in_progress: BTreeMap::new(),
             uncleanable: BTreeMap::new(),
             backing_off: BTreeMap::new(),
+            has_cleaned: false,
             config: None,
             status: Arc::clone(status),
         }
@@ -169,6 +178,11 @@ impl Scheduler {
         .await
     }
 
+    /// Whether a log was cleaned since the last call, or none needs it. A busy cleaner always has a pass in progress.
+    fn has_progressed(&mut self) -> bool {
+        std::mem::take(&mut self.has_cleaned) || (self.in_progress.is_empty() && self.backing_off.is_empty())
+    }
+
     fn is_uncleanable(&self, partition: &Partition) -> bool {
         self.uncleanable.get(&partition.id()).is_some_and(|truncations| *truncations == partition.truncation_count())
     }
@@ -176,6 +190,7 @@ impl Scheduler {
     fn on_pass_ended(&mut self, partition: &Partition, outcome: &Outcome) {
         self.in_progress.remove(&partition.id());
         if let (Outcome::Cleaned(stats), Some(config)) = (outcome, self.config) {
+            self.has_cleaned = true;
             self.status.lock().on_cleaned(stats, config.options.map.max_keys());
         }
         if let (Outcome::TryLater, Some(config)) = (outcome, self.config) {
@@ -188,7 +203,7 @@ impl Scheduler {
     }
 }
 
-impl Drop for Scheduler {
+impl Drop for Passes {
     fn drop(&mut self) {
         for task in self.in_progress.values() {
             task.abort();

@@ -7,15 +7,17 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use vltava_metadata::Endpoint;
 use vltava_peer::client::{FIRST_CALL_TIMEOUT, NodeAddress};
 use vltava_types::BrokerId;
 
 use super::local_broker::LocalBroker;
-use crate::cluster_clock::{ClusterClock, MAX_READING_AGE_MS, NOTHING_EXPIRED, OtherClocks, TOLERANCE_MS};
+use crate::cluster_clock::{ClusterClock, MAX_READING_AGE_MS, NOTHING_EXPIRED, OtherClocks, TOLERANCE_MS, has_jumped};
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The interval until two other clocks have been read, which are needed to outvote one.
+/// The interval until two other clocks have been read, which are needed to outvote one, and while the
+/// local clock is outvoted: after a sleep, the others may be set a moment later.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Also bounds the error of a reading.
@@ -34,6 +36,9 @@ pub(super) struct ClockMonitor {
     valid_until_ms: i64,
     /// The last offsets that were published. They outlast their readings.
     offsets_ms: Vec<i64>,
+    /// See [`OtherClocks::local_offset_ms`] and [`OtherClocks::compared_offset_ms`].
+    local_offset_ms: Option<i64>,
+    compared_offset_ms: Option<i64>,
     /// The state that was logged last.
     state: State,
     /// Dropped when the first comparison ends.
@@ -71,6 +76,8 @@ impl ClockMonitor {
             cached: BTreeMap::new(),
             valid_until_ms: i64::MIN,
             offsets_ms: vec![],
+            local_offset_ms: None,
+            compared_offset_ms: None,
             state: State::Right,
             first_comparison: None,
         };
@@ -89,17 +96,30 @@ impl ClockMonitor {
         // An earlier image may lack the other brokers.
         drop(self.broker.controller.images().wait_for(|image| self.broker.is_registered_in(image)).await);
         loop {
-            let nodes = self.nodes();
+            let (nodes, offset_ms) = (self.nodes(), self.clock.local_offset_ms());
             self.read_clocks(&nodes).await;
             if self.first_comparison.is_some() && !self.cached.is_empty() {
                 // A cached time counts from its second reading.
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 self.read_clocks(&nodes).await;
             }
-            self.first_comparison = None;
+            self.on_compared(offset_ms);
             self.log_change();
-            tokio::time::sleep(if self.readings.len() < nodes.len().min(2) { RETRY_INTERVAL } else { INTERVAL }).await;
+            let is_settled = self.state != State::Skewed && nodes.len().min(2) <= self.readings.len();
+            let _ = timeout(if is_settled { INTERVAL } else { RETRY_INTERVAL }, self.wait_for_jump()).await;
         }
+    }
+
+    async fn wait_for_jump(&self) {
+        while !has_jumped(self.compared_offset_ms, self.clock.local_offset_ms()) {
+            self.clock.has_jumped.notified().await;
+        }
+    }
+
+    fn on_compared(&mut self, local_offset_ms: i64) {
+        self.compared_offset_ms = Some(local_offset_ms);
+        self.publish();
+        self.first_comparison = None;
     }
 
     /// The other voters, then the live brokers, then the fenced ones.
@@ -112,7 +132,7 @@ impl ClockMonitor {
     }
 
     async fn read_clocks(&mut self, nodes: &BTreeMap<BrokerId, Endpoint>) {
-        let began_ms = self.clock.monotonic_ms();
+        let (began_ms, local_offset_ms) = (self.clock.monotonic_ms(), self.clock.local_offset_ms());
         self.readings.retain(|id, reading| nodes.contains_key(id) && began_ms - reading.at_ms < MAX_READING_AGE_MS);
         self.cached.retain(|id, _| nodes.contains_key(id));
         self.publish();
@@ -123,8 +143,9 @@ impl ClockMonitor {
         }
         while let Some((id, answer)) = answers.next().await {
             let at_ms = self.clock.monotonic_ms();
-            // A process that was paused can get an old answer before it notices the timeout.
-            let is_recent = Duration::from_millis(at_ms.abs_diff(began_ms)) <= TIMEOUT;
+            // A process that was paused or asleep can get an old answer before it notices the timeout.
+            let is_recent = Duration::from_millis(at_ms.abs_diff(began_ms)) <= TIMEOUT
+                && !has_jumped(Some(local_offset_ms), self.clock.local_offset_ms());
             if let (true, Ok(answer)) = (is_recent, answer) {
                 let reading = Reading { at_ms, offset_ms: answer.time.value().saturating_sub(at_ms) };
                 if answer.is_cached && !self.cached.insert(id, reading).is_some_and(|last| reading.continues(last)) {
@@ -132,11 +153,14 @@ impl ClockMonitor {
                     self.publish();
                     continue;
                 }
+                if has_jumped(self.local_offset_ms.replace(local_offset_ms), local_offset_ms) {
+                    self.readings.clear();
+                }
                 self.readings.insert(id, reading);
                 self.valid_until_ms = at_ms + MAX_READING_AGE_MS;
                 self.publish();
                 if self.clock.read().skew_ms.saturating_abs() <= TOLERANCE_MS {
-                    self.first_comparison = None;
+                    self.on_compared(local_offset_ms);
                 }
             }
         }
@@ -158,6 +182,8 @@ impl ClockMonitor {
             offsets_ms: self.offsets_ms.clone(),
             valid_until_ms: self.valid_until_ms,
             are_required: !is_alone,
+            local_offset_ms: self.local_offset_ms,
+            compared_offset_ms: self.compared_offset_ms,
         });
     }
 

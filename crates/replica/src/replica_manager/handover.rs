@@ -41,7 +41,7 @@ impl Handovers {
         let request = isr::request(self.broker.id(), self.broker.epoch(), partitions);
         let response = self.broker.controller.call(request, Instant::now() + CALL_TIMEOUT).await;
         let Ok(ControllerResponse::AlterPartitions(Ok(outcomes))) = response else {
-            tracing::warn!(reason, "the controller did not decide a handover; this broker keeps its leaderships");
+            tracing::warn!(name: "every-30-seconds", reason, "the controller did not decide a handover; this broker keeps its leaderships");
             return;
         };
         let image = self.broker.committed_image();

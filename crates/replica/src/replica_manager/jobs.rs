@@ -1,9 +1,11 @@
 //! The long-running jobs of a broker, and their schedule.
 
+use std::future::{Ready, ready};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
+use vltava_host::schedule::Scheduler;
 use vltava_host::task::{JoinHandle, blocking, critical, spawn};
 
 use super::apply::ImageApplier;
@@ -21,7 +23,7 @@ use super::maintenance::Maintenance;
 use super::promises;
 use super::scrub::Scrubber;
 use super::set_aside::SetAsideSweeper;
-use super::tasks::every;
+use super::tasks::{every, every_after};
 use super::topic_recorder::TopicRecorder;
 use crate::isr;
 use crate::partition::PartitionContext;
@@ -42,8 +44,15 @@ const HUNG_DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// a controlled shutdown removes the replica from the ISR first.
 const MARK_COMPLETE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest wait for the first retention check, as in Kafka. A broker that keeps restarting must free its disk too.
+const FIRST_RETENTION_DELAY: Duration = Duration::from_secs(30);
+
+/// How often the files of deleted logs are removed, once their delay has passed.
+const DELETED_LOGS_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The jobs that run from the broker's first registration until its shutdown.
 pub(super) struct Jobs {
+    pub scheduler: Scheduler,
     pub applier: Arc<ImageApplier>,
     pub isolation: Arc<IsolationDetector>,
     pub maintenance: Arc<Maintenance>,
@@ -72,19 +81,42 @@ impl Jobs {
         let checkpoint_interval =
             storage.recovery_point_checkpoint_interval.min(storage.log_start_offset_checkpoint_interval);
 
+        let (job, retention_interval) = (|name| self.scheduler.job(name), storage.retention_check_interval);
+
         let isr_changes = send_isr_changes(Arc::clone(broker), Arc::clone(context), Arc::downgrade(partitions));
-        let ticks = every(tick_interval, maintenance, |job| async move { job.tick() });
-        let retention = every(storage.retention_check_interval, maintenance, Maintenance::apply_retention);
-        let high_watermarks = every(storage.high_watermark_checkpoint_interval, checkpointer, |job| {
-            blocking(move || job.checkpoint_high_watermarks())
+        let ticks = every(job("replica-checks"), tick_interval, maintenance, inline(Maintenance::tick));
+        let pauses = [retention_interval.min(FIRST_RETENTION_DELAY), retention_interval];
+        let retention =
+            every_after(job("retention"), pauses, maintenance, |it, _| blocking(move || it.apply_retention()));
+        let deleted_logs =
+            every(job("deleted-logs"), DELETED_LOGS_INTERVAL, maintenance, Maintenance::remove_deleted_logs);
+        let high_watermarks =
+            every(job("high-watermarks"), storage.high_watermark_checkpoint_interval, checkpointer, |it| {
+                blocking(move || it.checkpoint_high_watermarks())
+            });
+        let checkpoints =
+            every(job("checkpoints"), checkpoint_interval, checkpointer, |it| blocking(move || it.checkpoint_logs()));
+        let complete_logs = every(job("complete-logs"), MARK_COMPLETE_INTERVAL, checkpointer, |it| {
+            blocking(move || it.mark_in_sync_logs_complete())
         });
-        let checkpoints = every(checkpoint_interval, checkpointer, |job| blocking(move || job.checkpoint_logs()));
-        let complete_logs =
-            every(MARK_COMPLETE_INTERVAL, checkpointer, |job| blocking(move || job.mark_in_sync_logs_complete()));
         let log_starts = Checkpointer::run_for_log_starts(Arc::downgrade(checkpointer), Arc::clone(context));
-        let free_space = every(FREE_SPACE_INTERVAL, log_dirs, |log_dirs| async move { log_dirs.refresh_free_space() });
+        let set_aside =
+            every_after(job("set-aside"), [self.set_aside.interval(); 2], &self.set_aside, |it, elapsed| {
+                blocking(move || it.sweep(elapsed))
+            });
+        let free_space = every(job("free-space"), FREE_SPACE_INTERVAL, log_dirs, inline(LogDirs::refresh_free_space));
         // A task of its own, because the others may be waiting for the disk that hangs.
-        let hung_disks = every(HUNG_DISK_INTERVAL, maintenance, |job| async move { job.step_down_on_hung_disks() });
+        let hung_disks =
+            every(job("hung-disks"), HUNG_DISK_INTERVAL, maintenance, inline(Maintenance::step_down_on_hung_disks));
+        let slow_disks =
+            every(job("slow-disks"), DiskMonitor::INTERVAL, &self.slow_disks, |it| it.check().map(|()| true));
+        let links = every(job("links"), LinkMonitor::INTERVAL, &self.links, |it| it.check().map(|()| true));
+        let authority = every(
+            job("authority"),
+            AUTHORITY_INTERVAL,
+            isolation,
+            inline(IsolationDetector::wake_unconfirmed_partitions),
+        );
         let failed_disks = LogDirFailureHandler::run(Arc::downgrade(log_dir_failures), log_dirs.disk_failure());
         // A leader whose clock is behind would write records that expire at once, so roles wait for the other clocks.
         let (mut clocks, applier) = (ClockMonitor::new(broker, &context.clock), Arc::downgrade(applier));
@@ -95,24 +127,33 @@ impl Jobs {
             spawn(critical("images", images)),
             spawn(critical("isr", isr_changes)),
             spawn(IsolationDetector::run(Arc::downgrade(isolation))),
-            spawn(every(AUTHORITY_INTERVAL, isolation, |job| async move { job.wake_unconfirmed_partitions() })),
+            spawn(authority),
             spawn(critical("promises", promises::renew(Arc::clone(broker), Arc::clone(context)))),
             spawn(critical("replicas", ticks)),
             spawn(retention),
-            spawn(LogCleaner::run(Arc::downgrade(cleaner))),
+            spawn(deleted_logs),
+            spawn(LogCleaner::run(Arc::downgrade(cleaner), job("compaction"))),
             spawn(high_watermarks),
             spawn(checkpoints),
             spawn(complete_logs),
             spawn(TopicRecorder::run(Arc::downgrade(&self.recorder))),
-            spawn(every(self.set_aside.interval(), &self.set_aside, |job| blocking(move || job.sweep()))),
+            spawn(set_aside),
             spawn(critical("log starts", log_starts)),
             spawn(critical("space", free_space)),
             spawn(critical("flushes", hung_disks)),
-            spawn(critical("links", every(LinkMonitor::INTERVAL, &self.links, LinkMonitor::check))),
-            spawn(critical("slow disks", every(DiskMonitor::INTERVAL, &self.slow_disks, DiskMonitor::check))),
-            spawn(Scrubber::run(Arc::downgrade(scrubber))),
+            spawn(critical("links", links)),
+            spawn(critical("slow disks", slow_disks)),
+            spawn(Scrubber::run(Arc::downgrade(scrubber), self.scheduler.clone())),
             spawn(critical("failed disks", failed_disks)),
         ]
+    }
+}
+
+/// A job that neither waits nor fails.
+fn inline<O>(work: fn(&O)) -> impl Fn(Arc<O>) -> Ready<bool> {
+    move |owner| {
+        work(&owner);
+        ready(true)
     }
 }
 

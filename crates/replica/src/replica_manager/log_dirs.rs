@@ -196,6 +196,12 @@ impl LogDirs {
         };
         task::blocking(write_all).await
     }
+
+    /// Runs `work` on each healthy disk, and passes its errors to that disk. Returns whether there was none.
+    pub fn on_each_disk(&self, work: impl Fn(&Arc<Disk>) -> Result<(), StorageError>) -> bool {
+        let failed = self.healthy_disks().filter(|disk| work(disk).inspect_err(|error| disk.on_error(error)).is_err());
+        failed.count() == 0
+    }
 }
 
 /// Passes an error to the disk on which it occurred, which may then count as full or failed.

@@ -177,7 +177,7 @@ fn add_to(removal: &mut Removal<'_>, unwanted: UnwantedLog) -> Option<UnwantedLo
     };
     if let Err(error) = &removed {
         if error.is_full() {
-            tracing::warn!(%partition, %error, "cannot delete the log yet; will retry");
+            tracing::warn!(name: "every-second", %partition, %error, "cannot delete the log yet; will retry");
             return Some(unwanted);
         }
         disk.on_error(error);

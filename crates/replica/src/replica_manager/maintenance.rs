@@ -10,7 +10,8 @@ use vltava_replication::Durability;
 use super::dynamic_config::DynamicConfig;
 use super::hosted_partitions::HostedPartitions;
 use super::local_broker::LocalBroker;
-use super::log_dirs::{LogDirs, report_to_disk};
+use super::log_dirs::LogDirs;
+use super::progress::JobProgress;
 use super::repair::Repairer;
 use crate::partition::PartitionContext;
 
@@ -20,17 +21,20 @@ pub(super) struct Maintenance {
     context: Arc<PartitionContext>,
     log_dirs: Arc<LogDirs>,
     partitions: Arc<HostedPartitions>,
+    progress: Arc<JobProgress>,
     repairer: Repairer,
     assigned: watch::Receiver<Arc<ClusterImage>>,
 }
 
 impl Maintenance {
+    #[expect(clippy::too_many_arguments, reason = "a job names each part that it uses")]
     pub fn new(
         broker: &Arc<LocalBroker>,
         config: &DynamicConfig,
         context: &Arc<PartitionContext>,
         log_dirs: &Arc<LogDirs>,
         partitions: &Arc<HostedPartitions>,
+        progress: &Arc<JobProgress>,
         repairer: Repairer,
         assigned: &watch::Receiver<Arc<ClusterImage>>,
     ) -> Arc<Self> {
@@ -40,6 +44,7 @@ impl Maintenance {
             context: Arc::clone(context),
             log_dirs: Arc::clone(log_dirs),
             partitions: Arc::clone(partitions),
+            progress: Arc::clone(progress),
             repairer,
             assigned: assigned.clone(),
         })
@@ -58,27 +63,40 @@ impl Maintenance {
         }
     }
 
-    /// Deletes the segments that retention allows, and removes the files of deleted logs after their delay.
-    pub async fn apply_retention(self: Arc<Self>) {
-        let producer_expiration_ms = self.config.number("producer.id.expiration.ms");
-        task::blocking(move || {
-            let (now, deletion_time) = (clock::now(), self.context.clock.deletion_time());
-            let partitions = if self.config.is_cleanup_paused(deletion_time) { vec![] } else { self.partitions.all() };
-            for partition in partitions {
-                if let Err(error) = partition.clean_up(deletion_time, producer_expiration_ms) {
-                    tracing::error!(
-                        partition = %partition.name(), %error, is_disk_full = error.is_full(),
-                        "retention failed"
-                    );
-                }
+    /// Deletes the segments and the producers that have expired. Blocks on the disk. Returns whether nothing has failed.
+    pub fn apply_retention(&self) -> bool {
+        let (expiration_ms, now) =
+            (self.config.number("producer.id.expiration.ms"), self.context.clock.deletion_time());
+        if self.config.is_cleanup_paused(now) {
+            return true;
+        }
+        let mut has_succeeded = true;
+        for partition in self.partitions.all() {
+            let mark = partition.age_producers(self.progress.get(partition.id()).idle_mark, now, expiration_ms);
+            self.progress.update(partition.id(), |entry| entry.idle_mark = mark);
+            if let Err(error) = partition.clean_up(now, expiration_ms) {
+                tracing::error!(
+                    name: "every-5-minutes",
+                    partition = %partition.name(), %error, is_disk_full = error.is_full(),
+                    "retention failed"
+                );
+                has_succeeded = false;
             }
-            for disk in self.log_dirs.healthy_disks() {
-                // The broker's setting applies, because a deleted topic no longer has its own.
-                let delay_ms = self.config.number("log.segment.delete.delay.ms");
-                report_to_disk(disk, &disk.log_dir.remove_deleted(now, delay_ms));
-            }
-        })
-        .await;
+        }
+        self.progress.retain(|id| self.partitions.get(id).is_some());
+        self.progress.save();
+        has_succeeded
+    }
+
+    /// Removes the files of deleted logs after their delay. Returns whether nothing has failed.
+    pub async fn remove_deleted_logs(self: Arc<Self>) -> bool {
+        if !self.log_dirs.healthy_disks().any(|disk| disk.log_dir.has_deleted()) {
+            return true;
+        }
+        // The broker's setting applies, because a deleted topic no longer has its own.
+        let delay_ms = self.config.number("log.segment.delete.delay.ms");
+        task::blocking(move || self.log_dirs.on_each_disk(|disk| disk.log_dir.remove_deleted(clock::now(), delay_ms)))
+            .await
     }
 
     /// Gives up the leaderships on disks that hang, since a leader in `flush` mode commits nothing while its disk

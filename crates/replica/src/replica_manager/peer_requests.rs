@@ -54,7 +54,7 @@ impl PeerRequests {
         updates: mpsc::Sender<LeaderFrame>,
     ) {
         if !self.is_recipient(hello.leader, &hello.cluster_id) {
-            tracing::warn!(?hello, "rejected a replica stream that is addressed to another broker");
+            tracing::warn!(name: "every-30-seconds", ?hello, "rejected a replica stream that is addressed to another broker");
             return;
         }
         tracing::debug!(follower = %hello.follower, "a follower opened its stream");

@@ -4,26 +4,35 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
-use vltava_config::BrokerConfig;
-use vltava_host::{random, task};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use vltava_host::schedule::Scheduler;
+use vltava_host::{clock, task};
+use vltava_metadata::ClusterImage;
 use vltava_storage::{PacedJob, SegmentScrub, StorageError};
-use vltava_types::Offset;
+use vltava_types::{Offset, TimestampMs};
 
 use super::hosted_partitions::HostedPartitions;
+use super::local_broker::LocalBroker;
+use super::progress::{JobProgress, Scrubbed};
 use crate::partition::Partition;
+use crate::quota::Quota;
 
 /// Bytes read at a time.
 const STEP_BYTES: u64 = 256 << 10;
 
+/// The longest pause between two searches for partitions that are due.
+const MAX_PAUSE: Duration = Duration::from_hours(1);
+
 pub(super) struct Scrubber {
-    /// `vltava.scrub.interval.ms`; `None` if scrubbing is disabled.
-    interval: Option<Duration>,
-    bytes_per_second: u64,
+    broker: Arc<LocalBroker>,
     partitions: Arc<HostedPartitions>,
+    progress: Arc<JobProgress>,
+    applied: watch::Receiver<Arc<ClusterImage>>,
+    quota: Quota,
 }
 
-/// The totals of one round over all partitions.
+/// The totals of one round over the partitions that are due.
 #[derive(Default)]
 struct Round {
     segments: u64,
@@ -32,115 +41,116 @@ struct Round {
 }
 
 impl Scrubber {
-    pub fn new(config: &BrokerConfig, partitions: &Arc<HostedPartitions>) -> Arc<Self> {
-        Arc::new(Self {
-            interval: config.storage.scrub_interval,
-            bytes_per_second: config.storage.scrub_bytes_per_second,
-            partitions: Arc::clone(partitions),
-        })
+    pub fn new(
+        broker: &Arc<LocalBroker>,
+        partitions: &Arc<HostedPartitions>,
+        progress: &Arc<JobProgress>,
+        applied: &watch::Receiver<Arc<ClusterImage>>,
+    ) -> Arc<Self> {
+        let (broker, partitions, progress) = (Arc::clone(broker), Arc::clone(partitions), Arc::clone(progress));
+        Arc::new(Self { broker, partitions, progress, applied: applied.clone(), quota: Quota::default() })
     }
 
-    /// Runs at most one round per interval, until the scrubber is dropped. The first round starts at once and at a
-    /// random partition, so that frequent restarts do not always skip the same partitions.
-    pub async fn run(scrubber: Weak<Self>) {
-        let settings = scrubber.upgrade().and_then(|scrubber| Some((scrubber.interval?, scrubber.bytes_per_second)));
-        let Some((interval, bytes_per_second)) = settings else { return };
-        let mut rotation = random::u64();
+    /// Scrubs each partition once in `vltava.scrub.interval.ms`, beginning as soon as the broker hosts its partitions.
+    pub async fn run(scrubber: Weak<Self>, scheduler: Scheduler) {
+        let Some((broker, mut applied)) = scrubber.upgrade().map(|it| (Arc::clone(&it.broker), it.applied.clone()))
+        else {
+            return;
+        };
+        let Some(interval) = broker.config.storage.scrub_interval else { return };
+        let (mut job, mut pause) = (scheduler.job("scrub").with_period(interval), Duration::ZERO);
+        drop(applied.wait_for(|image| broker.is_registered_in(image)).await);
         loop {
-            let started = Instant::now();
-            let Some(mut partitions) = scrubber.upgrade().map(|scrubber| scrubber.partitions.all()) else { return };
-            if !partitions.is_empty() {
-                let first = rotation % partitions.len() as u64;
-                partitions.rotate_left(usize::try_from(first).expect("less than the number of partitions"));
-            }
-            rotation = 0;
-            let mut round = Round::default();
-            for partition in partitions {
-                scrub(&partition, bytes_per_second, &mut round).await;
-                if scrubber.strong_count() == 0 {
-                    return;
+            job.wait(std::mem::replace(&mut pause, interval.min(MAX_PAUSE))).await;
+            let Some(scrubber) = scrubber.upgrade() else { return };
+            let (started, mut round, mut is_complete) = (Instant::now(), Round::default(), true);
+            for (late_by, partition) in scrubber.due_partitions(interval) {
+                if is_complete {
+                    job.set_due_since(late_by);
                 }
+                is_complete &= scrubber.scrub(&partition, &mut round).await;
             }
-            if round.segments > 0 {
-                let Round { segments, bytes, corrupt } = round;
+            if let Round { segments: segments @ 1.., bytes, corrupt } = round {
                 let seconds = started.elapsed().as_secs();
                 tracing::info!(segments, bytes, corrupt, seconds, "scrubbed closed segments");
+                task::blocking(move || scrubber.progress.save()).await;
             }
-            sleep(interval.saturating_sub(started.elapsed())).await;
+            job.succeed_if(is_complete);
         }
     }
-}
 
-async fn scrub(partition: &Arc<Partition>, bytes_per_second: u64, round: &mut Round) {
-    // The end is fixed now. Otherwise a log that grows faster than it is scrubbed would starve the others.
-    let end_offset = partition.high_watermark();
-    let mut next_offset = Offset(0);
-    while let Some(mut segment) = next_closed_segment(partition, next_offset, end_offset) {
-        next_offset = segment.end_offset();
-        round.segments += 1;
-        while !segment.is_done() {
-            let started = Instant::now();
-            let (stepped, outcome) = task::blocking(move || {
-                let outcome = segment.advance(STEP_BYTES);
-                (segment, outcome)
-            })
-            .await;
-            segment = stepped;
-            match outcome {
-                Ok(bytes) => {
-                    round.bytes += bytes;
-                    let due = Instant::now() + pause(bytes, bytes_per_second, started.elapsed());
-                    let yields_until = partition.disk().log_dir.pacer().charge(PacedJob::Scrub, bytes);
-                    sleep_until(yields_until.map_or(due, |until| until.max(due))).await;
+    /// With how long each has been due, longest first. A partition that has never been scrubbed becomes due now.
+    fn due_partitions(&self, interval: Duration) -> Vec<(Duration, Arc<Partition>)> {
+        let (now, mut due) = (clock::now(), vec![]);
+        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        let never = Scrubbed { time: TimestampMs(now.0.saturating_sub(interval_ms)), next_offset: Offset(0) };
+        for partition in self.partitions.all() {
+            self.progress.update(partition.id(), |entry| {
+                // A round in the future was dated by a wrong clock.
+                let last = *entry.scrubbed.insert(entry.scrubbed.filter(|it| it.time <= now).unwrap_or(never));
+                let late_by = Duration::from_millis(now.0.abs_diff(last.time.0)).checked_sub(interval);
+                due.extend(late_by.map(|late_by| (late_by, Arc::clone(&partition))));
+            });
+        }
+        due.sort_by_key(|(late_by, _)| std::cmp::Reverse(*late_by));
+        due
+    }
+
+    /// Continues the partition's round. Returns whether it has ended, or else must be tried again.
+    async fn scrub(&self, partition: &Arc<Partition>, round: &mut Round) -> bool {
+        let Some(mut scrubbed) = self.progress.get(partition.id()).scrubbed else { return true };
+        // The end is fixed now. Otherwise a log that grows faster than it is scrubbed would starve the others.
+        let end_offset = partition.high_watermark();
+        while let Some(segment) = next_closed_segment(partition, scrubbed.next_offset, end_offset) {
+            scrubbed.next_offset = segment.end_offset();
+            round.segments += 1;
+            match self.scrub_segment(partition, segment, round).await {
+                Ok(()) => self.progress.update(partition.id(), |entry| entry.scrubbed = Some(scrubbed)),
+                Err(error) if error.is_full() => return false,
+                Err(_) => {
+                    round.corrupt += 1;
+                    break;
                 }
+            }
+        }
+        let ended = Scrubbed { time: clock::now(), next_offset: Offset(0) };
+        self.progress.update(partition.id(), |entry| entry.scrubbed = Some(ended));
+        true
+    }
+
+    /// Passes an error to the partition too, unless the segment was deleted or replaced meanwhile.
+    async fn scrub_segment(
+        &self,
+        partition: &Partition,
+        mut segment: SegmentScrub,
+        round: &mut Round,
+    ) -> Result<(), StorageError> {
+        while !segment.is_done() && partition.is_online() {
+            let began = Instant::now();
+            let outcome;
+            (outcome, segment) = task::blocking(move || (segment.advance(STEP_BYTES), segment)).await;
+            let bytes = match outcome {
+                Ok(bytes) => bytes,
+                Err(_) if partition.with_log(|log, _| log.holds(&segment)) != Some(true) => break,
                 Err(error) => {
-                    if report_error(partition, &segment, &error) {
-                        round.corrupt += 1;
-                    }
-                    return;
+                    partition.on_read_error(&error);
+                    return Err(error);
                 }
-            }
-            if !partition.is_online() {
-                return;
-            }
+            };
+            round.bytes += bytes;
+            let bytes_per_second = self.broker.config.storage.scrub_bytes_per_second as f64;
+            let due = Instant::now() + self.quota.pause_after(bytes, bytes_per_second, began);
+            let yields_until = partition.disk().log_dir.pacer().charge(PacedJob::Scrub, bytes);
+            sleep_until(yields_until.map_or(due, |until| until.max(due))).await;
         }
+        Ok(())
     }
 }
 
-/// The first segment from `offset` on that can be scrubbed: closed, committed, flushed, and below `end_offset`.
+/// The first segment with offsets from `offset` on that can be scrubbed: closed, committed, flushed, and below `end_offset`.
 fn next_closed_segment(partition: &Partition, offset: Offset, end_offset: Offset) -> Option<SegmentScrub> {
     partition.with_log(|log, high_watermark| {
         let mut closed = log.scrub_closed_segments(high_watermark.min(end_offset));
-        closed.find(|segment| offset <= segment.base_offset())
+        closed.find(|segment| offset < segment.end_offset())
     })?
-}
-
-/// Passes the error to the partition, unless the segment was deleted or replaced meanwhile. Returns whether it did.
-fn report_error(partition: &Partition, segment: &SegmentScrub, error: &StorageError) -> bool {
-    let is_in_log = partition.with_log(|log, _| log.holds(segment)).unwrap_or(false);
-    if is_in_log {
-        partition.on_read_error(error);
-    }
-    is_in_log
-}
-
-/// How long to wait after reading `bytes` in the time `spent`.
-fn pause(bytes: u64, bytes_per_second: u64, spent: Duration) -> Duration {
-    let due = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
-    due.saturating_sub(spent)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::pause;
-
-    #[test]
-    fn pauses_limit_the_read_rate() {
-        let ms = Duration::from_millis;
-        assert_eq!(pause(1000, 1000, ms(0)), ms(1000));
-        assert_eq!(pause(1000, 4000, ms(50)), ms(200));
-        assert_eq!(pause(1000, 4000, ms(300)), ms(0), "a slow disk is not slowed further");
-    }
 }

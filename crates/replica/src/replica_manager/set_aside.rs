@@ -82,24 +82,26 @@ impl SetAsideSweeper {
         self.usage.lock().clone()
     }
 
-    pub fn sweep(&self) {
+    /// Ages the items by `elapsed`, and deletes those beyond a limit. Returns whether nothing has failed.
+    pub fn sweep(&self, elapsed: Duration) -> bool {
         let image = self.applied.borrow().clone();
         if !self.broker.is_registered_in(&image) {
-            return;
+            return false;
         }
         let redundancy_of = |item: &SetAsideItem| self.redundancy(item, &image);
         let config = &self.broker.config;
         let separate = (!config.log_dirs.contains(&config.metadata_log_dir)).then_some(&*config.metadata_log_dir);
-        let mut stores = self.stores.lock();
+        let (mut stores, mut has_succeeded) = (self.stores.lock(), true);
         for directory in self.log_dirs.healthy_disks().map(|disk| disk.log_dir.path()).chain(separate) {
             let store: Result<_, StorageError> = match stores.entry(directory.to_owned()) {
                 Entry::Occupied(store) => Ok(store.into_mut()),
                 Entry::Vacant(entry) => SetAsideStore::open(directory).map(|store| entry.insert(store)),
             };
-            let swept = store.and_then(|store| store.sweep(self.interval(), self.limits(directory), redundancy_of));
+            let swept = store.and_then(|store| store.sweep(elapsed, self.limits(directory), redundancy_of));
             if let Err(error) = swept {
                 // The disk stays online: the item may merely belong to another user.
-                tracing::warn!(%error, "cannot apply the limits of set-aside data");
+                tracing::warn!(name: "every-30-seconds", %error, "cannot apply the limits of set-aside data");
+                has_succeeded = false;
             }
         }
         self.extents.lock().retain(|item, _| fs::metadata(item).is_ok());
@@ -116,6 +118,7 @@ impl SetAsideSweeper {
             }
         }
         *self.usage.lock() = usage.into_values().collect();
+        has_succeeded
     }
 
     fn limits(&self, directory: &Path) -> SetAsideLimits {
@@ -207,7 +210,7 @@ impl SetAsideSweeper {
             && !is_marked
             && let Err(error) = fs::write_atomically(&marker, b"")
         {
-            tracing::warn!(path = %marker.display(), %error, "cannot mark set-aside data as a last copy");
+            tracing::warn!(name: "every-30-seconds", path = %marker.display(), %error, "cannot mark set-aside data as a last copy");
         }
         let is_restored =
             live.is_some_and(|live| (live.log_start_offset()..live.log_end_offset()).contains(&first_offset));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use vltava_host::schedule::Job;
 use vltava_host::task::{self, JoinHandle};
 
 /// Running tasks. Dropping the set aborts them.
@@ -40,18 +41,37 @@ impl Drop for Tasks {
     }
 }
 
-/// Sleeps for `interval` and runs `work`, repeatedly, until `job` is dropped.
-pub(super) fn every<J, W, F>(interval: Duration, job: &Arc<J>, work: W) -> impl Future<Output = ()> + use<J, W, F>
+/// Gives `work` a turn after each interval, until `owner` is dropped. `work` returns whether it has succeeded.
+pub(super) fn every<O, W, F>(
+    job: Job,
+    interval: Duration,
+    owner: &Arc<O>,
+    work: W,
+) -> impl Future<Output = ()> + use<O, W, F>
 where
-    W: Fn(Arc<J>) -> F,
-    F: Future<Output = ()>,
+    W: Fn(Arc<O>) -> F,
+    F: Future<Output = bool>,
 {
-    let job = Arc::downgrade(job);
+    every_after(job, [interval; 2], owner, move |owner, _| work(owner))
+}
+
+/// As [`every`], with another pause before the first turn. `work` also gets the result of [`Job::wait`].
+pub(super) fn every_after<O, W, F>(
+    mut job: Job,
+    [mut pause, interval]: [Duration; 2],
+    owner: &Arc<O>,
+    work: W,
+) -> impl Future<Output = ()> + use<O, W, F>
+where
+    W: Fn(Arc<O>, Duration) -> F,
+    F: Future<Output = bool>,
+{
+    let owner = Arc::downgrade(owner);
     async move {
         loop {
-            tokio::time::sleep(interval).await;
-            let Some(job) = job.upgrade() else { return };
-            work(job).await;
+            let elapsed = job.wait(std::mem::replace(&mut pause, interval)).await;
+            let Some(owner) = owner.upgrade() else { return };
+            job.succeed_if(work(owner, elapsed).await);
         }
     }
 }

@@ -73,7 +73,7 @@ impl Log {
             let _spare = spare.at(&self.directory)?;
             rename_all(&self.directory, base_offset, CLEANED_SUFFIX, Some(SWAP_SUFFIX))
         };
-        if let Err(error) = indexed.and_then(|()| Segment::keep_all_open(&cleaned.sources)).and_then(rename) {
+        if let Err(error) = indexed.and_then(|()| Segment::prepare_unlink(&cleaned.sources)).and_then(rename) {
             if error.is_full() {
                 // The log file is renamed last, so the swap is not committed and its files can be discarded.
                 for suffix in [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX] {

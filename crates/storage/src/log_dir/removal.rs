@@ -10,12 +10,14 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use vltava_host::fs;
 use vltava_types::TimestampMs;
 
 use super::{DELETE_SUFFIX, LogDir, STRAY_SUFFIX, name_of, unique_name};
 use crate::error::AtPath;
+use crate::lazy_file::LazyFile;
 use crate::segment::Segment;
 use crate::{Log, PartitionName, SetAsideReason, StorageError, set_aside};
 
@@ -62,9 +64,9 @@ impl Removal<'_> {
     /// Adds a log as [`LogDir::delete`] deletes it. After an error the log stays, and the batch can go on.
     pub fn delete(&mut self, log: &Log, now: TimestampMs) -> Result<(), StorageError> {
         log.segments[0].indexes().iter().for_each(|index| index.cancel_creation());
-        Segment::keep_all_open(&log.segments)?;
+        Segment::prepare_unlink(&log.segments)?;
         log.deletion_guard.mark_deleted();
-        self.delete_directory(&log.directory, now)
+        self.delete_directory(&log.directory, &log.segments, now)
     }
 
     /// Adds a log as [`LogDir::set_aside`] renames it, and returns the new path. Its checkpoint entries are removed
@@ -98,8 +100,13 @@ impl Removal<'_> {
         }
     }
 
-    pub(super) fn delete_directory(&mut self, directory: &Path, now: TimestampMs) -> Result<(), StorageError> {
-        let renamed = self.rename(directory, DELETE_SUFFIX)?;
+    pub(super) fn delete_directory(
+        &mut self,
+        directory: &Path,
+        segments: &[Arc<Segment>],
+        now: TimestampMs,
+    ) -> Result<(), StorageError> {
+        let renamed = self.rename(directory, segments, DELETE_SUFFIX)?;
         self.deleted.push((now, renamed));
         self.partitions.extend(name_of(directory).parse().ok());
         Ok(())
@@ -110,19 +117,20 @@ impl Removal<'_> {
         directory: &Path,
         reason: SetAsideReason,
     ) -> Result<PathBuf, StorageError> {
-        let renamed = self.rename(directory, STRAY_SUFFIX)?;
+        let renamed = self.rename(directory, &[], STRAY_SUFFIX)?;
         self.kept.push((renamed.clone(), reason));
         Ok(renamed)
     }
 
-    fn rename(&mut self, directory: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
+    fn rename(&mut self, directory: &Path, segments: &[Arc<Segment>], suffix: &str) -> Result<PathBuf, StorageError> {
         let renamed = self.log_dir.path.join(unique_name(name_of(directory), suffix));
         let is_still_journaled = match self.log_dir.release_from_journal(directory) {
             // The deletion must go on, since it may be what frees the disk.
             Err(StorageError::Full { .. }) if suffix == DELETE_SUFFIX => true,
             released => released.map(|()| false)?,
         };
-        fs::rename(directory, &renamed).at_or_full(directory)?;
+        let files = segments.iter().flat_map(|segment| segment.files());
+        LazyFile::unlink_all(files, || fs::rename(directory, &renamed).at_or_full(directory))?;
         self.still_journaled.extend(is_still_journaled.then(|| name_of(directory).to_owned()));
         self.has_renamed = true;
         Ok(renamed)

@@ -9,7 +9,7 @@
 //! | `until-replicated` | likewise, and for ten minutes unless that replica is in sync with another |
 //! | `until-compacted` | while this broker has a log that cannot be compacted |
 //! | `until-restart` | as long as the process runs |
-//! | `every-second`, `every-30-seconds` | until it is no longer repeated at that rate |
+//! | `every-second`, `every-30-seconds`, `every-5-minutes` | until it is no longer repeated at that rate |
 //! | `has-own-check` | never, because the doctor examines the cause itself |
 //!
 //! An error with the field `is_disk_full = true` also ends when no log directory is full.

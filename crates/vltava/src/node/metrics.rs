@@ -4,6 +4,7 @@
 //! that an idle partition costs nothing between scrapes.
 
 mod balancer;
+mod jobs;
 mod kafka_names;
 mod mirrors;
 mod out;
@@ -93,6 +94,7 @@ impl Collector for Scrape {
             traffic(out, broker)?;
             log_directories(out, &replicas.log_dirs)?;
             set_aside::encode(out, &broker.replicas.set_aside_usage())?;
+            jobs::encode(out, &broker.replicas.scheduler().statuses())?;
             cleaner(out, broker)?;
             group_lags(out, broker)?;
             shares::encode(out, broker)?;

@@ -5,12 +5,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use tokio::time::Instant;
 use vltava_admin::remedies::Outage;
-use vltava_admin::reports::{IgnoredConfig, MAX_PARTITIONS, Problem, Report};
+use vltava_admin::reports::{Certificate, IgnoredConfig, MAX_PARTITIONS, Problem, Report};
 use vltava_admin::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_peer::reports::ReportsHandler;
+use vltava_security::tls::StoreKind;
 use vltava_storage::PartitionName;
 use vltava_types::{BrokerId, IncarnationId, TopicPartition};
 
@@ -53,6 +54,7 @@ impl Reporter {
             now_ms: clock::now().value(),
             unready: view.health().problem,
             problems,
+            certificates: certificates(view),
             ignored_configs: ignored_configs(view, &image),
             outages: replicas.map(|replicas| outages(&image, view.node_id, replicas)).unwrap_or_default(),
             log_ends: replicas.map(|replicas| log_ends(&image, view.node_id, replicas)).unwrap_or_default(),
@@ -89,6 +91,16 @@ fn errors(view: &NodeView, image: &ClusterImage) -> Vec<Problem> {
     };
     let state = |name: &str| replica_state(view, image, name).unwrap_or(ReplicaState::NotHosted);
     logged_errors::problems(Instant::now(), conditions, state)
+}
+
+fn certificates(view: &NodeView) -> Vec<Certificate> {
+    let own = view.security.certificates().into_iter().filter(|(_, it)| it.store == StoreKind::KeyStore);
+    own.map(|(listener, it)| Certificate {
+        listener: listener.to_owned(),
+        subject: it.subject,
+        expires_at_ms: it.expires_at.0,
+    })
+    .collect()
 }
 
 fn outages(image: &ClusterImage, node_id: BrokerId, replicas: &ReplicaManager) -> Vec<Outage> {
@@ -145,6 +157,14 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
             "cannot read another node's clock, so it deletes nothing by age",
             "Start another node, or remove retired brokers with `vltava kafka-cluster unregister`.",
         ));
+    }
+    for job in replicas.scheduler().statuses().into_iter().filter(|job| job.is_overdue) {
+        let fix = match job.name {
+            "scrub" => "Raise vltava.scrub.bytes.per.second or vltava.scrub.interval.ms, and restart the broker.",
+            _ => "See the other findings, the node's log and docs/operate/health.md#periodic-jobs.",
+        };
+        let hours = job.since_success.as_secs() / 3600;
+        problems.push(Problem::warning(format!("has not completed its job {} for {hours} h", job.name), fix));
     }
     problems
 }

@@ -81,7 +81,7 @@ pub async fn run(
         }
         let reported_at = reported_at.filter(|at| now - *at < REPORT_INTERVAL).unwrap_or_else(|| {
             if reported_at.is_some() || matches!(wait, Wait::Predecessor { .. }) {
-                tracing::warn!("looking for the cluster: {wait}");
+                tracing::warn!(name: "every-30-seconds", "looking for the cluster: {wait}");
             } else {
                 tracing::info!("looking for the cluster: {wait}");
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::admin::FeatureLevels;
-use vltava_security::tls::{CertificateInfo, StoreKind};
+use vltava_security::tls::StoreKind;
 
 use crate::failures::{brokers, some_of};
 use crate::health::facts::{Broker, Check, Facts};
@@ -16,8 +16,8 @@ const WARNING_EXPIRY_MS: i64 = 21 * DAY_MS;
 const CRITICAL_EXPIRY_MS: i64 = 3 * DAY_MS;
 
 pub fn certificates(facts: &Facts) -> Vec<Finding> {
-    let finding = |certificate: &CertificateInfo, holder: &str, fix: &str| {
-        let left_ms = certificate.expires_at.0.saturating_sub(facts.now_ms);
+    let finding = |subject: &str, expires_at_ms: i64, holder: &str, fix: &str| {
+        let left_ms = expires_at_ms.saturating_sub(facts.now_ms);
         let (severity, when) = match left_ms {
             ..=0 => (Severity::Critical, "has expired".to_owned()),
             1..CRITICAL_EXPIRY_MS => (Severity::Critical, format!("expires in {} h", left_ms / HOUR_MS)),
@@ -26,17 +26,35 @@ pub fn certificates(facts: &Facts) -> Vec<Finding> {
             }
             _ => return None,
         };
-        let problem = format!("certificate {} of {holder} {when}", certificate.subject);
+        let problem = format!("certificate {subject} of {holder} {when}");
         Some(Finding::new(severity, Check::Certificates, problem, fix))
     };
     let mut findings = vec![];
     for (id, broker) in &facts.brokers {
         let fix = "Copy a renewed key store over the broker's ssl.keystore.location. It is loaded without a restart.";
-        findings.extend(broker.certificates.iter().filter_map(|it| finding(it, &format!("broker {id}"), fix)));
+        findings.extend(
+            broker
+                .certificates
+                .iter()
+                .filter_map(|it| finding(&it.subject, it.expires_at.0, &format!("broker {id}"), fix)),
+        );
+    }
+    // The doctor's own connections show only one listener of each broker.
+    for (id, node) in super::reports::nodes(facts) {
+        let seen = facts.brokers.get(&id).into_iter().flat_map(|broker| &broker.certificates);
+        let mut known = BTreeSet::from_iter(seen.map(|it| (&it.subject, it.expires_at.0)));
+        for it in node.report.certificates.iter().filter(|it| known.insert((&it.subject, it.expires_at_ms))) {
+            let fix = format!(
+                "Copy a renewed key store over that of the listener {}. It is loaded without a restart.",
+                it.listener
+            );
+            findings.extend(finding(&it.subject, it.expires_at_ms, &format!("node {id}"), &fix));
+        }
     }
     let own = facts.client_certificates.iter().filter(|certificate| certificate.store == StoreKind::KeyStore);
-    findings
-        .extend(own.filter_map(|it| finding(it, "this client", "Renew the key store that --command-config names.")));
+    findings.extend(own.filter_map(|it| {
+        finding(&it.subject, it.expires_at.0, "this client", "Renew the key store that --command-config names.")
+    }));
     findings
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use vltava_host::rate::TokenBucket;
 use vltava_metadata::configs::{Configs, per_ip_overrides};
 use vltava_replica::memory::MemoryBudget;
 
@@ -57,8 +58,7 @@ pub(super) struct ConnectionLimits {
 struct Open {
     all: usize,
     by_ip: BTreeMap<IpAddr, usize>,
-    /// When a rejection was last logged.
-    last_logged: Option<Instant>,
+    logged_rejections: TokenBucket,
 }
 
 /// Counts as one open connection until it is dropped.
@@ -95,12 +95,7 @@ impl ConnectionLimits {
 
     /// Rate-limits the logging of rejections.
     pub(super) fn should_log_rejection(&self, now: Instant) -> bool {
-        let mut open = self.open.lock();
-        let is_due = open.last_logged.is_none_or(|last_logged| last_logged + LOG_INTERVAL <= now);
-        if is_due {
-            open.last_logged = Some(now);
-        }
-        is_due
+        self.open.lock().logged_rejections.admit(LOG_INTERVAL, 1, now)
     }
 }
 

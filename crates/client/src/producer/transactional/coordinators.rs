@@ -13,7 +13,7 @@ use vltava_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiVersionsRequest, EndTxnRequest, InitProducerIdRequest,
     RequestResponsePair, StrBytes, TxnOffsetCommitRequest,
 };
-use vltava_types::{ErrorCode, ProducerEpoch, ProducerId};
+use vltava_types::{Backoff, ErrorCode, ProducerEpoch, ProducerId};
 
 use super::{TransactionConfig, TransactionVersion};
 use crate::error::check;
@@ -189,7 +189,7 @@ impl Coordinators {
         check: fn(&R::Response) -> Result<(), ClientError>,
     ) -> Result<R::Response, ClientError> {
         let deadline = Instant::now() + self.max_block;
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = Backoff::new(FIRST_BACKOFF, self.max_backoff);
         loop {
             let attempt = async {
                 let broker = match self.brokers.get(&key) {
@@ -208,11 +208,10 @@ impl Coordinators {
                 self.brokers.remove(&key);
                 self.network.ask_another();
             }
-            if deadline <= Instant::now() + backoff {
+            if deadline <= Instant::now() + backoff.on_failure() {
                 return Err(error);
             }
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(self.max_backoff);
+            sleep(backoff.pause()).await;
         }
     }
 }

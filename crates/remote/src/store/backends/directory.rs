@@ -5,6 +5,7 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,9 @@ use crate::layout;
 use crate::store::{Listing, Response, Store, StoreError};
 
 const TEMPORARY_PREFIX: &str = ".vltava-upload-";
+
+/// Objects hold records and credentials, such as the passwords in connectors' configs.
+const PRIVATE_MODE: u32 = 0o600;
 
 /// A temporary file that is unchanged for this long was left by a crash.
 const ABANDONED_AFTER: Duration = Duration::from_hours(1);
@@ -118,7 +122,7 @@ fn write(root: &Path, path: &Path, parts: &[Bytes]) -> io::Result<()> {
     fs::create_dir_all_durably(root)?;
     remove_abandoned(root);
     let temporary = root.join(format!("{TEMPORARY_PREFIX}{:016x}", random::u64()));
-    let mut file = OpenOptions::new().write(true).create_new(true).open(&temporary)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(&temporary)?;
     let written = parts.iter().try_for_each(|part| file.write_all(part)).and_then(|()| file.sync_all());
     drop(file);
     written.and_then(|()| rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;

@@ -2,32 +2,19 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use vltava_host::{clock, task};
-use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob, Throttle};
+use vltava_storage::{CleaningError, CleaningPass, CleaningStats, CleaningStep, PacedJob};
 
 use crate::cleaner_config::CleanerConfig;
 use crate::partition::{AfterFailure, Partition};
+use crate::quota::Quota;
 
 /// How a pass ended.
 pub(super) enum Outcome {
     Cleaned(CleaningStats),
     TryLater,
     Uncleanable,
-}
-
-/// Limits what all passes together read and write.
-pub(super) struct IoBudget {
-    throttle: Mutex<Throttle>,
-    /// The origin of the throttle's clock.
-    started: Instant,
-}
-
-impl IoBudget {
-    pub fn new() -> Self {
-        Self { throttle: Mutex::default(), started: Instant::now() }
-    }
 }
 
 /// The result of one step.
@@ -41,12 +28,12 @@ enum Progress {
     Done,
 }
 
-/// Runs a pass to its end.
+/// Runs a pass to its end. All passes share `budget`.
 pub(super) async fn clean(
     partition: &Arc<Partition>,
     mut pass: CleaningPass,
     config: &CleanerConfig,
-    budget: &IoBudget,
+    budget: &Quota,
 ) -> Outcome {
     let started = Instant::now();
     loop {
@@ -63,8 +50,7 @@ pub(super) async fn clean(
         pass = returned;
         match progress {
             Ok(Progress::Worked(bytes)) => {
-                let now_ms = i64::try_from(budget.started.elapsed().as_millis()).unwrap_or(i64::MAX);
-                let pause = budget.throttle.lock().pause_after(bytes, config.max_bytes_per_second, now_ms);
+                let pause = budget.pause_after(bytes, config.max_bytes_per_second, Instant::now());
                 if pause.is_zero() {
                     tokio::task::yield_now().await;
                 } else {
@@ -80,7 +66,7 @@ pub(super) async fn clean(
                 return Outcome::Cleaned(stats);
             }
             Ok(Progress::DiskFull) => {
-                tracing::warn!(partition = %partition.name(), "not enough free space to compact the log; will retry");
+                tracing::warn!(name: "every-30-seconds", partition = %partition.name(), "not enough free space to compact the log; will retry");
                 return abandon(pass, Outcome::TryLater).await;
             }
             Ok(Progress::LogChanged) => return abandon(pass, Outcome::TryLater).await,

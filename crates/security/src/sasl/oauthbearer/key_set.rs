@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
+use vltava_types::Backoff;
 
 use crate::sasl::jaas::JaasContext;
 use crate::sasl::oauthbearer::endpoint::Endpoint;
@@ -26,8 +27,7 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct KeyCache {
     endpoint: Endpoint,
     refresh_interval: Duration,
-    initial_backoff: Duration,
-    max_backoff: Duration,
+    backoff: Backoff,
     current: ArcSwap<KeySet>,
     /// Held during a fetch.
     last_attempt: Mutex<Option<Attempt>>,
@@ -47,8 +47,7 @@ struct Key {
 
 struct Attempt {
     ended_at: Instant,
-    /// Zero after a success.
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl KeyCache {
@@ -63,8 +62,10 @@ impl KeyCache {
         Ok(Self {
             endpoint,
             refresh_interval: settings.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?,
-            initial_backoff: settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", 100)?,
-            max_backoff: settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000)?,
+            backoff: Backoff::new(
+                settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", 100)?,
+                settings.millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", 10_000)?,
+            ),
             current: ArcSwap::from_pointee(current),
             last_attempt: Mutex::new(None),
         })
@@ -90,19 +91,21 @@ impl KeyCache {
     }
 
     async fn fetch_if_due(&self, last: &mut Option<Attempt>) {
-        if last.as_ref().is_some_and(|last| last.ended_at.elapsed() < last.backoff.max(MIN_FETCH_INTERVAL)) {
+        if last.as_ref().is_some_and(|last| last.ended_at.elapsed() < last.backoff.pause().max(MIN_FETCH_INTERVAL)) {
             return;
         }
-        let doubled = last.as_ref().map_or(Duration::ZERO, |last| last.backoff.saturating_mul(2));
+        let mut backoff = last.as_ref().map_or(self.backoff, |last| last.backoff);
         // This counts as a failure if the login is cancelled during the fetch.
-        let backoff = doubled.max(self.initial_backoff).min(self.max_backoff);
+        backoff.on_failure();
         let attempt = last.insert(Attempt { ended_at: Instant::now(), backoff });
         match self.endpoint.read().await.and_then(|document| parse(&document)) {
             Ok(keys) => {
                 self.current.store(Arc::new(KeySet { keys, fetched_at: Some(Instant::now()) }));
-                attempt.backoff = Duration::ZERO;
+                attempt.backoff.reset();
             }
-            Err(problem) => warn!("cannot load the keys of sasl.oauthbearer.jwks.endpoint.url: {problem}"),
+            Err(problem) => {
+                warn!(name: "every-30-seconds", "cannot load the keys of sasl.oauthbearer.jwks.endpoint.url: {problem}")
+            }
         }
         attempt.ended_at = Instant::now();
     }

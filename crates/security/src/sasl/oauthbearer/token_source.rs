@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::warn;
 use vltava_host::clock;
-use vltava_types::TimestampMs;
+use vltava_types::{Backoff, TimestampMs};
 
 use crate::sasl::gs2;
 use crate::sasl::jaas::{JaasContext, LoginModule, OAUTHBEARER_MODULE};
@@ -153,14 +153,14 @@ impl Issuer {
     /// Retries for `sasl.login.retry.backoff.max.ms` in all, as Kafka does.
     async fn request_with_retries(&self) -> Result<Token, ClientError> {
         let started = tokio::time::Instant::now();
-        let mut backoff = self.initial_backoff.max(Duration::from_millis(1));
+        let mut backoff = Backoff::new(self.initial_backoff.max(Duration::from_millis(1)), self.max_backoff);
         loop {
+            let pause = backoff.on_failure();
             match self.request().await {
-                Err(ClientError::TokenUnavailable(_)) if started.elapsed() + backoff < self.max_backoff => {}
+                Err(ClientError::TokenUnavailable(_)) if started.elapsed() + pause < self.max_backoff => {}
                 result => return result,
             }
-            tokio::time::sleep(backoff).await;
-            backoff = backoff.saturating_mul(2);
+            tokio::time::sleep(pause).await;
         }
     }
 

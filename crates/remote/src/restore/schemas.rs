@@ -1,0 +1,83 @@
+//! Reads the subjects in a backup point, so that a restore can import those that were deleted since.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::Deserialize;
+use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
+use vltava_admin_messages::tiering::Failure;
+use vltava_admin_messages::tiering::restore::SavedSchemas;
+use vltava_protocol::batch::{self, Record, RecordError};
+
+use super::Restorer;
+use crate::manifest::Manifest;
+use crate::store::retry_if_corrupt;
+use crate::{document, download};
+
+const MAX_UNCOMPRESSED_BYTES: usize = 64 << 20;
+
+#[derive(Deserialize)]
+struct Key {
+    keytype: String,
+    subject: String,
+    version: Option<i32>,
+}
+
+/// The last value of each version and of each config, which has no version. It is empty unless the subject is wanted.
+type Values = BTreeMap<(String, Option<i32>), String>;
+
+impl Restorer<'_> {
+    /// Names all subjects, and has the records of those in `subjects`.
+    pub async fn saved_schemas(
+        &self,
+        from: &str,
+        time: i64,
+        subjects: &BTreeSet<String>,
+    ) -> Result<SavedSchemas, Failure> {
+        let store_id = self.source(from)?;
+        let (point, mut values) = (self.saved(store_id, time).await?, Values::new());
+        let topic = point.head.topics.get(SCHEMAS_TOPIC);
+        let Some(entry) = topic.and_then(|topic| point.partitions.get(&(topic.id.clone(), 0))) else {
+            return Ok(SavedSchemas::default());
+        };
+        for keys in entry.segments.iter().map(|segment| entry.keys(store_id, segment)) {
+            let download = || async {
+                let manifest: Manifest = document::read(self.store, &keys.manifest).await?;
+                download::records(self.store, &keys, manifest).await
+            };
+            for block in retry_if_corrupt(download).await?.blocks {
+                let replayed = replay(&block, subjects, &mut values);
+                replayed.map_err(|error| Failure::new(format!("cannot read {}: {error}", keys.records)))?;
+            }
+        }
+        let mut saved = SavedSchemas::default();
+        for ((subject, version), value) in values {
+            saved.subjects.extend(version.map(|_| subject.clone()));
+            match version {
+                _ if value.is_empty() => {}
+                Some(version) => drop(saved.versions.entry(subject).or_default().insert(version, value)),
+                None => drop(saved.configs.insert(subject, value)),
+            }
+        }
+        Ok(saved)
+    }
+}
+
+fn replay(block: &Bytes, wanted: &BTreeSet<String>, values: &mut Values) -> Result<(), RecordError> {
+    for view in batch::batches(block) {
+        let view = view?;
+        for record in batch::records(&block.slice(view.position..), MAX_UNCOMPRESSED_BYTES)? {
+            let Record { key, value, .. } = record?;
+            let key = key.and_then(|key| vltava_json::from_slice::<Key>(&key).ok());
+            let Some(key) = key.filter(|key| ["SCHEMA", "CONFIG"].contains(&&*key.keytype)) else { continue };
+            let text = |value: Bytes| {
+                if wanted.contains(&key.subject) { String::from_utf8_lossy(&value).into() } else { String::new() }
+            };
+            match value.map(text) {
+                Some(text) => values.insert((key.subject, key.version), text),
+                None => values.remove(&(key.subject, key.version)),
+            };
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,177 @@
+//! Logs a lasting condition once, and once more when it has ended.
+//!
+//! Code that meets a condition on each attempt logs it each time, under a name that says how often at least:
+//! `every-second`, `every-30-seconds` or `every-5-minutes`. This layer drops the repeats. The condition has ended when
+//! they stop. Two events are repeats if their call site and their fields are equal, apart from numbers.
+//!
+//! OpenRaft warns of each failed attempt to reach a node, in varying words. Only their call site is compared.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::callsite::Identifier;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::layer::{Context, Layer};
+
+/// Further conditions are logged each time.
+const MAX_CONDITIONS: usize = 10_000;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub struct LastingConditions<L> {
+    /// Gets the repeats, which no layer of the subscriber sees.
+    recorder: L,
+    conditions: Arc<Mutex<Conditions>>,
+}
+
+#[derive(Default)]
+struct Conditions {
+    lasting: HashMap<(Identifier, String), Condition>,
+    /// Whether a thread looks for the conditions that have ended.
+    is_watched: bool,
+}
+
+struct Condition {
+    text: String,
+    first: Instant,
+    last: Instant,
+    /// It has ended after this time without a repeat.
+    silence: Duration,
+    repeats: u64,
+}
+
+/// An event's message and other fields, without the numbers.
+#[derive(Default)]
+struct Text(Vec<String>);
+
+impl<L> LastingConditions<L> {
+    pub fn new(recorder: L) -> Self {
+        Self { recorder, conditions: Arc::default() }
+    }
+}
+
+impl<S: Subscriber, L: Layer<S>> Layer<S> for LastingConditions<L> {
+    fn event_enabled(&self, event: &Event<'_>, context: Context<'_, S>) -> bool {
+        let site = event.metadata();
+        let is_raft = *site.level() <= Level::WARN && site.target().starts_with("openraft");
+        let silence = Duration::from_secs(match site.name() {
+            "every-second" => 10,
+            "every-30-seconds" => 70,
+            "every-5-minutes" => 660,
+            _ if is_raft => 70,
+            _ => return true,
+        });
+        let mut text = Text::default();
+        event.record(&mut text);
+        let text = text.0.join("; ");
+        let key = (site.callsite(), if is_raft { String::new() } else { text.clone() });
+        let mut conditions = self.conditions.lock();
+        if !conditions.is_watched {
+            let shared = Arc::clone(&self.conditions);
+            conditions.is_watched = std::thread::Builder::new().spawn(move || watch(&shared)).is_ok();
+        }
+        let is_new = conditions.is_new(key, text, silence, Instant::now());
+        drop(conditions);
+        if !is_new {
+            self.recorder.on_event(event, context);
+        }
+        is_new
+    }
+}
+
+impl Conditions {
+    fn is_new(&mut self, key: (Identifier, String), text: String, silence: Duration, now: Instant) -> bool {
+        let is_full = self.lasting.len() >= MAX_CONDITIONS;
+        match self.lasting.entry(key) {
+            Entry::Occupied(mut known) => {
+                known.get_mut().last = now;
+                known.get_mut().repeats += 1;
+                return false;
+            }
+            Entry::Vacant(_) if is_full => {}
+            Entry::Vacant(new) => _ = new.insert(Condition { text, first: now, last: now, silence, repeats: 0 }),
+        }
+        true
+    }
+
+    /// Forgets the conditions that have ended, and returns those that were repeated.
+    fn take_ended(&mut self, now: Instant) -> Vec<Condition> {
+        let ended = self.lasting.extract_if(|_, condition| condition.last + condition.silence <= now);
+        ended.map(|(_, condition)| condition).filter(|condition| condition.repeats > 0).collect()
+    }
+}
+
+/// Returns when no condition is left.
+fn watch(conditions: &Mutex<Conditions>) {
+    loop {
+        #[expect(clippy::disallowed_methods, reason = "this is its own thread")]
+        std::thread::sleep(CHECK_INTERVAL);
+        let mut locked = conditions.lock();
+        let ended = locked.take_ended(Instant::now());
+        locked.is_watched = !locked.lasting.is_empty();
+        let is_watched = locked.is_watched;
+        drop(locked);
+        for Condition { text, first, last, repeats, .. } in ended {
+            tracing::info!(repeats, seconds = (last - first).as_secs(), "this has ended: {text}");
+        }
+        if !is_watched {
+            return;
+        }
+    }
+}
+
+impl Visit for Text {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        match field.name() {
+            "message" => self.0.insert(0, format!("{value:?}")),
+            name => self.0.push(format!("{name}: {value:?}")),
+        }
+    }
+
+    fn record_i64(&mut self, _: &Field, _: i64) {}
+
+    fn record_u64(&mut self, _: &Field, _: u64) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::layer::SubscriberExt as _;
+
+    use super::*;
+
+    struct Count(Arc<Mutex<usize>>);
+
+    impl<S: Subscriber> Layer<S> for Count {
+        fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
+            *self.0.lock() += 1;
+        }
+    }
+
+    #[test]
+    fn repeats_are_dropped_from_the_log_alone_and_end_with_a_summary() {
+        let [logged, repeated] = [(); 2].map(|()| Arc::default());
+        let lasting = LastingConditions::new(Count(Arc::clone(&repeated)));
+        let conditions = Arc::clone(&lasting.conditions);
+        let subscriber = tracing_subscriber::registry().with(Count(Arc::clone(&logged))).with(lasting);
+        let _guard = tracing::subscriber::set_default(subscriber);
+        for (attempt, partition) in ["t-0", "t-0", "t-1", "t-0"].into_iter().enumerate() {
+            tracing::error!(name: "every-5-minutes", attempt, %partition, "stuck");
+            tracing::warn!("an event");
+        }
+        assert_eq!([*logged.lock(), *repeated.lock()], [6, 2]);
+
+        let ended_after = |minutes| {
+            let ended = conditions.lock().take_ended(Instant::now() + Duration::from_mins(minutes));
+            Vec::from_iter(ended.into_iter().map(|condition| (condition.text, condition.repeats)))
+        };
+        assert_eq!(ended_after(10), []);
+        assert_eq!(ended_after(11), [("stuck; partition: t-0".to_owned(), 2)]);
+        assert!(conditions.lock().lasting.is_empty());
+    }
+}

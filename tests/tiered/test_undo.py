@@ -1,0 +1,168 @@
+"""A backup undoes mistakes in the cluster that took it: bad writes, deleted topics and deleted schemas."""
+
+import json
+import stat
+import time
+import urllib.request
+from datetime import UTC, datetime
+
+import pytest
+from test_restore import commit, committed, moved, ranges, restore
+from test_whole_backup import BACKUP, UNTIERED, points, registry, set_default, values, wait_point
+from tiering import Topic, assert_same, rows, wait_finding
+
+from harness.commands import vltava
+from harness.processes import wait_for
+from harness.topics import consume, create_topic, produce
+
+
+def now():
+    return datetime.now(UTC).isoformat()
+
+
+def ask(cluster, method, path, body=None):
+    request = urllib.request.Request(cluster.brokers[0].registry_url + path, body and json.dumps(body).encode(),
+                                     {"Content-Type": "application/json"}, method=method)
+    with urllib.request.urlopen(request, timeout=30) as response:
+        return json.load(response)
+
+
+def register(cluster, subject, name, kind="long", **more):
+    schema = {"type": "record", "name": name, "fields": [{"name": "field", "type": kind}]}
+    return ask(cluster, "POST", f"/subjects/{subject}/versions", {"schema": json.dumps(schema), **more})["id"]
+
+
+def delete_subject(cluster, subject):
+    for query in ("", "?permanent=true"):
+        ask(cluster, "DELETE", f"/subjects/{subject}{query}")
+
+
+def test_a_topic_returns_beside_the_live_one_as_it_was_at_a_listed_time(start, files):
+    cluster = start(files, **BACKUP)
+    plain, tiered = Topic(cluster, "plain", 2, **UNTIERED), Topic(cluster, "tiered", local_retention_bytes=0)
+    right = [topic.write(20, 100) for topic in (plain, tiered)]
+    tiered.wait_offloaded(0)
+    commit(plain, "billing", 9, 20)
+    wait_point(files)
+    listed = rows(cluster, f"restore --list-points --at {now()}")[-1]
+    assert (listed["topics"], listed["state"]) == (2, "complete")
+    for topic, records in zip((plain, tiered), right, strict=True):
+        topic.write(5, 100)
+        wait_point(files)
+        _, messages = restore(cluster, "--topics", topic.name, "--at", listed["time"], "--as", f"{topic.name}-old")
+        assert f"backup point: {listed['time']}" in messages and f"-old: {len(records)} record(s)" in messages
+        topic.assert_readable()
+        old = moved(topic, cluster)
+        old.name = f"{topic.name}-old"
+        assert_same(old.read(), records)
+    assert set(cluster.committed("billing")) == {("plain", 0), ("plain", 1)}
+    assert "exactly one topic" in restore(cluster, "--topics", "plain,tiered", "--as", "both", code=1)[1]
+    assert "already exists" in restore(cluster, "--topics", "plain", "--as", "tiered", code=1)[1]
+    assert "cannot be renamed" in restore(cluster, "--topics", "plain", "--as", "_schemas", code=1)[1]
+    assert {stat.S_IMODE((files.directory / key).stat().st_mode) for key in files.objects() if "/logs/" in key} == {0o600}
+
+
+@pytest.mark.long
+def test_a_restore_has_nothing_that_was_written_while_its_point_was_uploading(start, files):
+    cluster = start(files, **BACKUP, remote_log_manager_copy_max_bytes_per_second="10000000")
+    clicks, balances = Topic(cluster, "clicks", **UNTIERED), Topic(cluster, "balances", **UNTIERED)
+    right = balances.write(10, 10)
+    wait_point(files)
+    set_default(cluster, "vltava.backup.interval.ms=900000")
+    time.sleep(1)
+    clicks.write(200, 500_000)
+    objects = set(files.objects())
+    set_default(cluster, "vltava.backup.interval.ms=300")
+    wait_for("the first upload", lambda: any("/logs/" in key for key in set(files.objects()) - objects))
+    before, count = now(), len(points(files))
+    balances.write(10, 10)
+    assert len(points(files)) == count, "the point was still uploading"
+    wait_point(files)
+    vltava(cluster, "topics", "delete", "balances")
+    restore(cluster, "--topics", "balances", "--at", before)
+    assert_same(balances.read(), right)
+
+
+def test_deleted_topics_return_with_the_newest_records_of_each_partition(start, files):
+    cluster = start(files, **BACKUP)
+    plain, tiered = Topic(cluster, "plain", **UNTIERED), Topic(cluster, "tiered", 2)
+    plain.write(10, 100)
+    commit(plain, "billing", 7)
+    tiered.write(10, 100)
+    wait_point(files)
+    vltava(cluster, "topics", "delete", "plain")
+    # Partition 1 has records that are only in the backup, and partition 0 later ones that are only tiered.
+    tiered.wait_uploaded()
+    set_default(cluster, "vltava.remote.storage.upload.interval.ms=900000")
+    tiered.partitions = range(1, 2)
+    tiered.write(5, 100)
+    wait_point(files)
+    set_default(cluster, "vltava.backup.interval.ms=900000")
+    time.sleep(1)
+    tiered.partitions = range(1)
+    tiered.write(3, 700_000)
+    wait_for("the closed segments", lambda: tiered.offset(-5) == 11)
+    del tiered.written[0, 12]
+    vltava(cluster, "topics", "delete", "tiered")
+
+    found, messages = restore(cluster, "--deleted")
+    assert ranges(found) == [(0, 10, "restored"), (0, 12, "restored"), (0, 15, "restored")]
+    assert "topic plain: 10 record(s)" in messages and "topic tiered: 27 record(s)" in messages
+    tiered.partitions = range(2)
+    for topic in (plain, tiered):
+        topic.assert_readable()
+    assert committed(plain, "billing") == [(7, "é")]
+
+
+def test_permanently_deleted_schemas_return_without_replacing_newer_ones(start, files):
+    cluster = start(files, **BACKUP, **registry())
+    register(cluster, "money", "Money")
+    reference = {"references": [{"name": "Money", "subject": "money", "version": 1}]}
+    payment, order = register(cluster, "payments-value", "Payment", "Money", **reference), register(cluster, "orders-value", "Order")
+    register(cluster, "unrelated-value", "Unrelated")
+    for topic, value in (("payments", '{"field":{"field":1}}'), ("orders", '{"field":2}')):
+        vltava(cluster, "topics", "create", topic)
+        vltava(cluster, "produce", topic, value, "--schema")
+    wait_point(files)
+    set_default(cluster, "vltava.backup.interval.ms=900000")
+    time.sleep(1)
+    vltava(cluster, "topics", "delete", "payments", "orders")
+    for subject in ("payments-value", "money", "orders-value", "unrelated-value"):
+        delete_subject(cluster, subject)
+    newer = register(cluster, "orders-value", "Order", "string")
+
+    assert "deleted schemas to import" in restore(cluster, "--deleted", "--dry-run")[1]
+    assert ask(cluster, "GET", "/subjects?deleted=true") == ["orders-value"]
+    restore(cluster, "--deleted")
+    assert [values(cluster, topic) for topic in ("payments", "orders")] == [[{"field": {"field": 1}}], [{"field": 2}]]
+    latest = [ask(cluster, "GET", f"/subjects/{it}-value/versions/latest")["id"] for it in ("payments", "orders")]
+    assert latest == [payment, newer] and order != newer
+    assert ask(cluster, "GET", "/subjects?deleted=true") == ["money", "orders-value", "payments-value"]
+    assert ask(cluster, "GET", "/mode/payments-value?defaultToGlobal=true") == {"mode": "READWRITE"}
+
+
+@pytest.mark.long
+def test_an_excluded_topic_stops_no_point_and_is_named_by_a_restore(start, files):
+    cluster = start(files, 3, **BACKUP, offsets_topic_replication_factor="3")
+    create_topic(cluster, "kept")
+    create_topic(cluster, "scratch", replicas=1)
+    cluster.leader("scratch").stop()
+    wait_finding(cluster, r"(?s).*scratch-0 has no leader.*vltava.backup.exclude=true.*", 150)
+    vltava(cluster, "configs", "set", "topic", "scratch", "vltava.backup.exclude=true")
+    produce(cluster, "kept", [{"value": b"x"}])
+    wait_point(files)
+    new = start(files)
+    assert "left behind: topics (scratch)" in restore(new, "--replication-factor=1", code=1)[1]
+    restore(new, "--replication-factor=1", "--leave-behind=topics")
+    assert [record.value() for record in consume(new, "kept")] == [b"x"]
+
+
+def test_a_point_uploads_only_the_new_records_of_a_table_that_was_not_cleaned(start, files):
+    cluster = start(files, **BACKUP)
+    create_topic(cluster, "table", cleanup_policy="compact", delete_retention_ms="1")
+    produce(cluster, "table", [{"key": str(key), "value": bytes(1000)} for key in range(500)])
+    for key in range(4):
+        wait_point(files)
+        produce(cluster, "table", [{"key": f"new-{key}", "value": b"x"}], enable_idempotence=False)
+    wait_point(files)
+    assert sum(len(files.get(key)) for key in files.objects() if key.endswith(".log")) < 1_100_000

@@ -1,0 +1,201 @@
+"""Three brokers with default timers live through YEAR_WEEKS weeks of faked time.
+
+The weeks take turns: the brokers run around the clock, are stopped each night, or sleep each night. Each week ends with an
+inspection and a rolling restart.
+"""
+
+import json
+import os
+import random
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from applications import EVENTS, ROWS, SCRATCH_DAYS, TABLE, TIERED, TIERED_DAYS, TOPICS, Applications
+
+from harness import damage, doctor, log_files
+from harness.certificates import Authority
+from harness.commands import run_vltava, vltava
+from harness.object_store import FileStore
+from harness.processes import REPLICATED, wait_for
+from harness.skipping_clock import HOUR, since_success
+from harness.topics import consume, create_topic, produce
+
+WEEKS = int(os.environ.get("YEAR_WEEKS", "3"))
+ARCHIVE = "archive"
+
+#: A segment is closed after seven days, and the grace period of objects is as long.
+WEEK = 7
+
+#: Of the last quarter of the year, above the second.
+MAX_GROWTH = 1.2
+
+SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges", "set-aside",
+             "tiered-retention", "transactional-id-expiry", "uploads"}
+INJECTED = r"certificate CN=node|corrupt|set.aside"
+
+
+class Life:
+    def __init__(self, new_cluster, clock, directory):
+        self.clock, self.day, self.random = clock, 0, random.Random(1)
+        self.authority, self.key_store = Authority(directory / "tls", days=400), directory / "node.pem"
+        self.renew_certificate()
+        self.store = FileStore(directory / "bucket")
+        tls = {**self.authority.settings(), "ssl.keystore.type": "PEM", "ssl.keystore.location": str(self.key_store),
+               "ssl.client.auth": "required", "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"}
+        self.cluster = new_cluster(**REPLICATED, **tls, **self.store.settings, vltava_backup_enable="true").start()
+        self.applications = Applications(self.cluster, clock)
+        create_topic(self.cluster, ARCHIVE, retention_ms="-1", segment_bytes="1048576")
+        self.archived = [self.random.randbytes(100_000) for _ in range(25)]
+        produce(self.cluster, ARCHIVE, [{"value": value} for value in self.archived], batch_num_messages=1)
+        #: The corrupt segments, with their contents and the day of the damage.
+        self.rotten = {}
+        self.logged_lines = 0
+
+    def renew_certificate(self):
+        new = self.key_store.with_suffix(".new")
+        new.write_bytes(self.authority.issue(f"node-{self.day}", "/CN=node", days=33).key_store().read_bytes())
+        new.replace(self.key_store)
+        self.certificate_ends = self.day + 33
+
+    def live_a_day(self, night):
+        self.applications.work(self.day)
+        # Each week's inspection takes the first two hours of the next.
+        self.clock.run(self.cluster.brokers, (8 if self.day and self.day % WEEK == 0 else 10) * HOUR)
+        if night == "running":
+            self.clock.run(self.cluster.brokers, 14 * HOUR)
+        elif night == "stopped":
+            self.cluster.stop()
+            self.clock.sleep(14 * HOUR)
+            self.cluster.start()
+        else:
+            self.clock.sleep(14 * HOUR)
+        self.day += 1
+
+    def rot(self):
+        directory = log_files.partition_directory(self.random.choice(self.cluster.brokers), ARCHIVE, 0)
+        segment = min(directory.glob("*.log"))
+        damage.corrupt(segment)
+        self.rotten[segment] = segment.read_bytes(), self.day
+
+    def check_repairs(self):
+        """The next round of the scrub is at most a week away."""
+        for segment, (contents, day) in list(self.rotten.items()):
+            if self.day - day > WEEK:
+                wait_for("the repair", lambda: segment.exists() and segment.read_bytes() != contents)  # noqa: B023
+                self.cluster.wait_in_sync(ARCHIVE)
+                del self.rotten[segment]
+
+    def check_findings(self):
+        found = [it for it in doctor.findings(self.cluster.bootstrap) if re.search(doctor.ANY_FAULT, it)]
+        warnings = [it for it in found if re.search("certificate CN=node of node . expires", it)]
+        assert len(warnings) == (3 if self.certificate_ends - self.day < 21 else 0), found
+        if not all(re.search(INJECTED, it) for it in found):
+            doctor.wait_cleared(self.cluster, rf"{doctor.ANY_FAULT}(?!.*({INJECTED}))")
+        if warnings:
+            self.renew_certificate()
+            doctor.wait_cleared(self.cluster, "certificate")
+
+    def check_records(self):
+        for topic, kept_days in ((EVENTS, WEEK), (TIERED, TIERED_DAYS), (TABLE, 0)):
+            written = self.applications.written[topic]
+            found = {record.offset(): (record.key(), record.value()) for record in consume(self.cluster, topic)}
+            assert found == {offset: written[offset][1:] for offset in found}, topic
+            due = {offset for offset, record in written.items() if self.day - record.day < kept_days}
+            assert due <= found.keys(), topic
+            if topic == TABLE:
+                latest = {key: value for _, key, value in written.values()}
+                assert {key: value for key, value in dict(found.values()).items() if value} == {
+                    key: value for key, value in latest.items() if value}
+                assert len(found) <= (ROWS + 2) * (2 * WEEK + 4), "compaction"
+            else:
+                assert self.day - written[min(found)].day <= kept_days + WEEK + 2, f"retention of {topic}"
+
+    def check_archive(self):
+        """Not while a segment is corrupt, because the scrub must be what finds that."""
+        assert [record.value() for record in consume(self.cluster, ARCHIVE)] == self.archived
+
+    def check_expiry(self):
+        def days(prefix, *command):
+            return [int(day) for day in re.findall(rf"{prefix}-(\d+)", vltava(self.cluster, *command))]
+
+        tool = ("--bootstrap-server", self.cluster.bootstrap)
+        recent = set(range(max(0, self.day - WEEK + 1), self.day))
+        assert recent <= set(days("report", "kafka-consumer-groups", "--list")) <= recent | {self.day - WEEK, self.day - WEEK - 1}
+        listed = re.findall(r"batch-(\d+)", run_vltava("kafka-transactions", *tool, "list").stdout)
+        assert recent <= set(map(int, listed)) <= recent | {self.day - WEEK, self.day - WEEK - 1}
+        assert self.cluster.committed("billing") == {(EVENTS, 0): (self.day - 1, "")}
+        producers = run_vltava("kafka-transactions", *tool, "describe-producers", "--topic", EVENTS, "--partition", 0)
+        assert len(producers.stdout.splitlines()[1:]) <= 3, producers.stdout
+        for broker in self.cluster.brokers:
+            assert SLOW_JOBS <= since_success(broker).keys()
+            assert len(list(broker.data.glob("scratch-*"))) <= SCRATCH_DAYS + 1
+
+    def check_backup(self):
+        points = json.loads(vltava(self.cluster, "restore", "--list-points", "-o", "json"))
+        assert WEEK - 1 <= len(points) <= 3 * WEEK and {point["state"] for point in points} == {"complete"}, points
+        vltava(self.cluster, "restore", "--topics", EVENTS, "--as", "rehearsal")
+        restored = {record.offset(): record.value() for record in consume(self.cluster, "rehearsal")}
+        assert restored.items() >= {record.offset(): record.value() for record in consume(self.cluster, EVENTS)}.items()
+        self.applications.delete("rehearsal")
+
+    def measure(self):
+        brokers = self.cluster.brokers
+        files = [Path(parent, name) for it in brokers for parent, _, names in os.walk(it.data) for name in names]
+        lines = sum(broker.log_text().count("\n") for broker in brokers)
+        sample = {
+            "memory, MiB": max(broker.resident_bytes() for broker in brokers) >> 20,
+            "open files": max(len(os.listdir(f"/proc/{broker.pid}/fd")) for broker in brokers),
+            "files": len(files),
+            "logs, KiB": kibibytes(file for file in files if file.suffix == ".log" and "metadata" not in file.parent.name),
+            "metadata, KiB": kibibytes(file for file in files if "metadata" in file.parent.name),
+            "objects": len(self.store.objects()),
+            "bucket, KiB": kibibytes(self.store.directory / key for key in self.store.objects()),
+            "log lines a day": (lines - self.logged_lines) // WEEK,
+        }
+        self.logged_lines = lines
+        return sample
+
+    def restart_in_turn(self):
+        for broker in self.cluster.brokers:
+            broker.stop()
+            self.cluster.start().wait_in_sync(*TOPICS, "__consumer_offsets", "__transaction_state")
+
+
+def kibibytes(files):
+    total = 0
+    for file in files:
+        with suppress(FileNotFoundError):
+            total += file.stat().st_size
+    return total >> 10
+
+
+@pytest.mark.timeout(120 * WEEKS)
+def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path, report):
+    life, samples, started = Life(new_cluster, clock, tmp_path), [], time.monotonic()
+    for week in range(WEEKS):
+        night = ("running", "stopped", "asleep")[week % 3]
+        for weekday in range(WEEK):
+            life.live_a_day(night)
+            if weekday == 1 and week % 2 == 0 and week + 1 < WEEKS:
+                life.rot()
+        clock.run(life.cluster.brokers, 2 * HOUR)
+        life.check_repairs()
+        life.check_findings()
+        if not life.rotten:
+            life.check_archive()
+        life.check_records()
+        life.check_expiry()
+        life.check_backup()
+        samples.append(life.measure())
+        report(f"week {week + 1}, {night} at night, after {time.monotonic() - started:.0f} s: {samples[-1]}")
+        life.restart_in_turn()
+    assert not life.rotten
+    assert sum(broker.log_text().count("deleted set-aside data") for broker in life.cluster.brokers) >= WEEKS // 2 - 2
+    life.cluster.assert_no_panic()
+    if (quarter := WEEKS // 4) >= 3:
+        for name in samples[0]:
+            second, last = (max(it[name] for it in part) for part in (samples[quarter:2 * quarter], samples[-quarter:]))
+            assert last <= MAX_GROWTH * second, f"{name} grew from {second} to {last}"
