@@ -4,6 +4,8 @@
 //! - Within that balance a task goes where its state is: to its last owner, to a standby, or to a process that reports
 //!   state on disk.
 //! - A stateful task gets its standbys on other processes, as far as there are any.
+//! - The standbys of one process's tasks are spread over the others. When it leaves, balance lets each of them take over
+//!   only a few tasks.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,9 @@ use crate::records::streams_group::{Role, Task, Tasks};
 
 /// How many of the least loaded processes are examined for one whose tags differ from those of a task's other copies.
 const MAX_TAG_CANDIDATES: usize = 64;
+
+/// How many of those with the best tags are examined for one with room to take the task over.
+const MAX_SUCCESSOR_CANDIDATES: usize = 16;
 
 /// A member, and the changelog positions that it has reported.
 pub(super) type Assignee<'a> = (&'a Member, Option<&'a BTreeMap<Task, i64>>);
@@ -31,10 +36,9 @@ pub(super) fn assign(
     }
     let mut slots = slots(members, subtopologies);
     let processes = Processes::new(members, &config.rack_tags);
-    let mut actives = Actives::new(&processes, &slots);
-    actives.place(&mut slots);
+    let loads = Actives::new(&processes, slots.len()).place(&mut slots);
     let copies = 1 + config.standby_replicas.min(processes.members.len() - 1);
-    Standbys::new(&processes, actives.loads, &slots, copies).place(&mut slots);
+    Standbys::new(&processes, loads, &slots, copies).place(&mut slots);
 
     let mut targets = vec![Tasks::new(); members.len()];
     for slot in slots {
@@ -51,9 +55,17 @@ struct Slot {
     is_stateful: bool,
     last_active: Option<usize>,
     /// The members that have its state, the most recent state first.
-    warm: Vec<usize>,
+    warm: Vec<(State, usize)>,
     /// The result: the active member, and then the standbys.
     holders: Vec<usize>,
+}
+
+/// A member's state of a task. A greater one is more recent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    OnDisk { position: i64 },
+    Standby,
+    Active,
 }
 
 /// In order of subtopology, so that dealing them out in turn spreads each subtopology.
@@ -69,19 +81,19 @@ fn slots(members: &[Assignee<'_>], subtopologies: &BTreeMap<Arc<str>, TaskRange>
         ranges.insert(id, start..slots.len());
     }
     let index_of = |task: &Task| ranges.get(&task.subtopology)?.clone().nth(task.partition.try_into().ok()?);
-    let mut claims = Vec::new();
     for (index, (member, positions)) in members.iter().enumerate() {
-        // Assigned copies rank before state on disk, which ranks by its position.
-        let assigned = member.target.iter().map(|task| (task, (Some(Reverse(task.role)), 0)));
-        let on_disk = positions.iter().copied().flatten().map(|(task, position)| (task, (None, *position)));
-        claims.extend(assigned.chain(on_disk).filter_map(|(task, rank)| Some((Reverse(rank), index_of(task)?, index))));
-    }
-    claims.sort_unstable();
-    for (Reverse((role, _)), slot, member) in claims {
-        if role == Some(Reverse(Role::Active)) {
-            slots[slot].last_active.get_or_insert(member);
+        let assigned = member
+            .target
+            .iter()
+            .map(|task| (task, if task.role == Role::Active { State::Active } else { State::Standby }));
+        let on_disk = positions.iter().copied().flatten().map(|(task, &position)| (task, State::OnDisk { position }));
+        for (slot, state) in assigned.chain(on_disk).filter_map(|(task, state)| Some((index_of(task)?, state))) {
+            slots[slot].warm.push((state, index));
         }
-        slots[slot].warm.push(member);
+    }
+    for slot in &mut slots {
+        slot.warm.sort_by_key(|(state, _)| Reverse(*state));
+        slot.last_active = slot.warm.first().filter(|(state, _)| *state == State::Active).map(|(_, member)| *member);
     }
     slots
 }
@@ -128,81 +140,155 @@ impl<'a> Processes<'a> {
     }
 }
 
-/// Places the active tasks.
+/// The numbers of tasks on members and processes.
+struct Loads<'a> {
+    processes: &'a Processes<'a>,
+    of_member: Vec<usize>,
+    of_process: Vec<usize>,
+    /// For each process, pairs of load and member.
+    members_by_load: Vec<BTreeSet<(usize, usize)>>,
+}
+
+impl<'a> Loads<'a> {
+    fn new(processes: &'a Processes<'a>) -> Self {
+        let unloaded = |members: &Vec<usize>| members.iter().map(|member| (0, *member)).collect();
+        Self {
+            processes,
+            of_member: vec![0; processes.of.len()],
+            of_process: vec![0; processes.members.len()],
+            members_by_load: processes.members.iter().map(unloaded).collect(),
+        }
+    }
+
+    fn add(&mut self, member: usize) {
+        let process = self.processes.of[member];
+        self.members_by_load[process].remove(&(self.of_member[member], member));
+        self.of_member[member] += 1;
+        self.of_process[process] += 1;
+        self.members_by_load[process].insert((self.of_member[member], member));
+    }
+
+    fn least_loaded_member(&self, process: usize) -> usize {
+        self.members_by_load[process].first().expect("a process has a member").1
+    }
+
+    fn per_member(&self, process: usize) -> u64 {
+        self.processes.per_member(process, self.of_process[process])
+    }
+}
+
+/// Places the active tasks. Each member gets `quota` of them, and some get one extra task.
+///
+/// The extra tasks are spread over the processes in proportion to their members. Where that leaves a choice of process
+/// or member, the first to need an extra task gets it, so that it goes where the state is.
 struct Actives<'a> {
     processes: &'a Processes<'a>,
-    /// For each member, how many it gets in the end.
-    quotas: Vec<usize>,
-    loads: Vec<usize>,
-    /// Triples of process, load and member, for the members below their quota.
-    open: BTreeSet<(usize, usize, usize)>,
+    loads: Loads<'a>,
+    quota: usize,
+    /// For each process, the extra tasks that it has yet to get in any case.
+    reserved: Vec<usize>,
+    /// For each process, whether it may still take one of the `unreserved` extra tasks.
+    is_eligible: Vec<bool>,
+    unreserved: usize,
 }
 
 impl<'a> Actives<'a> {
-    /// The remainder of the tasks is spread over the processes, and goes first to the members that have state.
-    fn new(processes: &'a Processes<'a>, slots: &[Slot]) -> Self {
-        let count = processes.of.len();
-        let mut claims = vec![0_usize; count];
-        slots.iter().filter_map(|slot| slot.warm.first()).for_each(|member| claims[*member] += 1);
-        let mut order = Vec::new();
+    fn new(processes: &'a Processes<'a>, tasks: usize) -> Self {
+        let (quota, extra) = (tasks / processes.of.len(), tasks % processes.of.len());
+        // A process's turn for another extra task comes at the fraction of its members that already have one.
+        let mut turns = Vec::new();
         for (process, members) in processes.members.iter().enumerate() {
-            let mut members = members.clone();
-            members.sort_by_key(|member| Reverse(claims[*member]));
-            let ranked = members.into_iter().enumerate();
-            order.extend(
-                ranked.map(|(rank, member)| (processes.per_member(process, rank), Reverse(claims[member]), member)),
-            );
+            turns.extend((0..members.len()).map(|taken| (processes.per_member(process, taken), process)));
         }
-        order.sort_unstable();
-        let mut quotas = vec![slots.len() / count; count];
-        order.iter().take(slots.len() % count).for_each(|(.., member)| quotas[*member] += 1);
-        let open =
-            (0..count).filter(|member| quotas[*member] > 0).map(|member| (processes.of[member], 0, member)).collect();
-        Self { processes, quotas, loads: vec![0; count], open }
+        turns.sort_unstable();
+        let (cutoff, _) = turns[extra];
+        let mut reserved = vec![0; processes.members.len()];
+        let mut is_eligible = vec![false; processes.members.len()];
+        for (fraction, process) in turns {
+            reserved[process] += usize::from(fraction < cutoff);
+            is_eligible[process] |= fraction == cutoff;
+        }
+        let unreserved = extra - reserved.iter().sum::<usize>();
+        Self { processes, loads: Loads::new(processes), quota, reserved, is_eligible, unreserved }
     }
 
-    fn place(&mut self, slots: &mut [Slot]) {
-        // By partition, so that a member above its quota gives up tasks of all its subtopologies.
+    fn place(mut self, slots: &mut [Slot]) -> Loads<'a> {
+        // Only the number of tasks that each member gives up is fixed here. The state of others decides which ones.
+        let mut surplus = vec![0_usize; self.processes.of.len()];
+        for owner in slots.iter().filter_map(|slot| slot.last_active) {
+            if self.has_room(owner) {
+                self.add(owner);
+            } else {
+                surplus[owner] += 1;
+            }
+        }
+        let mut try_release = |slot: &Slot| match slot.last_active {
+            Some(owner) if surplus[owner] == 0 => false,
+            Some(owner) => {
+                surplus[owner] -= 1;
+                true
+            }
+            None => true,
+        };
+
+        // By partition, so that a member gives up tasks of all its subtopologies.
         let mut by_partition: Vec<&mut Slot> = slots.iter_mut().collect();
-        by_partition.sort_by_key(|slot| slot.task.partition);
+        by_partition.sort_by_key(|slot| Reverse(slot.task.partition));
+        for slot in &mut by_partition {
+            if let Some(member) = self.best_warm_member(slot)
+                && try_release(slot)
+            {
+                self.add(member);
+                slot.holders.push(member);
+            }
+        }
         for slot in by_partition {
-            if let Some(member) = slot.last_active.filter(|member| self.has_room(*member)) {
-                self.give(slot, member);
+            if slot.holders.is_empty() && !try_release(slot) {
+                slot.holders.extend(slot.last_active);
             }
         }
-        for slot in slots.iter_mut().filter(|slot| slot.holders.is_empty()) {
-            if let Some(member) = slot.warm.iter().find_map(|member| self.near(*member)) {
-                self.give(slot, member);
-            }
-        }
-        let members =
-            self.open.iter().map(|&(_, load, member)| (load..self.quotas[member]).map(move |load| (load, member)));
-        let mut turns: Vec<(usize, usize)> = members.flatten().collect();
+
+        let levels = self.loads.of_member.iter().map(|load| *load..=self.quota);
+        let mut turns: Vec<_> =
+            levels.enumerate().flat_map(|(member, levels)| levels.map(move |load| (load, member))).collect();
         turns.sort_unstable();
-        for (slot, (_, member)) in slots.iter_mut().filter(|slot| slot.holders.is_empty()).zip(turns) {
-            self.give(slot, member);
+        let mut turns = turns.into_iter().map(|(_, member)| member);
+        for slot in slots.iter_mut().filter(|slot| slot.holders.is_empty()) {
+            let member = turns.find(|member| self.has_room(*member)).expect("the members have room for all tasks");
+            self.add(member);
+            slot.holders.push(member);
         }
+        self.loads
+    }
+
+    /// A member with room, in the process with the most recent state, and then with the least load.
+    fn best_warm_member(&self, slot: &Slot) -> Option<usize> {
+        let candidates = slot.warm.iter().filter_map(|&(state, member)| {
+            let process = self.processes.of[member];
+            let member = [member, self.loads.least_loaded_member(process)].into_iter().find(|it| self.has_room(*it))?;
+            Some((Reverse(state), self.loads.per_member(process), member))
+        });
+        candidates.min().map(|(.., member)| member)
     }
 
     fn has_room(&self, member: usize) -> bool {
-        self.loads[member] < self.quotas[member]
+        let process = self.processes.of[member];
+        let may_take_extra = self.reserved[process] > 0 || (self.is_eligible[process] && self.unreserved > 0);
+        self.loads.of_member[member] < self.quota + usize::from(may_take_extra)
     }
 
-    /// The member itself or another one of its process, whichever has room.
-    fn near(&self, member: usize) -> Option<usize> {
+    fn add(&mut self, member: usize) {
         let process = self.processes.of[member];
-        let sibling = || self.open.range((process, 0, 0)..(process + 1, 0, 0)).next().map(|(.., sibling)| *sibling);
-        self.has_room(member).then_some(member).or_else(sibling)
-    }
-
-    fn give(&mut self, slot: &mut Slot, member: usize) {
-        let process = self.processes.of[member];
-        self.open.remove(&(process, self.loads[member], member));
-        self.loads[member] += 1;
-        if self.has_room(member) {
-            self.open.insert((process, self.loads[member], member));
+        self.loads.add(member);
+        if self.loads.of_member[member] <= self.quota {
+            return;
         }
-        slot.holders.push(member);
+        if self.reserved[process] > 0 {
+            self.reserved[process] -= 1;
+        } else {
+            self.is_eligible[process] = false;
+            self.unreserved -= 1;
+        }
     }
 }
 
@@ -213,34 +299,25 @@ struct Standbys<'a> {
     copies: usize,
     /// The sum of all loads in the end.
     total: usize,
-    loads: Vec<usize>,
-    process_loads: Vec<usize>,
-    /// Triples of process, load and member.
-    members_by_load: BTreeSet<(usize, usize, usize)>,
+    loads: Loads<'a>,
     /// Pairs of load for each member and process.
     processes_by_load: BTreeSet<(u64, usize)>,
+    /// For each process, its number of active tasks.
+    actives: Vec<usize>,
+    /// For each process, how many standbys of its active tasks each other process has.
+    successors: Vec<BTreeMap<usize, usize>>,
 }
 
 impl<'a> Standbys<'a> {
-    fn new(processes: &'a Processes<'a>, loads: Vec<usize>, slots: &[Slot], copies: usize) -> Self {
-        let process_loads: Vec<usize> =
-            processes.members.iter().map(|members| members.iter().map(|member| loads[*member]).sum()).collect();
+    fn new(processes: &'a Processes<'a>, loads: Loads<'a>, slots: &[Slot], copies: usize) -> Self {
         Self {
             processes,
             copies,
             total: slots.iter().map(|slot| if slot.is_stateful { copies } else { 1 }).sum(),
-            members_by_load: loads
-                .iter()
-                .enumerate()
-                .map(|(member, load)| (processes.of[member], *load, member))
-                .collect(),
-            processes_by_load: process_loads
-                .iter()
-                .enumerate()
-                .map(|(it, load)| (processes.per_member(it, *load), it))
-                .collect(),
+            processes_by_load: (0..processes.members.len()).map(|it| (loads.per_member(it), it)).collect(),
+            actives: loads.of_process.clone(),
+            successors: vec![BTreeMap::new(); processes.members.len()],
             loads,
-            process_loads,
         }
     }
 
@@ -248,7 +325,7 @@ impl<'a> Standbys<'a> {
     fn place(&mut self, slots: &mut [Slot]) {
         let (processes, copies) = (self.processes, self.copies);
         for slot in slots.iter_mut().filter(|slot| slot.is_stateful) {
-            for member in slot.warm.clone() {
+            for (_, member) in slot.warm.clone() {
                 let process = processes.of[member];
                 if slot.holders.len() < copies
                     && self.may_keep(process, slot)
@@ -265,34 +342,51 @@ impl<'a> Standbys<'a> {
         }
     }
 
-    fn may_keep(&self, process: usize, slot: &Slot) -> bool {
-        let share = (self.total * self.processes.members[process].len()).div_ceil(self.loads.len());
-        self.process_loads[process] < share && !self.processes.has_copy(process, slot)
+    /// A process's part of the total load, rounded down and rounded up.
+    fn share(&self, process: usize) -> [usize; 2] {
+        let (scaled, members) = (self.total * self.processes.members[process].len(), self.processes.of.len());
+        [scaled / members, scaled.div_ceil(members)]
     }
 
-    /// Different tags count most, then state, then load.
+    fn may_keep(&self, process: usize, slot: &Slot) -> bool {
+        let [_, share] = self.share(process);
+        self.loads.of_process[process] < share && !self.processes.has_copy(process, slot)
+    }
+
+    /// Different tags count most, then state, then balance, and then room to take the task over.
     fn best_process(&self, slot: &Slot) -> usize {
-        let warm = slot.warm.iter().map(|member| self.processes.of[*member]).filter(|it| self.may_keep(*it, slot));
-        let cold = self.processes_by_load.iter().map(|(_, it)| *it).filter(|it| !self.processes.has_copy(*it, slot));
-        let candidates = warm.chain(cold.take(MAX_TAG_CANDIDATES));
-        let shared_tags = |process: &usize| self.processes.shared_tags(*process, slot);
-        let best = candidates.clone().find(|it| shared_tags(it) == 0).or_else(|| candidates.min_by_key(shared_tags));
+        let processes = self.processes;
+        let mut warm = slot.warm.iter().map(|(_, member)| processes.of[*member]).filter(|it| self.may_keep(*it, slot));
+        let cold = self.processes_by_load.iter().map(|(_, it)| *it).filter(|it| !processes.has_copy(*it, slot));
+        let cold = cold.take(MAX_TAG_CANDIDATES);
+        let shared_tags = |process: &usize| processes.shared_tags(*process, slot);
+        let counts = warm.clone().chain(cold.clone()).map(|it| shared_tags(&it));
+        let fewest = counts.clone().find(|count| *count == 0).or_else(|| counts.min());
+        let is_diverse = |process: &usize| Some(shared_tags(process)) == fewest;
+        let cold = cold.filter(is_diverse).take(MAX_SUCCESSOR_CANDIDATES);
+        let best = warm.find(is_diverse).or_else(|| cold.min_by_key(|it| self.cold_rank(*it, slot)));
         best.expect("a task has no more copies than there are processes")
+    }
+
+    /// How far a process is past its share, and its active tasks for each member if the task's active process left.
+    fn cold_rank(&self, process: usize, slot: &Slot) -> (usize, u64) {
+        let [share, _] = self.share(process);
+        let excess = (self.loads.of_process[process] + 1).saturating_sub(share);
+        let inherited = self.successors[self.processes.of[slot.holders[0]]].get(&process).unwrap_or(&0);
+        (excess, self.processes.per_member(process, self.actives[process] + inherited))
     }
 
     fn give(&mut self, slot: &mut Slot, process: usize) {
         let processes = self.processes;
         let has_room = |member: &usize| {
-            processes.of[*member] == process && self.loads[*member] < self.total.div_ceil(self.loads.len())
+            processes.of[*member] == process && self.loads.of_member[*member] < self.total.div_ceil(processes.of.len())
         };
-        let least_loaded = self.members_by_load.range((process, 0, 0)..).next().map(|(.., member)| *member);
-        let member = slot.warm.iter().copied().find(has_room).or(least_loaded).expect("a process has a member");
-        self.members_by_load.remove(&(process, self.loads[member], member));
-        self.processes_by_load.remove(&(processes.per_member(process, self.process_loads[process]), process));
-        self.loads[member] += 1;
-        self.process_loads[process] += 1;
-        self.members_by_load.insert((process, self.loads[member], member));
-        self.processes_by_load.insert((processes.per_member(process, self.process_loads[process]), process));
+        let warm = slot.warm.iter().map(|(_, member)| *member).find(has_room);
+        let member = warm.unwrap_or_else(|| self.loads.least_loaded_member(process));
+        self.processes_by_load.remove(&(self.loads.per_member(process), process));
+        self.loads.add(member);
+        self.processes_by_load.insert((self.loads.per_member(process), process));
+        *self.successors[processes.of[slot.holders[0]]].entry(process).or_default() += 1;
         slot.holders.push(member);
     }
 }
