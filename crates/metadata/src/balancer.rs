@@ -1,4 +1,4 @@
-//! The balancer, which moves replicas to heal and balance the cluster (ADR 26).
+//! The balancer, which moves replicas to heal the cluster, to fill new brokers and on request (ADR 26).
 //!
 //! Brokers send [`LoadReport`]s to the controller. It takes a [`Survey`] of them and of its image, the [`planner`] turns
 //! that into a [`Plan`], and the controller starts the plan's moves as reassignments, a few at a time. Only the
@@ -14,7 +14,10 @@ pub use messages::{
     BalancerReply, BalancerRequest, BrokerStatus, Condition, DirectoryLoad, LoadReport, MoveStatus, Obstacle, Preview,
     ReplicaLoad, Status,
 };
-pub use settings::{CORDONED_LOG_DIRS, Mode, Settings, THROTTLE, check_cordoned, is_cordoned};
-pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance};
-pub(crate) use survey::{Basis, PlannedMove, Purpose, may_hold_last_copy};
+pub use settings::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Mode, Settings, THROTTLE, check_cordoned, is_cordoned};
+pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance, Vacancy};
+pub(crate) use survey::{Basis, FailedLog, PlannedMove, Purpose, may_hold_last_copy};
 pub use survey::{Plan, Survey};
+
+/// The client id of `kafka-reassign-partitions`, which does not see the moves that the balancer has started unasked.
+pub const REASSIGNMENT_TOOL: &str = "reassign-partitions-tool";

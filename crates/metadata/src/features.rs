@@ -23,7 +23,8 @@ pub struct Feature {
 }
 
 /// Level 1 enables the balancer, with brokers' reports of their load and the states of draining and maintenance.
-pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_level: 0, max_level: 1 };
+/// Level 2 records which brokers are joining or emptied, and the operator's assignments that a repair has changed.
+pub const BALANCER_VERSION: Feature = Feature { name: "balancer.version", min_level: 0, max_level: 2 };
 
 /// Level 1 enables changes of the quorum's voters (KIP-853), and brokers' reports of full log directories. Level 2 gives
 /// the cluster a formation id, by which its nodes refuse another cluster with the same cluster id. Level 3 records

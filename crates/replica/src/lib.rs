@@ -17,6 +17,7 @@ mod isr;
 mod lost_leaders;
 pub mod memory;
 pub mod metrics;
+mod move_pace;
 pub mod partition;
 mod partition_config;
 pub mod quota;

@@ -113,6 +113,7 @@ use crate::cluster_clock::ClusterClock;
 use crate::controller::Controller;
 use crate::lost_leaders::may_have_quorum;
 use crate::metrics::{FlushDurations, duration_histogram};
+use crate::move_pace::SharedPace;
 use crate::partition::{Partition, PartitionContext, RemoteReader};
 use crate::replica_fetcher::Fetchers;
 
@@ -129,6 +130,7 @@ pub struct ReplicaManager {
     peer_requests: PeerRequests,
     log_ends: Arc<LogEndReporter>,
     mover: Arc<LogMover>,
+    move_pace: Arc<SharedPace>,
     handovers: Arc<Handovers>,
     jobs: Jobs,
     tasks: Arc<Tasks>,
@@ -228,6 +230,7 @@ impl ReplicaManager {
             fetchers,
             log_ends,
             mover,
+            move_pace: config.move_pace,
             handovers,
             jobs,
             tasks,
@@ -256,13 +259,19 @@ impl ReplicaManager {
     pub fn on_registered(self: &Arc<Self>, broker_epoch: BrokerEpoch) {
         if self.broker.replace_epoch(broker_epoch) == BrokerEpoch::NONE {
             self.tasks.extend(self.jobs.spawn(&self.broker, &self.context, &self.log_dirs, &self.partitions));
-            let reporter = LoadReporter::new(&self.broker, &self.log_dirs, &self.partitions, &self.mover);
+            let reporter =
+                LoadReporter::new(&self.broker, &self.log_dirs, &self.partitions, &self.mover, &self.move_pace);
             self.tasks.spawn(vltava_host::task::critical("load reports", reporter.run()));
         } else {
             self.fetchers.on_registered();
         }
         let recording = Arc::clone(&self.log_dirs).record_broker_epoch(Arc::clone(&self.broker));
         self.tasks.extend(vec![vltava_host::task::spawn(recording)]);
+    }
+
+    /// Records how long a Produce request has taken. The balancer's moves slow down while they prolong that.
+    pub fn on_produced(&self, took: std::time::Duration) {
+        self.move_pace.on_produced(took);
     }
 
     /// The epoch of this broker's registration, or [`BrokerEpoch::NONE`] before the first one.

@@ -19,6 +19,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The limits are the balancer's defaults.
 const DRAIN: Goals = Goals {
     relieves_disks: false,
+    spreads_racks: false,
     evens_replicas: false,
     evens_leaders: false,
     is_thorough: true,
@@ -26,7 +27,8 @@ const DRAIN: Goals = Goals {
     max_disk_percent: 80,
     min_imbalance_bytes: 64 << 20,
 };
-const REBALANCE: Goals = Goals { relieves_disks: true, evens_replicas: true, evens_leaders: true, ..DRAIN };
+const REBALANCE: Goals =
+    Goals { relieves_disks: true, spreads_racks: true, evens_replicas: true, evens_leaders: true, ..DRAIN };
 
 /// What DescribeLogDirs says. A broker that does not answer it counts as unlimited, and its replicas as empty.
 #[derive(Default)]
@@ -123,11 +125,18 @@ fn plan(
                 let disk = &mut cluster.brokers[broker].disks[0];
                 disk.available_bytes = disk.available_bytes.saturating_sub(bytes - held);
             }
-            Replica { broker, disk: is_on_disk.then_some(0), is_lost: false }
+            Replica::new(broker, is_on_disk.then_some(0))
         });
         let (replicas, mobility, next) = (replicas.collect(), mobility(partition, &destination), topics.len());
         let topic = *topics.entry(&partition.0).or_insert(next);
-        cluster.partitions.push(planner::Partition { topic, replicas, bytes, bytes_per_second: 0, mobility });
+        cluster.partitions.push(planner::Partition {
+            topic,
+            replicas,
+            bytes,
+            bytes_per_second: 0,
+            mobility,
+            assigned: vec![],
+        });
     }
 
     let mut outcome = planner::plan(&cluster, goals);

@@ -12,6 +12,7 @@ use vltava_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPar
 use vltava_types::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::api::access::{Access, AccessContext};
+use crate::api::list_partition_reassignments::hide_new_replicas;
 use crate::topic_creation::{is_internal, is_valid_name};
 
 /// `max.request.partition.size.limit`.
@@ -64,7 +65,11 @@ pub async fn handle(
             .indexed_partitions()
             .skip_while(|(index, _)| index.value() < first)
             .take(remaining)
-            .map(|(index, partition)| describe_partition(image, &context.connection.listener, index, partition))
+            .map(|(index, partition)| {
+                let mut described = describe_partition(image, &context.connection.listener, index, partition);
+                hide_new_replicas(context, name, index.value(), &mut described.replica_nodes);
+                described
+            })
             .collect();
         remaining -= page.len();
         let end = first.saturating_add(i32::try_from(page.len()).unwrap_or(i32::MAX));

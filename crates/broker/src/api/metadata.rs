@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
+use vltava_metadata::balancer::REASSIGNMENT_TOOL;
 use vltava_metadata::{ClusterImage, PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_response::{
@@ -19,6 +20,7 @@ use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
 use crate::api::audit::{self, Change};
 use crate::api::create_topics::authorize_creation;
+use crate::api::list_partition_reassignments::hide_new_replicas;
 use crate::api::routing::{image_after_failover, presumed_fenced};
 use crate::topic_creation::{is_internal, is_valid_name};
 
@@ -73,6 +75,18 @@ pub async fn handle(context: &AccessContext<'_>, request: MetadataRequest) -> Me
         for topic in &mut topics {
             if let Some(name) = &topic.name {
                 topic.topic_authorized_operations = context.authorized_operations(Resource::topic(name));
+            }
+        }
+    }
+    if context.client_id == Some(REASSIGNMENT_TOOL) {
+        for MetadataResponseTopic { name, partitions, .. } in &mut topics {
+            for it in partitions {
+                hide_new_replicas(
+                    context,
+                    name.as_deref().unwrap_or_default(),
+                    it.partition_index,
+                    &mut it.replica_nodes,
+                );
             }
         }
     }

@@ -56,11 +56,12 @@ pub async fn begin(
     let acks = acks(request.acks);
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let topics = append_all(context, acks, &request).await;
+    let appended_at = Instant::now();
     let mut pending = PendingProduce {
         broker: Arc::clone(context.broker),
         listener: context.connection.listener.clone(),
         version: context.version,
-        deadline: Instant::now() + timeout,
+        deadline: appended_at + timeout,
         topics,
     };
     match acks {
@@ -77,6 +78,7 @@ pub async fn begin(
             let throttle_time_ms = meter.throttle_time_ms();
             Ok(Answer::Later(Box::pin(async move {
                 let mut response = pending.finish(acks).await;
+                pending.broker.replicas.on_produced(appended_at.elapsed());
                 response.throttle_time_ms = throttle_time_ms;
                 Ok(frame::encode_response(api, version, correlation_id, &response)?)
             })))

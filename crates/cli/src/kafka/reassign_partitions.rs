@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use vltava_client::AdminError;
 use vltava_client::admin::{ByPartition, Partition};
+use vltava_metadata::balancer::REASSIGNMENT_TOOL;
 
 use super::connection::reach;
 use super::exceptions::{self, java_text};
@@ -20,6 +21,7 @@ use super::options::{OptionSpec, Options, flag, value};
 use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
+use crate::settings_file::read_settings;
 use current::moves;
 
 const OPTIONS: &[OptionSpec] = &[
@@ -75,7 +77,9 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     }
     let action = check(&options)?;
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default();
-    let connection = Target::new(bootstrap, options.value("command-config")?)?;
+    let mut settings = options.value("command-config")?.map(read_settings).transpose()?.unwrap_or_default();
+    settings.entry("client.id".to_owned()).or_insert_with(|| REASSIGNMENT_TOOL.to_owned());
+    let connection = Target::from_settings(bootstrap, &settings)?;
     match act(action, &options, &connection, console).await {
         Ok(()) => Ok(0),
         Err(MoveError::Output(error)) => Err(Failure::Output(error)),

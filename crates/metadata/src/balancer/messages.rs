@@ -51,7 +51,7 @@ pub struct ReplicaLoad {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BalancerRequest {
     Describe,
-    /// Plans the drain of these brokers, or this rebalance. With neither, plans what `continuous` would do.
+    /// Plans the drain of these brokers, or this rebalance. With neither, plans what `continuous` would do or advises.
     Preview {
         drain: Vec<BrokerId>,
         rebalance: Option<Rebalance>,
@@ -89,7 +89,7 @@ pub struct Status {
     /// The planned moves that will start, and the bytes that they copy.
     pub waiting_moves: u64,
     pub waiting_bytes: u64,
-    /// The planned moves that will not start in this mode.
+    /// The planned moves that will not start in this mode, or else those that would end a lasting imbalance.
     pub advised_moves: u64,
     /// Until the running and the waiting moves are complete, at the current rate.
     pub remaining_ms: Option<u64>,
@@ -125,6 +125,8 @@ pub enum Condition {
     Dead,
     Draining,
     Maintenance,
+    /// See [`super::Vacancy::Emptied`].
+    Emptied,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -176,6 +178,7 @@ impl Condition {
             Self::Dead => "dead",
             Self::Draining => "draining",
             Self::Maintenance => "maintenance",
+            Self::Emptied => "emptied",
         }
     }
 }

@@ -4,7 +4,7 @@
 //! - A partition keeps its number of replicas, each on another broker.
 //! - Only an active broker gains a replica, in a log directory that is not cordoned and has room for it. The space that
 //!   other moves free is never counted on, so any of a plan's moves can run without the others.
-//! - Only a repair or a drain may put a partition's replicas into fewer racks.
+//! - Only a repair, a drain or a return to an operator's assignment may put a partition's replicas into fewer racks.
 //!
 //! The search is greedy. While it is cheap, it is repeated with some random choices, and the best result is kept.
 
@@ -36,6 +36,8 @@ pub struct Broker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Active,
+    /// An active broker that is filled even without [`Goals::evens_replicas`].
+    Joining,
     /// It gains no replicas, and loses none for the sake of balance.
     Held,
     /// Like [`Role::Held`], but its full disks are relieved.
@@ -63,6 +65,8 @@ pub struct Partition {
     pub bytes: u64,
     pub bytes_per_second: u64,
     pub mobility: Mobility,
+    /// The brokers to which its replicas should return, in order of preference. Those on other brokers stand in for them.
+    pub assigned: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +74,10 @@ pub struct Replica {
     pub broker: usize,
     /// `None` if it is not known.
     pub disk: Option<usize>,
-    /// It cannot catch up where it is, so it must move to another broker.
+    /// It cannot catch up where it is, so it must move.
     pub is_lost: bool,
+    /// It is lost, and another disk of its broker may take it.
+    pub is_rebuildable: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +92,13 @@ pub enum Mobility {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Goals {
     pub relieves_disks: bool,
-    /// Racks, bytes and replica counts.
+    /// Also returns replicas to their assigned brokers.
+    pub spreads_racks: bool,
+    /// Bytes and replica counts, among all active brokers.
     pub evens_replicas: bool,
+    /// Each topic's leaders. While replicas are evened out, also all leaders: by traffic, or by number for a joining broker.
     pub evens_leaders: bool,
-    /// Whether to act on an imbalance above the tolerance. Otherwise it takes twice that, so that noise moves nothing.
+    /// Otherwise the plan is only an estimate: an imbalance must be twice the tolerance, and the search is not repeated.
     pub is_thorough: bool,
     /// Whether the plan may be replaced after any of its moves. A partition that moves to even out then takes one step. Two
     /// steps would form one move, which would run before the steps between them, and plans could undo each other forever.
@@ -135,13 +144,14 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
     let attempt = |seed| {
         let mut layout = Layout::new(cluster, goals, seed);
         repair::replace_leaving(&mut layout);
-        if goals.evens_replicas {
+        if goals.spreads_racks {
+            repair::return_to_assigned(&mut layout);
             repair::spread_over_racks(&mut layout);
         }
         if goals.relieves_disks {
             repair::relieve_disks(&mut layout);
         }
-        if goals.evens_replicas {
+        if layout.evens_replicas() {
             evenness::even_out(&mut layout);
         }
         layout
@@ -150,7 +160,7 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
     // Ranking a layout compares each pair of brokers for each topic.
     let work = best.work() + (cluster.partitions.len() * cluster.brokers.len().pow(2)) as u64;
     let attempts = MAX_ATTEMPTS.min(REPETITION_WORK / work.max(1));
-    if best.copied_bytes() > 0 && attempts > 1 {
+    if goals.is_thorough && best.copied_bytes() > 0 && attempts > 1 {
         let mut best_rank = rank(&best);
         for layout in (1..attempts).map(attempt) {
             let rank = rank(&layout);
@@ -161,7 +171,10 @@ pub fn plan(cluster: &Cluster, goals: &Goals) -> Outcome {
     }
     let is_final = !(0..cluster.partitions.len()).any(|partition| best.is_deferred(partition));
     if goals.evens_leaders {
-        leaders::even_out(&mut best);
+        leaders::spread_topics(&mut best);
+        if best.evens_replicas() {
+            leaders::even_out(&mut best);
+        }
     }
     let uneven = evenness::uneven_brokers(&best).filter(|_| goals.evens_replicas && is_final);
     Outcome { uneven, ..best.into_outcome() }
@@ -172,7 +185,7 @@ fn rank(layout: &Layout<'_>) -> impl Ord + use<> {
     let unplaced = |is_urgent| layout.unplaced.iter().filter(|(_, reason, _)| reason.is_urgent() == is_urgent).count();
     let overflow: u64 = layout.disks().map(|(broker, disk)| layout.overflow(broker, disk)).sum();
     let overflow = layout.goals.relieves_disks.then_some(overflow);
-    let unevenness = layout.goals.evens_replicas.then(|| evenness::unevenness(layout));
+    let unevenness = layout.evens_replicas().then(|| evenness::unevenness(layout));
     (unplaced(true), unplaced(false), overflow, unevenness, layout.copied_bytes())
 }
 
@@ -181,8 +194,22 @@ impl Cluster {
     pub(super) fn why_leaving(&self, replica: &Replica) -> Option<Reason> {
         match self.brokers[replica.broker].role {
             Role::Leaving(reason) => Some(reason),
-            Role::Active | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
+            Role::Active | Role::Joining | Role::Held | Role::Cordoned => replica.is_lost.then_some(Reason::Repair),
         }
+    }
+}
+
+impl Replica {
+    /// One that is not lost.
+    #[must_use]
+    pub const fn new(broker: usize, disk: Option<usize>) -> Self {
+        Self { broker, disk, is_lost: false, is_rebuildable: false }
+    }
+}
+
+impl Role {
+    const fn is_active(self) -> bool {
+        matches!(self, Self::Active | Self::Joining)
     }
 }
 

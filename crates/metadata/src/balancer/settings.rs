@@ -8,6 +8,9 @@ use crate::configs::{Configs, split_list};
 /// between brokers.
 pub const THROTTLE: &str = "vltava.balancer.throttle.bytes.per.second";
 
+/// The default of [`THROTTLE`]. Up to here, moves other than repairs yield to producers.
+pub const DEFAULT_THROTTLE: u64 = 100 << 20;
+
 /// KIP-1066.
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 

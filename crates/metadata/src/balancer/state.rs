@@ -1,4 +1,4 @@
-//! The balancer's replicated state, and the records that change it. They need `balancer.version` 1.
+//! The balancer's replicated state, and the records that change it. They need `balancer.version` 1, or 2 where noted.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,19 @@ pub struct BalancerImage {
     pub moves: ImageMap<TopicPartition, OwnMove>,
     /// The partitions whose replicas an operator has chosen.
     pub pinned: ImageMap<TopicPartition, ()>,
+    /// The operator's choice for each pinned partition that a repair or a drain has moved. Needs level 2.
+    pub displaced: ImageMap<TopicPartition, Vec<BrokerId>>,
+    /// Needs level 2.
+    pub vacancies: BTreeMap<BrokerId, Vacancy>,
+}
+
+/// Why a broker has less than its share of the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vacancy {
+    /// It is new, or the balancer has taken its replicas. The balancer fills it once.
+    Joining,
+    /// An operator's reassignment has taken its last replica. The balancer gives it none unasked.
+    Emptied,
 }
 
 /// What an operator has declared of a broker. In either state it is the last choice for new replicas.
@@ -54,6 +67,8 @@ pub enum Reason {
     /// A replica's broker is dead, or its log has failed.
     Repair,
     Drain,
+    /// Restores an operator's assignment after a repair or a drain.
+    Return,
     Racks,
     FullDisk,
     Bytes,
@@ -66,10 +81,28 @@ pub enum Reason {
 pub enum BalancerRecord {
     Upgraded,
     Paused(bool),
-    Broker { broker_id: BrokerId, state: Option<BrokerState> },
+    Broker {
+        broker_id: BrokerId,
+        state: Option<BrokerState>,
+    },
     Rebalance(Option<Rebalance>),
-    Move { partition: TopicPartition, own: Option<OwnMove> },
-    Pinned { partition: TopicPartition, is_pinned: bool },
+    Move {
+        partition: TopicPartition,
+        own: Option<OwnMove>,
+    },
+    /// Also ends a displacement.
+    Pinned {
+        partition: TopicPartition,
+        is_pinned: bool,
+    },
+    Displaced {
+        partition: TopicPartition,
+        assigned: Vec<BrokerId>,
+    },
+    Vacancy {
+        broker_id: BrokerId,
+        vacancy: Option<Vacancy>,
+    },
 }
 
 impl Reason {
@@ -84,6 +117,7 @@ impl Reason {
         match self {
             Self::Repair => "repair",
             Self::Drain => "drain",
+            Self::Return => "return",
             Self::Racks => "racks",
             Self::FullDisk => "full-disk",
             Self::Bytes => "bytes",
@@ -108,6 +142,24 @@ impl BalancerImage {
         self.moves.values().all(|own| !own.reason.is_urgent()).then_some(rebalance.bytes_per_second)
     }
 
+    /// Whether the balancer has started a partition's move without an operator's request.
+    #[must_use]
+    pub fn is_moving_unasked(&self, partition: TopicPartition) -> bool {
+        let is_asked = |own: &OwnMove| match own.reason {
+            Reason::Repair => own.is_adopted,
+            Reason::Drain => true,
+            _ => self.rebalance.is_some(),
+        };
+        self.moves.get(&partition).is_some_and(|own| !is_asked(own))
+    }
+
+    /// The log directory in which a repair wants a new copy on this broker.
+    #[must_use]
+    pub fn repair_directory(&self, partition: TopicPartition, broker_id: BrokerId) -> Option<DirectoryId> {
+        self.moves.get(&partition).filter(|own| own.reason == Reason::Repair)?;
+        self.target_directory(partition, broker_id)
+    }
+
     #[must_use]
     pub fn is_in_maintenance(&self, broker_id: BrokerId) -> bool {
         self.brokers.get(&broker_id) == Some(&BrokerState::Maintenance)
@@ -122,14 +174,26 @@ impl BalancerImage {
             BalancerRecord::Rebalance(rebalance) => self.rebalance.clone_from(rebalance),
             BalancerRecord::Move { partition, own: Some(own) } => _ = self.moves.insert(*partition, own.clone()),
             BalancerRecord::Move { partition, own: None } => _ = self.moves.remove(partition),
-            BalancerRecord::Pinned { partition, is_pinned: true } => _ = self.pinned.insert(*partition, ()),
-            BalancerRecord::Pinned { partition, is_pinned: false } => _ = self.pinned.remove(partition),
+            BalancerRecord::Pinned { partition, is_pinned } => {
+                self.displaced.remove(partition);
+                if *is_pinned {
+                    self.pinned.insert(*partition, ());
+                } else {
+                    self.pinned.remove(partition);
+                }
+            }
+            BalancerRecord::Displaced { partition, assigned } => {
+                _ = self.displaced.insert(*partition, assigned.clone())
+            }
+            BalancerRecord::Vacancy { broker_id, vacancy: Some(it) } => _ = self.vacancies.insert(*broker_id, *it),
+            BalancerRecord::Vacancy { broker_id, vacancy: None } => _ = self.vacancies.remove(broker_id),
         }
     }
 
     pub(crate) fn remove_partition(&mut self, partition: TopicPartition) {
         self.moves.remove(&partition);
         self.pinned.remove(&partition);
+        self.displaced.remove(&partition);
     }
 
     pub(crate) fn to_records(&self) -> Vec<BalancerRecord> {
@@ -143,6 +207,12 @@ impl BalancerImage {
             records.push(BalancerRecord::Move { partition, own: Some(own.clone()) });
         }
         records.extend(self.pinned.keys().map(|&partition| BalancerRecord::Pinned { partition, is_pinned: true }));
+        for (&partition, assigned) in self.displaced.iter() {
+            records.push(BalancerRecord::Displaced { partition, assigned: assigned.clone() });
+        }
+        for (&broker_id, vacancy) in &self.vacancies {
+            records.push(BalancerRecord::Vacancy { broker_id, vacancy: Some(*vacancy) });
+        }
         records
     }
 }

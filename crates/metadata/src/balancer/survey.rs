@@ -27,11 +27,20 @@ pub struct Survey {
     pub(crate) image: ClusterImage,
     pub(crate) basis: Basis,
     pub(crate) reports: BTreeMap<BrokerId, Arc<LoadReport>>,
-    /// The replicas whose logs have failed, and whether that was long enough ago to replace them.
-    pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), bool>,
+    pub(crate) offline: BTreeMap<(BrokerId, TopicPartition), FailedLog>,
     /// The new copies that will not complete, of moves that cannot be cancelled.
     pub(crate) abandoned: BTreeSet<(BrokerId, TopicPartition)>,
-    pub(crate) is_thorough: bool,
+}
+
+/// What to do about a replica whose log is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailedLog {
+    /// It may return, or is being rebuilt.
+    Wait,
+    /// In another log directory of its broker if possible.
+    Rebuild,
+    /// On another broker, because its own has not rebuilt it.
+    Replace,
 }
 
 /// A plan is discarded when any of this changes.
@@ -51,6 +60,11 @@ pub(crate) struct Purpose {
     pub is_advice: bool,
     pub repairs: bool,
     pub relieves_disks: bool,
+    /// Also returns displaced partitions, and looks for an imbalance.
+    pub spreads_racks: bool,
+    /// The brokers to fill.
+    pub joining: BTreeSet<BrokerId>,
+    /// Only for a rebalance, or for the preview of advice.
     pub evens_replicas: bool,
     pub evens_leaders: bool,
     pub rebalance: Option<Rebalance>,
@@ -66,7 +80,17 @@ pub struct Plan {
     pub(crate) obstacles: Vec<Obstacle>,
     /// It has left out the partitions that were moving, so a later plan may find more to do.
     pub(crate) is_provisional: bool,
+    /// If there is nothing else to do.
+    pub(crate) imbalance: Imbalance,
     is_partial: bool,
+}
+
+/// The moves that would even out the cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Imbalance {
+    pub moves: u64,
+    /// The brokers that would give up replicas or leaders, each with the reason.
+    pub sources: BTreeSet<(BrokerId, Reason)>,
 }
 
 #[derive(Debug)]
@@ -110,9 +134,10 @@ impl Survey {
         let cluster = self.cluster(&ids, &mut obstacles);
         let goals = Goals {
             relieves_disks: purpose.relieves_disks,
+            spreads_racks: purpose.spreads_racks,
             evens_replicas: purpose.evens_replicas,
             evens_leaders: purpose.evens_leaders,
-            is_thorough: self.is_thorough || purpose.rebalance.is_some(),
+            is_thorough: !purpose.evens_replicas || purpose.rebalance.is_some(),
             is_interruptible,
             max_disk_percent: settings.max_disk_percent,
             min_imbalance_bytes: settings.min_imbalance_bytes,
@@ -141,7 +166,9 @@ impl Survey {
             }
         });
         let (moves, obstacles) = (moves.collect(), obstacles.finish(&outcome));
-        Plan { basis: self.basis.clone(), moves, obstacles, is_provisional, is_partial: outcome.is_partial }
+        let is_idle = purpose.spreads_racks && !purpose.evens_replicas && outcome.moves.is_empty() && !is_provisional;
+        let imbalance = if is_idle { imbalance(&cluster, &goals, &ids) } else { Imbalance::default() };
+        Plan { basis: self.basis.clone(), moves, obstacles, is_provisional, imbalance, is_partial: outcome.is_partial }
     }
 
     /// For an operator to read: the moves that [`Survey::plan`] may spread over several plans.
@@ -214,7 +241,17 @@ impl Survey {
                     None if need.is_none() && is_lagging => Mobility::RepairOnly,
                     None => Mobility::Free,
                 };
-                cluster.partitions.push(planner::Partition { topic, replicas, bytes, bytes_per_second, mobility });
+                let assigned =
+                    self.image.balancer.displaced.get(&id).filter(|_| is_pinned && !is_moving && !is_lagging);
+                let assigned = assigned.into_iter().flatten().filter_map(|id| ids.binary_search(id).ok()).collect();
+                cluster.partitions.push(planner::Partition {
+                    topic,
+                    replicas,
+                    bytes,
+                    bytes_per_second,
+                    mobility,
+                    assigned,
+                });
             }
         }
         cluster
@@ -224,7 +261,9 @@ impl Survey {
         let purpose = &self.basis.purpose;
         let is_excluded = purpose.rebalance.as_ref().is_some_and(|rebalance| rebalance.excluded.contains(&id));
         let role = match self.basis.conditions[&id] {
+            Condition::Active if purpose.joining.contains(&id) && !is_excluded => Role::Joining,
             Condition::Active if !is_excluded => Role::Active,
+            Condition::Emptied if purpose.rebalance.is_some() && !is_excluded => Role::Active,
             Condition::Cordoned if !is_excluded => Role::Cordoned,
             Condition::Draining => Role::Leaving(Reason::Drain),
             Condition::Dead if purpose.repairs => Role::Leaving(Reason::Repair),
@@ -265,7 +304,7 @@ impl Survey {
                     let Measured { bytes_per_second, copies } = &mut measured[index];
                     // The sum stays the same when the leader changes.
                     *bytes_per_second = bytes_per_second.saturating_add(replica.bytes_per_second);
-                    copies.push((Replica { broker, disk: Some(disk), is_lost: false }, replica.size_bytes));
+                    copies.push((Replica::new(broker, Some(disk)), replica.size_bytes));
                 }
             }
         }
@@ -280,8 +319,10 @@ impl Survey {
             .and_then(|target| directories.iter().position(|directory| directory.directory_id == target))
             .or_else(|| copies.iter().find(|(copy, _)| copy.broker == broker)?.0.disk)
             .or((directories.len() == 1 && !self.offline.contains_key(&(id, partition))).then_some(0));
-        let has_failed = self.basis.purpose.repairs && self.offline.get(&(id, partition)) == Some(&true);
-        Replica { broker, disk, is_lost: has_failed || self.abandoned.contains(&(id, partition)) }
+        let failed =
+            self.offline.get(&(id, partition)).filter(|it| self.basis.purpose.repairs && **it != FailedLog::Wait);
+        let is_lost = failed.is_some() || self.abandoned.contains(&(id, partition));
+        Replica { broker, disk, is_lost, is_rebuildable: failed == Some(&FailedLog::Rebuild) && disk.is_none() }
     }
 
     /// Whether a running broker's replica has left the ISR on a full disk. A broker may have stopped to get a larger one.
@@ -321,6 +362,17 @@ impl Survey {
             (!partition.isr.iter().any(is_measured)).then_some(Blocker::Unreported)
         }
     }
+}
+
+fn imbalance(cluster: &Cluster, goals: &Goals, ids: &[BrokerId]) -> Imbalance {
+    let goals = Goals { evens_replicas: true, is_thorough: false, is_interruptible: false, ..*goals };
+    let (moves, mut sources) = (planner::plan(cluster, &goals).moves, BTreeSet::new());
+    for planned in &moves {
+        let before = &cluster.partitions[planned.partition].replicas;
+        let source = before.iter().find(|replica| !planned.replicas.contains(replica)).or(before.first());
+        sources.extend(source.map(|replica| (ids[replica.broker], planned.reason)));
+    }
+    Imbalance { moves: moves.len() as u64, sources }
 }
 
 /// Whether a replica may have acknowledged records that the leader lacks, and could still bring them back. Draining its

@@ -4,7 +4,7 @@ use super::DecodeError;
 use super::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::balancer::{
     BalancerRecord, BalancerReply, BalancerRequest, BrokerState, BrokerStatus, Condition, DirectoryLoad, LoadReport,
-    Mode, MoveStatus, Obstacle, OwnMove, Preview, Reason, Rebalance, ReplicaLoad, Status,
+    Mode, MoveStatus, Obstacle, OwnMove, Preview, Reason, Rebalance, ReplicaLoad, Status, Vacancy,
 };
 
 wire_enum! {
@@ -15,14 +15,18 @@ wire_enum! {
         3 => Rebalance { 0: rebalance },
         4 => Move { partition, own },
         5 => Pinned { partition, is_pinned },
+        6 => Displaced { partition, assigned },
+        7 => Vacancy { broker_id, vacancy },
     }
 }
+wire_enum! { Vacancy { 0 => Joining {}, 1 => Emptied {} } }
 wire_enum! { BrokerState { 0 => Draining { max_moves }, 1 => Maintenance {} } }
 wire_struct! { Rebalance { excluded, bytes_per_second, max_moves } }
 wire_struct! { OwnMove { reason, directories, is_adopted } }
 wire_enum! {
     Reason {
         0 => Repair {}, 1 => Drain {}, 2 => Racks {}, 3 => FullDisk {}, 4 => Bytes {}, 5 => Replicas {}, 6 => Leaders {},
+        7 => Return {},
     }
 }
 
@@ -54,7 +58,7 @@ wire_struct! { BrokerStatus { broker_id, rack, condition, replicas, bytes, disk_
 wire_enum! {
     Condition {
         0 => Active {}, 1 => Cordoned {}, 2 => Unreported {}, 3 => Down {}, 4 => Dead {}, 5 => Draining {},
-        6 => Maintenance {},
+        6 => Maintenance {}, 7 => Emptied {},
     }
 }
 wire_struct! { MoveStatus { topic, partition, from, to, reason, bytes, copied_bytes, remaining_ms, obstacle } }

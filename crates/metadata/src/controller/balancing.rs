@@ -6,6 +6,7 @@ mod conditions;
 mod moves;
 mod requests;
 mod status;
+mod vacancies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use vltava_types::{BrokerId, MetadataOffset, TopicPartition};
 use super::draft::Draft;
 use super::{Controller, ControllerConfig};
 use crate::balancer::{
-    BalancerRecord, Basis, BrokerState, Condition, Mode, Obstacle, Plan, Purpose, Reason, Rebalance, Settings, Survey,
+    BalancerRecord, Basis, BrokerState, Condition, FailedLog, Mode, Obstacle, Plan, Purpose, Reason, Rebalance,
+    Settings, Survey,
 };
 use crate::configs::Configs;
 use crate::features::BALANCER_VERSION;
@@ -22,6 +24,7 @@ use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 use moves::Progress;
 pub(super) use moves::on_assigned_by_operator;
+pub(super) use vacancies::{on_relieved_by_operator, set_vacancy};
 
 /// The least time between two plans, and between two that an operator's request is waiting for.
 const MIN_PLAN_GAP_MS: i64 = 250;
@@ -36,12 +39,17 @@ const REPORT_WAIT_MS: i64 = 5000;
 /// With more than this share of the brokers down, the cause is more likely the network than the brokers.
 const MAX_DOWN_PERCENT: usize = 40;
 
+/// An imbalance becomes advice once the same broker has had too much for this long.
+const ADVICE_DELAY_MS: i64 = 6 * 3_600_000;
+
 /// What this controller has observed and planned. None of it is replicated.
 #[derive(Debug, Default)]
 pub(super) struct Balancing {
     /// Since when each broker has not been active, and each log has been offline.
     down_since_ms: BTreeMap<BrokerId, i64>,
     offline_since_ms: BTreeMap<(BrokerId, TopicPartition), i64>,
+    /// When the broker of an offline log was told to rebuild it. It gets one attempt.
+    rebuilding_since_ms: BTreeMap<(BrokerId, TopicPartition), i64>,
     /// Since when each voter has not answered this controller.
     silent_since_ms: BTreeMap<BrokerId, i64>,
     /// When each learner without the broker role last reported.
@@ -58,8 +66,8 @@ pub(super) struct Balancing {
     /// The plan that is being made is to be discarded.
     is_outdated: bool,
     surveyed_ms: Option<i64>,
-    /// An imbalance was large enough to start moves, which go on until it is within the tolerance.
-    is_settling: bool,
+    /// Since when every plan has found that a broker has too much.
+    uneven_since_ms: BTreeMap<(BrokerId, Reason), i64>,
     progress: BTreeMap<TopicPartition, Progress>,
     /// See [`Survey::abandoned`].
     abandoned: BTreeSet<(BrokerId, TopicPartition)>,
@@ -75,6 +83,10 @@ impl Balancing {
 
     fn await_reports(&mut self, offset: MetadataOffset, now_ms: i64) {
         (self.awaited_reports, self.plan) = ((offset, now_ms.saturating_add(REPORT_WAIT_MS)), None);
+    }
+
+    fn has_lasting_imbalance(&self, now_ms: i64) -> bool {
+        self.uneven_since_ms.values().any(|since_ms| now_ms.saturating_sub(*since_ms) >= ADVICE_DELAY_MS)
     }
 }
 
@@ -111,10 +123,9 @@ impl Controller {
         if !std::mem::take(&mut balancing.is_planning) | std::mem::take(&mut balancing.is_outdated) {
             return;
         }
-        if plan.basis.purpose.evens_replicas && !plan.basis.purpose.is_advice {
-            let evens_out = plan.moves.iter().any(|planned| planned.reason >= Reason::Bytes);
-            balancing.is_settling = evens_out || (balancing.is_settling && plan.is_provisional);
-        }
+        let (sources, surveyed_ms) =
+            (plan.imbalance.sources.iter().copied(), balancing.surveyed_ms.unwrap_or_default());
+        balancing.uneven_since_ms = conditions::since(&balancing.uneven_since_ms, sources, surveyed_ms);
         balancing.has_more = !plan.moves.is_empty() || plan.is_provisional;
         balancing.plan = Some(plan);
     }
@@ -135,15 +146,19 @@ impl Controller {
         for &broker_id in image.balancer.brokers.keys().filter(|id| !basis.conditions.contains_key(id)) {
             draft.push(MetadataRecord::Balancer(BalancerRecord::Broker { broker_id, state: None }));
         }
+        vacancies::forget_outdated(&mut draft, &basis.conditions);
         if image.balancer.is_paused {
             return draft.into_records();
         }
-        self.balancing.start_moves(&mut draft);
+        self.balancing.start_moves(&mut draft, now_ms);
         let is_moving = !image.balancer.moves.is_empty() || !image.successors.is_empty();
         let is_complete = self.balancing.plan.is_some() && !self.balancing.has_more && !is_moving;
         let is_unreported = basis.conditions.values().any(|condition| *condition == Condition::Unreported);
         if image.balancer.rebalance.is_some() && is_complete && !is_unreported {
             draft.push(MetadataRecord::Balancer(BalancerRecord::Rebalance(None)));
+        }
+        if is_complete {
+            vacancies::on_filled(&mut draft, &basis.purpose.joining);
         }
         if settings.mode == Mode::Continuous && basis.purpose.repairs {
             self.replace_dead_voter(image, &settings, now_ms).into_iter().for_each(|record| draft.push(record));
@@ -194,7 +209,8 @@ impl Controller {
         Purpose {
             repairs: true,
             relieves_disks: true,
-            evens_replicas: restraint.is_none(),
+            spreads_racks: restraint.is_none(),
+            joining: if restraint.is_none() { vacancies::joining(image, conditions) } else { BTreeSet::new() },
             evens_leaders: restraint.is_none() && self.config.auto_leader_rebalance_enable,
             restraint: restraint.map(|text| Obstacle::general(Reason::Bytes, text, false)),
             ..Purpose::default()
@@ -203,11 +219,18 @@ impl Controller {
 
     fn take_survey(&self, image: &ClusterImage, basis: Basis, now_ms: i64) -> Survey {
         let is_lost = |since_ms: i64| now_ms.saturating_sub(since_ms) >= basis.settings.dead_broker_timeout_ms;
-        let offline = self.balancing.offline_since_ms.iter().map(|(replica, since_ms)| (*replica, is_lost(*since_ms)));
+        let offline = self.balancing.offline_since_ms.iter().map(|(&replica, since_ms)| {
+            let failed = match self.balancing.rebuilding_since_ms.contains_key(&replica) {
+                false if is_lost(*since_ms) => FailedLog::Rebuild,
+                true if image.balancer.repair_directory(replica.1, replica.0).is_none() => FailedLog::Replace,
+                _ => FailedLog::Wait,
+            };
+            (replica, failed)
+        });
         let reports = basis.conditions.keys().filter_map(|id| Some((*id, self.sessions.load(image, *id)?.clone())));
         let (offline, reports) = (offline.collect(), reports.collect());
         let abandoned = self.balancing.abandoned.clone();
-        Survey { image: image.clone(), basis, reports, offline, abandoned, is_thorough: self.balancing.is_settling }
+        Survey { image: image.clone(), basis, reports, offline, abandoned }
     }
 }
 
@@ -223,7 +246,15 @@ impl Purpose {
             return self;
         }
         let restraint = self.restraint.filter(|restraint| restraint.reason.is_urgent());
-        Self { relieves_disks: true, evens_replicas: true, evens_leaders: true, rebalance, restraint, ..self }
+        Self {
+            relieves_disks: true,
+            spreads_racks: true,
+            evens_replicas: true,
+            evens_leaders: true,
+            rebalance,
+            restraint,
+            ..self
+        }
     }
 }
 

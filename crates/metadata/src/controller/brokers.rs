@@ -8,8 +8,10 @@
 
 use vltava_types::{BrokerEpoch, BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 
+use super::balancing::set_vacancy;
 use super::draft::{Draft, error};
 use super::{Controller, ControllerError, Decision, RegisterBroker};
+use crate::balancer::Vacancy;
 use crate::elections::ElectionState;
 use crate::image::{BrokerImage, ClusterImage};
 use crate::record::{BrokerRegistration, MetadataRecord};
@@ -53,6 +55,10 @@ impl Controller {
         }
         let broker_epoch = BrokerEpoch(draft.image.last_broker_epoch.0.max(image.offset.0) + 1);
         draft.push(MetadataRecord::RegisterBroker(registration(request, broker_epoch)));
+        let is_broker = |image: &ClusterImage| image.broker(request.broker_id).is_some_and(|it| it.is_broker);
+        if is_broker(&draft.image) && !is_broker(image) && !image.topics.is_empty() {
+            set_vacancy(&mut draft, request.broker_id, Some(Vacancy::Joining));
+        }
         match existing {
             Some(existing) if has_lost_all_directories(existing, request) => {
                 handle_lost_directories(&mut draft, existing.broker_id)

@@ -7,9 +7,11 @@
 //! After a cancellation or redirection, a replica that was being added and is no longer wanted is both adding and
 //! removing. A return to the original replicas needs only one of them in the ISR.
 
+use std::collections::BTreeSet;
+
 use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
-use super::balancing::on_assigned_by_operator;
+use super::balancing::{on_assigned_by_operator, on_relieved_by_operator};
 use super::draft::{Draft, error};
 use super::placement::check_manual_assignment;
 use super::{Controller, ControllerError, Decision, Reassignment};
@@ -25,6 +27,7 @@ impl Controller {
         allow_replication_factor_change: bool,
     ) -> Decision<Reassignments> {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
+        let mut relieved = BTreeSet::new();
         let answers = reassignments
             .iter()
             .map(|reassignment| {
@@ -36,9 +39,14 @@ impl Controller {
                 if answer.is_ok() {
                     on_assigned_by_operator(&mut draft, partition, reassignment.replicas.is_some());
                 }
+                if let (Ok(()), Some(target)) = (&answer, &reassignment.replicas) {
+                    let before = image.partition(partition.topic_id, partition.partition).into_iter();
+                    relieved.extend(before.flat_map(|it| it.target_replicas()).filter(|id| !target.contains(id)));
+                }
                 (partition, answer)
             })
             .collect();
+        on_relieved_by_operator(&mut draft, &relieved);
         draft.decide(answers)
     }
 }

@@ -6,6 +6,7 @@ mod damage;
 mod full_disks;
 mod handover;
 mod last_known;
+mod month;
 mod outage_model;
 mod partitions;
 mod planned_elections;

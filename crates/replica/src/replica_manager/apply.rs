@@ -70,6 +70,7 @@ impl ImageApplier {
                 applier.opener.recorder().check_lineage(&assigned, &image);
                 applier.roles.assign(&assigned, &image);
                 applier.assigned.send_replace(Arc::clone(&image));
+                applier.rebuild(&image).await;
                 assigned = image;
             }
             if missing.is_empty() {
@@ -132,6 +133,15 @@ impl ImageApplier {
     pub async fn open_logs(&self, missing: &MissingLogs, image: &ClusterImage) {
         if self.opener.open_all(missing, image).await {
             self.roles.set_roles(missing.keys(), image, &BTreeMap::new());
+        }
+    }
+
+    /// Gives new logs to the replicas of failed disks that the balancer repairs here. It starts only a few at a time.
+    async fn rebuild(&self, image: &ClusterImage) {
+        let ids = self.opener.to_rebuild(image);
+        if !ids.is_empty() {
+            self.roles.give_up(&ids, image);
+            self.open_logs(&ids.into_iter().map(|id| (id, true)).collect(), image).await;
         }
     }
 

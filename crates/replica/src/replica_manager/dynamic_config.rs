@@ -6,23 +6,25 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use vltava_config::BrokerConfig;
 use vltava_metadata::ClusterImage;
-use vltava_metadata::balancer::{CORDONED_LOG_DIRS, THROTTLE, is_cordoned};
+use vltava_metadata::balancer::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Reason, THROTTLE, is_cordoned};
 use vltava_metadata::configs::Configs;
 use vltava_metadata::recovery::CLEANUP_PAUSED_UNTIL;
 use vltava_types::{BrokerId, TimestampMs};
 
 use crate::cleaner_config::CleanerConfig;
+use crate::move_pace::SharedPace;
 
 /// Reads each setting from the last applied image, with the broker's properties as the fallback.
 #[derive(Clone)]
 pub(super) struct DynamicConfig {
     config: Arc<BrokerConfig>,
     applied: watch::Receiver<Arc<ClusterImage>>,
+    pub move_pace: Arc<SharedPace>,
 }
 
 impl DynamicConfig {
     pub fn new(config: &Arc<BrokerConfig>, applied: &watch::Receiver<Arc<ClusterImage>>) -> Self {
-        Self { config: Arc::clone(config), applied: applied.clone() }
+        Self { config: Arc::clone(config), applied: applied.clone(), move_pace: Arc::default() }
     }
 
     /// A numeric setting that has a default.
@@ -45,8 +47,10 @@ impl DynamicConfig {
 
     /// The bytes per second that this broker may copy for the balancer's moves.
     pub fn balancer_rate(&self) -> u64 {
-        let requested = self.applied.borrow().balancer.requested_throttle();
-        requested.unwrap_or_else(|| self.rate(THROTTLE))
+        let image = self.applied.borrow().clone();
+        let limit = image.balancer.requested_throttle().unwrap_or_else(|| self.rate(THROTTLE));
+        let is_repairing = image.balancer.moves.values().any(|own| own.reason == Reason::Repair);
+        if is_repairing || limit > DEFAULT_THROTTLE { limit } else { limit.min(self.move_pace.bytes_per_second()) }
     }
 
     /// Whether `cordoned.log.dirs` covers a log directory.

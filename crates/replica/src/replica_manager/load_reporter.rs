@@ -1,5 +1,5 @@
-//! Reports the sizes and the traffic of this broker's replicas to the balancer, and carries out its moves between this
-//! broker's log directories.
+//! Reports the sizes and the traffic of this broker's replicas to the balancer, paces its moves, and carries out
+//! those between this broker's log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,6 +20,7 @@ use super::local_broker::LocalBroker;
 use super::log_dirs::LogDirs;
 use super::moves::LogMover;
 use crate::disk::Disk;
+use crate::move_pace::{self, Pace, SharedPace};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -29,7 +30,7 @@ const MOVING_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Traffic is averaged over about this time, so that a burst moves no leader.
+/// Traffic is averaged over about this time, so that a burst counts for little.
 const TRAFFIC_WINDOW: Duration = Duration::from_secs(300);
 
 /// How long after `log.segment.delete.delay.ms` a removed replica's files are taken to be gone.
@@ -46,6 +47,11 @@ pub(super) struct LoadReporter {
     removed: Vec<(Instant, DirectoryId, u64)>,
     /// The moves between directories that this has started.
     relocating: BTreeSet<TopicPartition>,
+    shared_pace: Arc<SharedPace>,
+    pace: Pace,
+    paced_at: Instant,
+    /// What producers had written to each moving partition by then.
+    produced_bytes: BTreeMap<TopicPartition, u64>,
 }
 
 struct Measured {
@@ -64,6 +70,7 @@ impl LoadReporter {
         log_dirs: &Arc<LogDirs>,
         partitions: &Arc<HostedPartitions>,
         mover: &Arc<LogMover>,
+        shared_pace: &Arc<SharedPace>,
     ) -> Self {
         Self {
             broker: Arc::clone(broker),
@@ -74,6 +81,10 @@ impl LoadReporter {
             replicas: BTreeMap::new(),
             removed: vec![],
             relocating: BTreeSet::new(),
+            shared_pace: Arc::clone(shared_pace),
+            pace: Pace::default(),
+            paced_at: Instant::now(),
+            produced_bytes: BTreeMap::new(),
         }
     }
 
@@ -83,6 +94,7 @@ impl LoadReporter {
         loop {
             sleep(CHECK_INTERVAL).await;
             let image = self.broker.committed_image();
+            self.adjust_pace(&image);
             if BALANCER_VERSION.level(&image) < 1 || !self.is_due(&reported, &image) {
                 continue;
             }
@@ -96,6 +108,20 @@ impl LoadReporter {
                 reported = image;
             }
         }
+    }
+
+    fn adjust_pace(&mut self, image: &ClusterImage) {
+        let elapsed = self.paced_at.elapsed();
+        if elapsed < move_pace::PERIOD {
+            return;
+        }
+        let moving = image.balancer.moves.keys().filter_map(|id| self.partitions.get(*id));
+        let produced = moving.map(|it| (it.id(), it.traffic().produced_bytes.load(Ordering::Relaxed)));
+        let before = std::mem::replace(&mut self.produced_bytes, produced.collect());
+        let written = before.iter().filter_map(|(id, before)| self.produced_bytes.get(id)?.checked_sub(*before));
+        let written = written.sum::<u64>() as f64 / elapsed.as_secs_f64();
+        self.shared_pace.adjust(&mut self.pace, !image.balancer.moves.is_empty(), written as u64);
+        self.paced_at = Instant::now();
     }
 
     /// A new controller and an operator's request wait for new reports.

@@ -5,8 +5,9 @@
 
 mod topic_ids;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -73,6 +74,8 @@ struct Replica {
     is_leader_candidate: bool,
     /// The assignment may predate this run of the broker, so the replica may have had a log.
     may_have_existed: bool,
+    /// A repair wants a new copy here, so one in an offline directory is given up.
+    is_repaired: bool,
     /// The current leader epoch, if a reassignment is adding the replica.
     added_in: Option<LeaderEpoch>,
     /// The current leader epoch, if no other replica exists or has all committed records.
@@ -124,6 +127,26 @@ impl LogOpener {
                 && self.partitions.why_not_opened(*id) != Some(NotOpened::Unusable)
         };
         changed_partitions(before, image).into_iter().filter(is_missing).map(|id| (id, is_first_image)).collect()
+    }
+
+    /// The replicas in offline directories that the balancer wants rebuilt in another one.
+    pub fn to_rebuild(&self, image: &ClusterImage) -> BTreeSet<TopicPartition> {
+        if self.log_dirs.healthy_disks().count() == self.log_dirs.configured().len() {
+            return BTreeSet::new();
+        }
+        let is_on_failed_disk = |id: TopicPartition| match self.partitions.get(id) {
+            Some(partition) => partition.disk().has_failed.load(Ordering::Acquire),
+            None => self.partitions.why_not_opened(id) == Some(NotOpened::Absent),
+        };
+        let is_expendable =
+            |id| self.broker.assignment(id, image).is_some_and(|it| !self.broker.is_leader_candidate(it));
+        let moving = image.balancer.moves.keys().copied();
+        moving.filter(|id| self.is_repaired(*id, image) && is_on_failed_disk(*id) && is_expendable(*id)).collect()
+    }
+
+    fn is_repaired(&self, id: TopicPartition, image: &ClusterImage) -> bool {
+        let target = image.balancer.repair_directory(id, self.broker.id());
+        target.is_some() && self.log_dirs.healthy_disks().any(|disk| Some(disk.log_dir.directory_id()) == target)
     }
 
     /// The replicas whose creation failed and should be retried.
@@ -223,6 +246,7 @@ impl LogOpener {
             config: self.broker.partition_config(image, id.topic_id),
             is_leader_candidate: self.broker.is_leader_candidate(assignment),
             may_have_existed: may_have_existed || known_from_last_attempt,
+            is_repaired: self.is_repaired(id, image),
             sole_in: is_sole_copy.then_some(assignment.leader_epoch),
             added_in: assignment.adding_replicas.contains(&self.broker.id()).then_some(assignment.leader_epoch),
             placement: if self.log_dirs.disks().len() == 1 { Placement::default() } else { self.placement(id, image) },
@@ -336,7 +360,11 @@ impl LogOpener {
             // The earlier log could not be removed. A new one in another directory would duplicate its name.
             return Err(replica.not_created());
         }
-        let cause = if replica.may_have_existed { self.why_not_found(name) } else { MissingLogCause::NewReplica };
+        let cause = match (replica.may_have_existed, replica.is_repaired) {
+            (false, _) => MissingLogCause::NewReplica,
+            (true, true) => MissingLogCause::Lost,
+            (true, false) => self.why_not_found(name),
+        };
         match action_for(cause, *is_leader_candidate) {
             MissingLogAction::StayOffline => {
                 tracing::error!(

@@ -98,6 +98,11 @@ impl RoleAssigner {
         self.apply_configs(&configs);
     }
 
+    /// Stops serving replicas on failed disks, so that they can get new logs. No log is deleted.
+    pub fn give_up(&self, ids: &BTreeSet<TopicPartition>, image: &ClusterImage) {
+        self.stop_replicas(ids, Disposal::SetAside(SetAsideReason::Duplicate), image);
+    }
+
     /// Stops serving the replicas and queues their logs for deletion.
     fn stop_replicas(&self, ids: &BTreeSet<TopicPartition>, disposal: Disposal, image: &ClusterImage) {
         let partitions = self.partitions.remove_all(ids);

@@ -29,7 +29,12 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     if status.advised_moves > 0 && !has_dead_broker(status) {
         let plural = if status.advised_moves == 1 { "" } else { "s" };
         let problem = format!("the balancer advises {} move{plural}", status.advised_moves);
-        let fix = "Run `vltava brokers rebalance` once, or set vltava.balancer.mode to continuous. See the moves:";
+        let fix = match status.mode == Mode::Continuous.name() {
+            true => {
+                "The brokers' loads have differed for hours. `vltava brokers rebalance` evens them out. See the moves:"
+            }
+            false => "Run `vltava brokers rebalance` once, or set vltava.balancer.mode to continuous. See the moves:",
+        };
         findings.push(note(problem, fix).with_command(["balancer", "plan"]));
     }
     findings
@@ -134,6 +139,8 @@ fn out_of_service(broker: &Broker) -> Option<Finding> {
     let (id, replicas) = (broker.id, broker.replicas);
     let (state, fix) = if is(broker, Condition::Maintenance) {
         ("is in maintenance, and balancing waits for it".to_owned(), "When the work is done:")
+    } else if is(broker, Condition::Emptied) {
+        ("was emptied, and the balancer gives it no replicas".to_owned(), "Stop and unregister it. Or use it again:")
     } else if !is(broker, Condition::Draining) {
         return None;
     } else if replicas == 0 {

@@ -50,7 +50,8 @@ pub fn racks(facts: &Facts) -> Vec<Finding> {
     let rack = |id: &i32| facts.brokers.get(id)?.rack.as_deref();
     let takes_replicas = |id: &&i32| {
         let known = facts.balancer.iter().flat_map(|status| &status.brokers).find(|broker| broker.id == **id);
-        !facts.is_down(**id) && known.is_none_or(|it| !is(it, Condition::Draining) && !is(it, Condition::Cordoned))
+        let closed = [Condition::Draining, Condition::Cordoned, Condition::Emptied];
+        !facts.is_down(**id) && known.is_none_or(|it| !closed.iter().any(|condition| is(it, *condition)))
     };
     // While some brokers have no rack, the racks say nothing.
     let usable: Option<BTreeSet<&str>> = facts.brokers.keys().filter(takes_replicas).map(rack).collect();

@@ -2,15 +2,14 @@
 //!
 //! Each step takes a replica from a broker to one whose load is lower by more than the tolerance. It narrows their gap,
 //! and makes no earlier measure worse. The moves therefore end, also across plans.
+//!
+//! While brokers are joining, only they take replicas, and they give none. No change of sizes can then send one back.
 
 use std::cmp::Reverse;
 
 use super::Replica;
-use super::layout::{Choice, Layout, tolerance};
+use super::layout::{Choice, HEADROOM_PERCENT, Layout, tolerance};
 use crate::balancer::Reason;
-
-/// These moves leave a disk this far below the limit, so that a little growth does not send them back.
-const HEADROOM_PERCENT: u64 = 5;
 
 /// A step is the best among this many of a broker's partitions, so that its cost does not grow with their number.
 const SAMPLE_SIZE: usize = 64;
@@ -27,7 +26,7 @@ pub(super) fn even_out(layout: &mut Layout<'_>) {
         measure.even_out(layout, |layout, step| rank_for_bytes(layout, step, mean));
     }
 
-    for partitions in by_topic(layout) {
+    for partitions in layout.by_topic() {
         let topic = layout.cluster.partitions[partitions[0]].topic;
         if spread(layout, |broker| layout.topic_count(topic, broker).into()) > 1 {
             let mut hosted = vec![vec![]; layout.loads.len()];
@@ -56,7 +55,7 @@ pub(super) fn unevenness(layout: &Layout<'_>) -> [u64; 3] {
     };
     [
         excess(layout.byte_tolerance, &|broker| layout.loads[broker].bytes),
-        by_topic(layout).iter().map(of_topic).sum(),
+        layout.by_topic().iter().map(of_topic).sum(),
         excess(count_tolerance(layout), &|broker| layout.loads[broker].partitions.len() as u64),
     ]
 }
@@ -92,7 +91,8 @@ impl Measure {
         let count = layout.loads.len();
         // The pairs of brokers without a step. Later steps could open one, which the next plan finds.
         let mut is_exhausted = vec![false; count * count];
-        let (mut sources, mut targets) = (layout.active.clone(), layout.active.clone());
+        let mut sources = Vec::from_iter(layout.active.iter().copied().filter(|it| !layout.joining.contains(it)));
+        let mut targets = if layout.joining.is_empty() { layout.active.clone() } else { layout.joining.clone() };
         while !layout.is_exhausted() {
             let bytes = |broker: usize| layout.loads[broker].bytes;
             let load = |it: usize| if self.reason == Reason::Bytes { bytes(it) } else { self.hosted[it].len() as u64 };
@@ -133,7 +133,7 @@ fn best_step<R: Ord>(
     to: usize,
     rank: impl Fn(usize) -> Option<R>,
 ) -> Option<(usize, Replica)> {
-    let percent = layout.goals.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
+    let percent = layout.max_disk_percent.saturating_sub(HEADROOM_PERCENT);
     let samples = hosted.len().div_ceil(SAMPLE_SIZE);
     (0..samples).find_map(|sample| {
         // Every sample spans all topics, and each step begins with another one.
@@ -151,7 +151,9 @@ fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord
     let Step { partition, from, to, .. } = step;
     let (weight, tolerance) = (layout.weight(partition), layout.byte_tolerance);
     let (heavy, light) = (layout.loads[from].bytes, layout.loads[to].bytes);
-    if weight == 0 || weight >= heavy - light {
+    // A joining broker takes its share of every topic, because the topics that are large now may be small tomorrow.
+    let (surplus, is_filling) = (layout.topic_surplus(partition, from, to), !layout.joining.is_empty());
+    if weight == 0 || weight >= heavy - light || (is_filling && surplus <= 0) {
         return None;
     }
     // The band around the mean, shifted to lie between the two if racks or disks keep both on one side.
@@ -159,7 +161,7 @@ fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord
     let excess = |bytes: u64| low.saturating_sub(bytes) + bytes.saturating_sub(low + tolerance);
     let gain = (excess(heavy) + excess(light)).saturating_sub(excess(heavy - weight) + excess(light + weight));
     let efficiency = gain * 16 / layout.cost(partition, from).max(1);
-    Some((efficiency, layout.topic_surplus(partition, from, to) > 0, gain))
+    Some((efficiency, if is_filling { surplus } else { surplus.clamp(0, 1) }, gain))
 }
 
 /// Prefers the cheapest step that makes neither the bytes nor its topic less even.
@@ -181,13 +183,4 @@ fn spread(layout: &Layout<'_>, load: impl Fn(usize) -> u64) -> u64 {
 
 fn count_tolerance(layout: &Layout<'_>) -> u64 {
     tolerance(layout.active.iter().map(|broker| layout.loads[*broker].partitions.len() as u64), 1)
-}
-
-/// The partitions of each topic that has several.
-fn by_topic(layout: &Layout<'_>) -> Vec<Vec<usize>> {
-    let topic = |partition: &usize| layout.cluster.partitions[*partition].topic;
-    let mut partitions = Vec::from_iter(0..layout.replicas.len());
-    partitions.sort_by_key(topic);
-    let topics = partitions.chunk_by(|one, other| topic(one) == topic(other));
-    topics.filter(|partitions| partitions.len() > 1).map(<[usize]>::to_vec).collect()
 }

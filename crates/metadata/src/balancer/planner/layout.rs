@@ -13,6 +13,9 @@ const MAX_MOVES: usize = 5000;
 /// Repairs, drains and the spread over racks outrank the limit on disks, and may fill one up to here.
 pub(super) const CEILING_PERCENT: u64 = 90;
 
+/// Moves that even out leave a disk this far below the limit, so that a little growth does not send them back.
+pub(super) const HEADROOM_PERCENT: u64 = 5;
+
 /// Brokers count as even if they differ by at most this share of their mean.
 const TOLERANCE_PERCENT: u128 = 8;
 
@@ -27,6 +30,10 @@ pub(super) struct Layout<'a> {
     pub(super) goals: &'a Goals,
     /// The active brokers.
     pub(super) active: Vec<usize>,
+    /// Those of them that are joining, unless all brokers are evened out.
+    pub(super) joining: Vec<usize>,
+    /// The limit on disks. See [`disk_limit`].
+    pub(super) max_disk_percent: u64,
     /// By partition.
     pub(super) replicas: Vec<Vec<Replica>>,
     /// By broker.
@@ -72,6 +79,23 @@ pub(super) fn tolerance(loads: impl ExactSizeIterator<Item = u64>, least: u64) -
     ((u128::from(loads.sum::<u64>() / count) * TOLERANCE_PERCENT / 100) as u64).max(least)
 }
 
+/// The configured limit, or a higher one if other files leave no active disk any room below that. The brokers then
+/// probably share a disk, and no move could relieve it.
+fn disk_limit(cluster: &Cluster, configured: u64) -> u64 {
+    let used = |disk: &Disk| disk.total_bytes.saturating_sub(disk.available_bytes).saturating_sub(disk.freeing_bytes);
+    let mut other_bytes = Vec::from_iter(cluster.brokers.iter().map(|it| Vec::from_iter(it.disks.iter().map(used))));
+    for partition in &cluster.partitions {
+        for (broker, disk) in partition.replicas.iter().filter_map(|it| Some((it.broker, it.disk?))) {
+            other_bytes[broker][disk] = other_bytes[broker][disk].saturating_sub(partition.bytes);
+        }
+    }
+    let active = cluster.brokers.iter().zip(other_bytes).filter(|(broker, _)| broker.role.is_active());
+    let mut disks = active.flat_map(|(broker, other_bytes)| broker.disks.iter().zip(other_bytes));
+    let percent = u128::from(configured.saturating_sub(HEADROOM_PERCENT));
+    let is_filled = disks.all(|(disk, other)| u128::from(other) * 100 > u128::from(disk.total_bytes) * percent);
+    if is_filled { configured.max(CEILING_PERCENT + HEADROOM_PERCENT) } else { configured }
+}
+
 impl<'a> Layout<'a> {
     pub(super) fn new(cluster: &'a Cluster, goals: &'a Goals, seed: u64) -> Self {
         let (brokers, partitions) = (&cluster.brokers, &cluster.partitions);
@@ -81,7 +105,11 @@ impl<'a> Layout<'a> {
         let mut layout = Self {
             cluster,
             goals,
-            active: (0..brokers.len()).filter(|broker| brokers[*broker].role == Role::Active).collect(),
+            active: (0..brokers.len()).filter(|broker| brokers[*broker].role.is_active()).collect(),
+            joining: (0..brokers.len())
+                .filter(|it| brokers[*it].role == Role::Joining && !goals.evens_replicas)
+                .collect(),
+            max_disk_percent: disk_limit(cluster, goals.max_disk_percent),
             replicas: partitions.iter().map(|partition| partition.replicas.clone()).collect(),
             loads: brokers.iter().map(|broker| empty(broker.disks.len())).collect(),
             unplaced: vec![],
@@ -112,7 +140,26 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn is_active(&self, broker: usize) -> bool {
-        self.cluster.brokers[broker].role == Role::Active
+        self.cluster.brokers[broker].role.is_active()
+    }
+
+    pub(super) const fn evens_replicas(&self) -> bool {
+        self.goals.evens_replicas || !self.joining.is_empty()
+    }
+
+    /// Whether the replica on `broker` stands in for an assigned one, and may move.
+    pub(super) fn is_stand_in(&self, partition: usize, broker: usize) -> bool {
+        let assigned = &self.cluster.partitions[partition].assigned;
+        !assigned.is_empty() && !assigned.contains(&broker) && self.mobilities[partition] != Mobility::Fixed
+    }
+
+    /// The partitions of each topic that has several.
+    pub(super) fn by_topic(&self) -> Vec<Vec<usize>> {
+        let topic = |partition: &usize| self.cluster.partitions[*partition].topic;
+        let mut partitions = Vec::from_iter(0..self.replicas.len());
+        partitions.sort_by_key(topic);
+        let topics = partitions.chunk_by(|one, other| topic(one) == topic(other));
+        topics.filter(|partitions| partitions.len() > 1).map(<[usize]>::to_vec).collect()
     }
 
     /// Records that a partition cannot move for an urgent reason, and so moves for no other.
@@ -187,7 +234,7 @@ impl<'a> Layout<'a> {
                 let added_bytes = added + self.bytes(partition);
                 let available = disk.available_bytes.min(disk.total_bytes).checked_sub(added_bytes)?;
                 let free_share = available as f64 / disk.total_bytes.max(1) as f64;
-                let is_small = percent >= CEILING_PERCENT
+                let is_small = percent == CEILING_PERCENT
                     && percent > self.goals.max_disk_percent
                     && available >= Disk::AMPLE_BYTES.max(added_bytes.saturating_mul(100));
                 let fits =
@@ -195,13 +242,13 @@ impl<'a> Layout<'a> {
                 (fits && !disk.is_cordoned).then_some((index, free_share))
             });
         let (disk, _) = with_room.rev().max_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        Some(Replica { broker, disk: Some(disk), is_lost: false })
+        Some(Replica::new(broker, Some(disk)))
     }
 
     /// The brokers and disks that can be relieved.
     pub(super) fn disks(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
         let brokers = self.cluster.brokers.iter().enumerate();
-        let brokers = brokers.filter(|(_, broker)| matches!(broker.role, Role::Active | Role::Cordoned));
+        let brokers = brokers.filter(|(_, broker)| broker.role.is_active() || broker.role == Role::Cordoned);
         brokers.flat_map(|(index, broker)| (0..broker.disks.len()).map(move |disk| (index, disk)))
     }
 
@@ -209,7 +256,7 @@ impl<'a> Layout<'a> {
     pub(super) fn overflow(&self, broker: usize, index: usize) -> u64 {
         let (disk, load) = (&self.cluster.brokers[broker].disks[index], &self.loads[broker]);
         let used = disk.total_bytes.saturating_sub(disk.available_bytes).saturating_add(load.incoming[index]);
-        let limit = u128::from(disk.total_bytes) * u128::from(self.goals.max_disk_percent.min(100)) / 100;
+        let limit = u128::from(disk.total_bytes) * u128::from(self.max_disk_percent.min(100)) / 100;
         used.saturating_sub(disk.freeing_bytes).saturating_sub(load.outgoing[index]).saturating_sub(limit as u64)
     }
 
@@ -279,7 +326,7 @@ impl<'a> Layout<'a> {
             moves: moves.collect(),
             full_disks: self.disks().filter(is_full).collect(),
             uneven: None,
-            is_partial: self.is_exhausted() && (self.goals.evens_replicas || self.goals.relieves_disks),
+            is_partial: self.is_exhausted() && (self.evens_replicas() || self.goals.relieves_disks),
             unplaced: self.unplaced,
         }
     }

@@ -1,4 +1,4 @@
-//! Evens out the traffic of the preferred leaders. That costs an election, and no copy.
+//! Evens out the preferred leaders. That costs an election, and no copy.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,42 +11,40 @@ const BASE_WEIGHT: u64 = 64 << 10;
 /// Larger figures are not plausible, and their sums could overflow.
 const MAX_TRAFFIC: u64 = 1 << 40;
 
-pub(super) fn even_out(layout: &mut Layout<'_>) {
-    let mut leaders =
-        Leaders { led: vec![vec![]; layout.loads.len()], loads: vec![0; layout.loads.len()], tolerance: 0 };
-    for (partition, replicas) in layout.replicas.iter().enumerate().filter(|(_, replicas)| !replicas.is_empty()) {
-        leaders.led[replicas[0].broker].extend(layout.is_free(partition).then_some(partition));
-        leaders.loads[replicas[0].broker] += weight(layout, partition);
-    }
-    let loads = layout.active.iter().map(|broker| leaders.loads[*broker]);
-    leaders.tolerance = tolerance(loads.clone(), BASE_WEIGHT * 3 / 2);
-    let spread = loads.clone().max().unwrap_or(0) - loads.min().unwrap_or(0);
-    if !layout.goals.is_thorough && spread <= leaders.tolerance * 2 {
-        return;
-    }
-    let mut sources = layout.active.clone();
-    while !layout.is_exhausted() {
-        sources.sort_by_key(|broker| Reverse(leaders.loads[*broker]));
-        let least = sources.last().map_or(0, |broker| leaders.loads[*broker]);
-        let mut heavy = sources.iter().take_while(|broker| leaders.loads[**broker] > least + leaders.tolerance);
-        let find =
-            |&it: &usize| leaders.direct(layout, it).map(|pass| vec![pass]).or_else(|| leaders.chain(layout, it));
-        let Some(passes) = heavy.find_map(find) else { return };
-        for Pass { partition, from, to } in passes {
-            leaders.led[from].retain(|led| *led != partition);
-            leaders.led[to].push(partition);
-            leaders.loads[from] -= weight(layout, partition);
-            leaders.loads[to] += weight(layout, partition);
-            layout.prefer(partition, to);
+type Weight = fn(&Layout<'_>, usize) -> u64;
+
+/// Evens out the number of each topic's leaders. It skips a topic with a partition that may not move: the others would
+/// make up for an operator's choice.
+pub(super) fn spread_topics(layout: &mut Layout<'_>) {
+    for partitions in layout.by_topic() {
+        if partitions.iter().all(|partition| layout.is_free(*partition)) {
+            Leaders { is_one_topic: true, ..Leaders::new(layout, partitions, |_, _| 1) }.even_out(layout);
         }
     }
 }
 
-/// By broker.
+/// Evens out all leaders, as far as that leaves no topic's leaders less even.
+pub(super) fn even_out(layout: &mut Layout<'_>) {
+    let by_traffic: Weight = |layout, it| BASE_WEIGHT + layout.cluster.partitions[it].bytes_per_second.min(MAX_TRAFFIC);
+    let weight = if layout.goals.evens_replicas { by_traffic } else { |_: &Layout<'_>, _| BASE_WEIGHT };
+    let mut leaders = Leaders::new(layout, 0..layout.replicas.len(), weight);
+    let loads = layout.active.iter().map(|broker| leaders.loads[*broker]);
+    leaders.tolerance = tolerance(loads.clone(), BASE_WEIGHT * 3 / 2);
+    let spread = loads.clone().max().unwrap_or(0) - loads.min().unwrap_or(0);
+    if layout.goals.is_thorough || spread > leaders.tolerance * 2 {
+        leaders.even_out(layout);
+    }
+}
+
 struct Leaders {
-    /// The leaderships that may move.
+    /// By broker, the leaderships that may move.
     led: Vec<Vec<usize>>,
+    /// By broker.
     loads: Vec<u64>,
+    /// By topic and broker.
+    counts: BTreeMap<(usize, usize), u32>,
+    is_one_topic: bool,
+    weight: Weight,
     tolerance: u64,
 }
 
@@ -58,11 +56,52 @@ struct Pass {
 }
 
 impl Leaders {
+    fn new(layout: &Layout<'_>, partitions: impl IntoIterator<Item = usize>, weight: Weight) -> Self {
+        let (led, loads) = (vec![vec![]; layout.loads.len()], vec![0; layout.loads.len()]);
+        let mut leaders = Self { led, loads, counts: BTreeMap::new(), is_one_topic: false, weight, tolerance: 1 };
+        for partition in partitions.into_iter().filter(|it| !layout.replicas[*it].is_empty()) {
+            leaders.add(layout, partition, layout.replicas[partition][0].broker);
+        }
+        leaders
+    }
+
+    fn add(&mut self, layout: &Layout<'_>, partition: usize, broker: usize) {
+        self.led[broker].extend(layout.is_free(partition).then_some(partition));
+        self.loads[broker] += (self.weight)(layout, partition);
+        *self.counts.entry((layout.cluster.partitions[partition].topic, broker)).or_default() += 1;
+    }
+
+    fn even_out(mut self, layout: &mut Layout<'_>) {
+        let mut sources = layout.active.clone();
+        while !layout.is_exhausted() {
+            sources.sort_by_key(|broker| Reverse(self.loads[*broker]));
+            let least = sources.last().map_or(0, |broker| self.loads[*broker]);
+            let mut heavy = sources.iter().take_while(|broker| self.loads[**broker] > least + self.tolerance);
+            let find = |&it: &usize| self.direct(layout, it).map(|pass| vec![pass]).or_else(|| self.chain(layout, it));
+            let Some(passes) = heavy.find_map(find) else { return };
+            for Pass { partition, from, to } in passes {
+                self.led[from].retain(|led| *led != partition);
+                self.loads[from] -= (self.weight)(layout, partition);
+                *self.counts.entry((layout.cluster.partitions[partition].topic, from)).or_default() -= 1;
+                self.add(layout, partition, to);
+                layout.prefer(partition, to);
+            }
+        }
+    }
+
     fn passes(&self, layout: &Layout<'_>, from: usize) -> impl Iterator<Item = Pass> {
         layout.add_work(self.led[from].len());
         self.led[from].iter().flat_map(move |&partition| {
-            let followers = layout.replicas[partition][1..].iter().filter(|replica| layout.is_active(replica.broker));
-            followers.map(move |replica| Pass { partition, from, to: replica.broker })
+            let count =
+                move |broker| self.counts.get(&(layout.cluster.partitions[partition].topic, broker)).unwrap_or(&0);
+            // Within one topic, a chain may lead through brokers with as many leaders.
+            let keeps_topic = move |to| self.is_one_topic || count(to) < count(from);
+            let followers = layout.replicas[partition][1..].iter().map(|replica| replica.broker);
+            followers.filter(move |to| layout.is_active(*to) && keeps_topic(*to)).map(move |to| Pass {
+                partition,
+                from,
+                to,
+            })
         })
     }
 
@@ -70,7 +109,7 @@ impl Leaders {
     fn direct(&self, layout: &Layout<'_>, from: usize) -> Option<Pass> {
         let ranked = self.passes(layout, from).filter_map(|pass| {
             let gap = self.loads[from].checked_sub(self.loads[pass.to]).filter(|gap| *gap > self.tolerance)?;
-            let weight = weight(layout, pass.partition);
+            let weight = (self.weight)(layout, pass.partition);
             (weight < gap).then(|| (u128::from(weight) * u128::from(gap - weight), pass))
         });
         ranked.max_by_key(|(gain, _)| *gain).map(|(_, pass)| pass)
@@ -86,7 +125,8 @@ impl Leaders {
                     queue.push_back(pass.to);
                     pass
                 });
-                if known.from == from && weight(layout, pass.partition) < weight(layout, known.partition) {
+                if known.from == from && (self.weight)(layout, pass.partition) < (self.weight)(layout, known.partition)
+                {
                     *known = pass;
                 }
             }
@@ -96,14 +136,10 @@ impl Leaders {
             Vec::from_iter(std::iter::successors(reached_by.get(&last), |pass| reached_by.get(&pass.from)).copied());
         let mut changes: BTreeMap<usize, i128> = BTreeMap::new();
         for pass in &chain {
-            *changes.entry(pass.from).or_default() -= i128::from(weight(layout, pass.partition));
-            *changes.entry(pass.to).or_default() += i128::from(weight(layout, pass.partition));
+            *changes.entry(pass.from).or_default() -= i128::from((self.weight)(layout, pass.partition));
+            *changes.entry(pass.to).or_default() += i128::from((self.weight)(layout, pass.partition));
         }
         let growth: i128 = changes.iter().map(|(it, change)| change * (2 * i128::from(self.loads[*it]) + change)).sum();
         (self.loads[last] + self.tolerance < self.loads[source] && growth < 0).then_some(chain)
     }
-}
-
-fn weight(layout: &Layout<'_>, partition: usize) -> u64 {
-    BASE_WEIGHT + layout.cluster.partitions[partition].bytes_per_second.min(MAX_TRAFFIC)
 }

@@ -1,9 +1,9 @@
-//! The goals that name the replicas to move: those of leaving brokers, of crowded racks and of full disks.
+//! The goals that name the replicas to move: those of leaving brokers, stand-ins, and those of crowded racks and of full disks.
 
 use std::cmp::Reverse;
 
 use super::layout::{CEILING_PERCENT, Choice, Layout};
-use super::{Mobility, Replica, Shortage};
+use super::{Mobility, Partition, Replica, Shortage};
 use crate::balancer::Reason;
 
 /// Moves the lost replicas, and those of leaving brokers.
@@ -23,7 +23,12 @@ pub(super) fn replace_leaving(layout: &mut Layout<'_>) {
     affected.sort_by_key(|(reason, leaving, index)| {
         (*reason, Reverse(leaving.len()), layout.noise(Choice::Partition, *index), Reverse(layout.weight(*index)))
     });
-    for (reason, leaving, partition) in affected {
+    for (reason, mut leaving, partition) in affected {
+        let rebuildable = cluster.partitions[partition].replicas.iter().filter(|it| it.is_rebuildable);
+        let rebuildable = rebuildable.filter(|it| layout.is_active(it.broker));
+        let rebuilt =
+            Vec::from_iter(rebuildable.filter_map(|it| layout.place(partition, it.broker, layout.max_disk_percent)));
+        leaving.retain(|broker| rebuilt.iter().all(|new| new.broker != *broker));
         // A reassignment completes only when all its replicas are in sync, so it must replace all that are leaving.
         let brokers = layout.active.iter().copied().filter(|broker| layout.lacks(partition, *broker));
         let with_room = brokers.clone().filter(|broker| layout.place(partition, *broker, ceiling(layout)).is_some());
@@ -33,10 +38,31 @@ pub(super) fn replace_leaving(layout: &mut Layout<'_>) {
             layout.fix(partition);
             continue;
         }
+        rebuilt.into_iter().for_each(|new| layout.replace(partition, new.broker, new, reason));
         for from in leaving {
             let new =
                 best_target(layout, partition, from, ceiling(layout), |_| true).expect("enough brokers have room");
             layout.replace(partition, from, new, reason);
+        }
+    }
+}
+
+/// Replaces stand-ins with the assigned brokers that can take a replica again.
+pub(super) fn return_to_assigned(layout: &mut Layout<'_>) {
+    for (partition, Partition { assigned, .. }) in layout.cluster.partitions.iter().enumerate() {
+        for (position, &to) in assigned.iter().enumerate() {
+            let is_possible = layout.is_active(to) && layout.lacks(partition, to) && !layout.is_exhausted();
+            let new = is_possible.then(|| layout.place(partition, to, layout.max_disk_percent)).flatten();
+            let brokers = layout.replicas[partition].iter().map(|replica| replica.broker).enumerate();
+            let stand_ins = brokers.filter(|(_, from)| layout.is_stand_in(partition, *from));
+            let from = stand_ins.min_by_key(|(at, from)| (layout.rack_use(partition, to, *from), *at != position));
+            if let Some((new, (_, from))) = new.zip(from) {
+                layout.replace(partition, from, new, Reason::Return);
+                let order = |replica: &Replica| assigned.iter().position(|broker| *broker == replica.broker);
+                if layout.replicas[partition].iter().all(|replica| order(replica).is_some()) {
+                    layout.replicas[partition].sort_by_key(order);
+                }
+            }
         }
     }
 }
@@ -49,10 +75,11 @@ pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
         return;
     }
     for partition in 0..layout.replicas.len() {
-        while layout.is_free(partition) && !layout.is_exhausted() {
+        while !layout.is_exhausted() {
             let crowding = |from: usize| layout.rack_use(partition, from, from);
             let brokers = layout.replicas[partition].iter().map(|replica| replica.broker);
-            let crowded = brokers.filter(|broker| layout.is_active(*broker) && crowding(*broker) > 0);
+            let movable = brokers.filter(|broker| layout.is_free(partition) || layout.is_stand_in(partition, *broker));
+            let crowded = movable.filter(|broker| layout.is_active(*broker) && crowding(*broker) > 0);
             let rank = |from: &usize| (crowding(*from), layout.noise(Choice::Source, *from), layout.loads[*from].bytes);
             let Some(from) = crowded.max_by_key(rank) else { break };
             let is_better = |to: usize| layout.rack_use(partition, to, from) < crowding(from);
@@ -69,12 +96,12 @@ pub(super) fn spread_over_racks(layout: &mut Layout<'_>) {
 
 /// Moves replicas off each disk above the limit, to another disk of its broker if possible.
 pub(super) fn relieve_disks(layout: &mut Layout<'_>) {
-    let limit = layout.goals.max_disk_percent;
+    let limit = layout.max_disk_percent;
     for (broker, disk) in layout.disks() {
         if layout.overflow(broker, disk) == 0 {
             continue;
         }
-        let here = Replica { broker, disk: Some(disk), is_lost: false };
+        let here = Replica::new(broker, Some(disk));
         let mut candidates = layout.loads[broker].partitions.clone();
         candidates.retain(|it| layout.is_free(*it) && layout.weight(*it) > 0 && layout.replicas[*it].contains(&here));
         candidates.sort_by_key(|partition| layout.weight(*partition));
@@ -109,7 +136,7 @@ fn best_target(
 ) -> Option<Replica> {
     let allowed = layout.active.iter().copied().filter(|to| layout.lacks(partition, *to) && is_allowed(*to));
     let ranked = allowed.filter_map(|to| {
-        let within_limit = layout.place(partition, to, layout.goals.max_disk_percent);
+        let within_limit = layout.place(partition, to, layout.max_disk_percent);
         let new = within_limit.or_else(|| layout.place(partition, to, percent))?;
         let load = &layout.loads[to];
         let bytes = if layout.weight(partition) == 0 { 0 } else { load.bytes };

@@ -101,7 +101,11 @@ impl<'a> Obstacles<'a> {
             Blocker::Unreported => "no in-sync replica has reported its size; see `vltava doctor`".to_owned(),
             Blocker::Shortage(Shortage::Brokers, replicas) => {
                 let active = self.survey.basis.conditions.values().filter(|it| **it == Condition::Active).count();
-                format!("each has {replicas} replicas, and only {active} brokers are active; add a broker")
+                let emptied = self.survey.basis.conditions.iter().find(|(_, it)| **it == Condition::Emptied);
+                let reuse =
+                    emptied.map(|(id, _)| format!(", or use an emptied one with `vltava brokers activate {id}`"));
+                let reuse = reuse.unwrap_or_default();
+                format!("each has {replicas} replicas, and only {active} brokers are active; add a broker{reuse}")
             }
             Blocker::Shortage(Shortage::Space, _) => "no suitable log directory has room; add disks or brokers, lower \
                                                       retention, or raise vltava.balancer.max.disk.percent"

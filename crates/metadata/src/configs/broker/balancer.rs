@@ -13,7 +13,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(500)
         .cluster_wide()
         .honoured()
-        .doc("How often the balancer plans, and how long no broker must change before it evens out the cluster."),
+        .doc("How often the balancer plans, and how long no broker must change before it fills a broker or restores a spread."),
     int("vltava.balancer.max.disk.percent", "80", Medium)
         .between(10, 100)
         .cluster_wide()
@@ -28,7 +28,7 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .doc("Brokers whose bytes differ by less than this count as even."),
+        .doc("Brokers whose bytes differ by less than this count as even, in advice and in a rebalance."),
     unset_string("vltava.balancer.mode", High).one_of(&["off", "advise", "continuous"]).cluster_wide().honoured().doc(
         "Whether the balancer moves replicas unasked. Defaults to continuous, or to advise in a cluster that was \
          created without balancer.version.",
@@ -37,5 +37,5 @@ pub(super) const TABLE: &[ConfigDef] = &[
         .at_least(1)
         .cluster_wide()
         .honoured()
-        .doc("The bytes per second that a broker sends for the balancer's moves."),
+        .doc("The most bytes per second that a broker sends for the balancer's moves. Above the default, they do not yield to producers."),
 ];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vltava_types::{BrokerEpoch, BrokerId};
 
-use crate::balancer::{BrokerState, Condition, LoadReport, Settings};
+use crate::balancer::{BrokerState, Condition, LoadReport, Settings, Vacancy};
 use crate::controller::brokers::check_broker_epoch;
 use crate::controller::{Controller, ControllerError, Decision, VoterChange};
 use crate::image::ClusterImage;
@@ -49,6 +49,7 @@ impl Controller {
         let live = image.live_brokers().map(|it| it.broker_id).filter(|id| !image.balancer.is_in_maintenance(*id));
         let offline = live.flat_map(|id| self.sessions.offline(id).into_iter().flatten().map(move |it| (id, *it)));
         self.balancing.offline_since_ms = since(&self.balancing.offline_since_ms, offline, now_ms);
+        self.balancing.rebuilding_since_ms.retain(|replica, _| self.balancing.offline_since_ms.contains_key(replica));
 
         let conditions = self.conditions(image, settings, now_ms);
         if conditions != self.balancing.conditions {
@@ -70,6 +71,7 @@ impl Controller {
             None if !image.is_active(id) => Condition::Down,
             None if self.sessions.is_cordoned(image, id) => Condition::Cordoned,
             None if self.sessions.load(image, id).is_none() => Condition::Unreported,
+            None if image.balancer.vacancies.get(&id) == Some(&Vacancy::Emptied) => Condition::Emptied,
             None => Condition::Active,
         };
         let registered = image.brokers.values().filter(|broker| broker.is_broker).map(|broker| &broker.broker_id);
@@ -115,7 +117,11 @@ impl Controller {
 }
 
 /// When each of `current` began, given the earlier answer.
-fn since<K: Ord>(before: &BTreeMap<K, i64>, current: impl Iterator<Item = K>, now_ms: i64) -> BTreeMap<K, i64> {
+pub(super) fn since<K: Ord>(
+    before: &BTreeMap<K, i64>,
+    current: impl Iterator<Item = K>,
+    now_ms: i64,
+) -> BTreeMap<K, i64> {
     let began = |key: K| {
         let began_ms = before.get(&key).copied().unwrap_or(now_ms);
         (key, began_ms)

@@ -2,9 +2,11 @@
 
 use vltava_types::{BrokerId, TopicPartition};
 
-use super::Balancing;
+use super::{Balancing, set_vacancy, vacancies};
 use crate::balancer::planner::Disk;
-use crate::balancer::{BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, may_hold_last_copy};
+use crate::balancer::{
+    BalancerRecord, BrokerState, OwnMove, PlannedMove, Reason, Settings, Vacancy, may_hold_last_copy,
+};
 use crate::controller::draft::{Draft, MAX_ABSENCE_MS};
 use crate::controller::handover::Handovers;
 use crate::controller::partition_update::Election;
@@ -40,7 +42,9 @@ pub(in crate::controller) fn on_assigned_by_operator(draft: &mut Draft<'_>, part
     if draft.image.balancer.moves.contains_key(&partition) {
         forget(draft, partition);
     }
-    if pins && BALANCER_VERSION.level(&draft.image) >= 1 && !draft.image.balancer.pinned.contains_key(&partition) {
+    let balancer = &draft.image.balancer;
+    let is_recorded = balancer.pinned.contains_key(&partition) && !balancer.displaced.contains_key(&partition);
+    if pins && BALANCER_VERSION.level(&draft.image) >= 1 && !is_recorded {
         draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition, is_pinned: true }));
     }
 }
@@ -85,6 +89,14 @@ impl Balancing {
             if !partition.is_reassigning() && copying.is_empty() {
                 self.completed_moves += 1;
                 forget(draft, id);
+                if image
+                    .balancer
+                    .displaced
+                    .get(&id)
+                    .is_some_and(|it| it.iter().all(|it| partition.replicas.contains(it)))
+                {
+                    draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition: id, is_pinned: true }));
+                }
                 elect_preferred_leader(draft, handovers, id, own.reason);
             } else if may_lose_records && cancel_keeping(draft, id, draft.min_insync_replicas(id.topic_id, partition))
                 || !doomed.is_empty() && cancel_move(draft, id)
@@ -104,7 +116,7 @@ impl Balancing {
     }
 
     /// Urgent moves do not wait for the others' places, and a move that cannot advance takes none.
-    pub(super) fn start_moves(&mut self, draft: &mut Draft<'_>) {
+    pub(super) fn start_moves(&mut self, draft: &mut Draft<'_>, now_ms: i64) {
         let Some(plan) = self.plan.as_mut().filter(|plan| !plan.basis.purpose.is_advice && !plan.moves.is_empty())
         else {
             return;
@@ -120,6 +132,9 @@ impl Balancing {
             let Some(next) = plan.moves.pop_front_if(has_place) else { break };
             if start(draft, &next, plan.basis.purpose.rebalance.is_some()) {
                 running.push(next.reason);
+                let copies = next.directories.iter().map(|(broker, _)| (*broker, next.partition));
+                let rebuilt = copies.filter(|replica| self.offline_since_ms.contains_key(replica));
+                self.rebuilding_since_ms.extend(rebuilt.map(|replica| (replica, now_ms)));
             } else if next.reason >= Reason::Bytes && !is_current(&draft.image, &next) {
                 // The later steps count on this one. Without it they may add to the imbalance, and plans would undo each other.
                 plan.moves.clear();
@@ -138,7 +153,8 @@ impl Balancing {
     ) -> bool {
         let image = &draft.image;
         let patience_ms = settings.dead_broker_timeout_ms.min(MAX_ABSENCE_MS);
-        let since_ms = self.down_since_ms.get(&broker).or_else(|| self.offline_since_ms.get(&(broker, id)));
+        let offline_since_ms = self.rebuilding_since_ms.get(&(broker, id)).or(self.offline_since_ms.get(&(broker, id)));
+        let since_ms = self.down_since_ms.get(&broker).or(offline_since_ms);
         let target = image.balancer.target_directory(id, broker);
         let is_unusable = draft.load(broker).is_some_and(|report| {
             let Some(directory) = report.directories.iter().find(|it| Some(it.directory_id) == target) else {
@@ -213,7 +229,7 @@ pub(super) fn measure(draft: &Draft<'_>, id: TopicPartition, own: &OwnMove) -> (
     let size = partition.isr.iter().map(|member| measure_one(draft, id, *member)).max().unwrap_or(0);
     let copying = Vec::from_iter(copies_in_progress(draft, id, partition, own));
     let copied = own.directories.iter().map(|(broker, _)| {
-        let is_new = partition.adding_replicas.contains(broker);
+        let is_new = is_copied_from_leader(partition, own, *broker);
         match draft.load(*broker).and_then(|report| report.find(id)) {
             Some((_, replica)) if copying.contains(broker) => {
                 size.min(if is_new { replica.size_bytes } else { replica.future_bytes })
@@ -237,13 +253,20 @@ fn copies_in_progress<'a>(
     own: &'a OwnMove,
 ) -> impl Iterator<Item = BrokerId> + 'a {
     let is_in_progress = move |(broker, directory): &&(BrokerId, _)| {
-        if partition.adding_replicas.contains(broker) {
+        if is_copied_from_leader(partition, own, *broker) {
             return !partition.isr.contains(broker);
         }
         let found = draft.load(*broker).and_then(|report| report.find(id));
         partition.replicas.contains(broker) && found.is_some_and(|(current, _)| current.directory_id != *directory)
     };
     own.directories.iter().filter(is_in_progress).map(|(broker, _)| *broker)
+}
+
+/// Otherwise the broker copies between its log directories, or has finished.
+fn is_copied_from_leader(partition: &PartitionImage, own: &OwnMove, broker: BrokerId) -> bool {
+    let is_rebuilt =
+        own.reason == Reason::Repair && partition.replicas.contains(&broker) && !partition.isr.contains(&broker);
+    is_rebuilt || partition.adding_replicas.contains(&broker)
 }
 
 fn is_current(image: &ClusterImage, planned: &PlannedMove) -> bool {
@@ -258,14 +281,24 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
     let current = draft.image.partition(id.topic_id, id.partition);
     let is_reassigning = current.is_some_and(|current| current.is_reassigning());
     let is_adopted = draft.image.balancer.moves.get(&id).map_or(is_reassigning, |own| own.is_adopted);
+    let before = Vec::from_iter(current.into_iter().flat_map(|current| current.target_replicas()));
+    let is_displaced = draft.image.balancer.displaced.contains_key(&id);
+    let keeps_pin = reason.is_urgent() || (is_displaced && reason <= Reason::Racks && !is_requested);
     if !is_current(&draft.image, planned)
-        || (is_pinned && !reason.is_urgent() && !is_requested)
+        || (is_pinned && !keeps_pin && !is_requested)
         || reassign(draft, id, &planned.to, true).is_err()
     {
         return false;
     }
-    if is_pinned && !reason.is_urgent() {
+    for &broker in before.iter().filter(|broker| reason == Reason::Repair && !planned.to.contains(broker)) {
+        if !draft.image.is_active(broker) {
+            set_vacancy(draft, broker, Some(Vacancy::Joining));
+        }
+    }
+    if is_pinned && !keeps_pin {
         draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition: id, is_pinned: false }));
+    } else if is_pinned && !is_displaced && vacancies::are_recorded(&draft.image) {
+        draft.push(MetadataRecord::Balancer(BalancerRecord::Displaced { partition: id, assigned: before }));
     }
     let earlier = draft.image.balancer.moves.get(&id).into_iter().flat_map(|own| &own.directories);
     let directories = earlier.filter(|(broker, _)| planned.to.contains(broker)).chain(&planned.directories);

@@ -3,8 +3,10 @@
 use vltava_types::{BrokerId, ErrorCode, MetadataOffset, TopicPartition};
 
 use super::moves::{cancel_move, partition_of};
+use super::set_vacancy;
 use crate::balancer::{
     BalancerRecord, BalancerReply, BalancerRequest, Basis, BrokerState, Condition, Purpose, Reason, Rebalance, Survey,
+    Vacancy,
 };
 use crate::controller::draft::{Draft, error};
 use crate::controller::{Controller, ControllerError, Decision};
@@ -51,7 +53,13 @@ impl Controller {
         conditions.values_mut().filter(|it| **it == Condition::Unreported).for_each(|it| *it = Condition::Active);
         conditions.extend(drain.iter().map(|id| (*id, Condition::Draining)));
         let purpose = match (drain, rebalance) {
-            ([], None) => self.unasked_purpose(image, &conditions, true),
+            ([], None) => {
+                let purpose = self.unasked_purpose(image, &conditions, true);
+                Purpose {
+                    evens_replicas: purpose.spreads_racks && self.balancing.has_lasting_imbalance(now_ms),
+                    ..purpose
+                }
+            }
             _ => Purpose::default().with_rebalance(rebalance.cloned()),
         };
         let basis = Basis { settings, conditions, cordoned: self.sessions.cordoned_directories(image), purpose };
@@ -70,6 +78,11 @@ fn change(draft: &mut Draft<'_>, request: &BalancerRequest) -> Result<(), Contro
             check_known(&before, brokers)?;
             check_positive(*state != Some(BrokerState::Draining { max_moves: 0 }))?;
             for &broker_id in brokers {
+                let is_draining = matches!(before.balancer.brokers.get(&broker_id), Some(BrokerState::Draining { .. }));
+                let is_emptied = before.balancer.vacancies.get(&broker_id) == Some(&Vacancy::Emptied);
+                if state.is_none() && (is_draining || (is_emptied && !before.balancer.is_in_maintenance(broker_id))) {
+                    set_vacancy(draft, broker_id, Some(Vacancy::Joining));
+                }
                 if draft.image.balancer.brokers.get(&broker_id) != state.as_ref() {
                     push(draft, BalancerRecord::Broker { broker_id, state: *state });
                     on_state_changed(draft, broker_id, *state, before.balancer.is_in_maintenance(broker_id));

@@ -26,6 +26,7 @@ impl Controller {
             Some(plan) if plan.basis.purpose.is_advice => (Some(plan), None),
             plan => (None, plan),
         };
+        let lasting = plan.filter(|_| self.balancing.has_lasting_imbalance(now_ms));
         let waiting = acting.iter().flat_map(|plan| &plan.moves);
         let waiting_bytes = waiting.clone().map(|planned| planned.bytes).fold(0, u64::saturating_add);
         let remaining_bytes =
@@ -43,7 +44,8 @@ impl Controller {
             running,
             waiting_moves: waiting.count() as u64,
             waiting_bytes,
-            advised_moves: advice.map_or(0, |plan| plan.moves.len() as u64),
+            advised_moves: advice.map_or(0, |plan| plan.moves.len() as u64)
+                + lasting.map_or(0, |it| it.imbalance.moves),
             remaining_ms,
             obstacles: plan.map(|plan| plan.obstacles.clone()).unwrap_or_default(),
             completed_moves: self.balancing.completed_moves,

@@ -17,7 +17,7 @@ use crate::controller::world::World;
 const TIMEOUT_SECONDS: u32 = 60;
 
 /// Lets every broker that is unfenced report. Each replica has `size` bytes, and the broker `full` has no space.
-fn report(world: &mut World, size: impl Fn(usize) -> u64, full: Option<BrokerId>) {
+pub fn report(world: &mut World, size: impl Fn(usize) -> u64, full: Option<BrokerId>) {
     let image = world.image.clone();
     let mut hosted: std::collections::BTreeMap<BrokerId, Vec<ReplicaLoad>> = Default::default();
     for (index, (partition, state)) in image.partitions().enumerate() {
@@ -83,13 +83,20 @@ fn replicate(world: &mut World, seconds: u32) {
     }
 }
 
-fn catch_up(world: &mut World) {
+pub fn catch_up(world: &mut World) {
     let image = world.image.clone();
     for (id, partition) in image.partitions().filter(|(_, partition)| partition.leader.is_some()) {
         let wanted = partition
             .replicas
             .iter()
             .filter(|it| image.is_active(**it) && !partition.removable_replicas().contains(it));
+        if !partition.is_reassigning()
+            && image.successors.is_empty()
+            && image.balancer.brokers.is_empty()
+            && wanted.clone().count() == partition.isr.len()
+        {
+            continue;
+        }
         let isr = Vec::from_iter(wanted.map(ToString::to_string)).join(",");
         world.run(&format!("isr {}-{} {isr}", image.topic_name(id.topic_id).expect("the topic exists"), id.partition));
     }
@@ -103,18 +110,18 @@ fn world(script: &str) -> World {
     world
 }
 
-fn ask(world: &mut World, request: BalancerRequest) -> Status {
+pub fn ask(world: &mut World, request: BalancerRequest) -> Status {
     match world.call(&ControllerRequest::Balancer(request)) {
         ControllerResponse::Balancer(Ok(BalancerReply::Status(status))) => status,
         other => panic!("{other:?}"),
     }
 }
 
-fn status(world: &mut World) -> Status {
+pub fn status(world: &mut World) -> Status {
     ask(world, BalancerRequest::Describe)
 }
 
-fn set(world: &mut World, id: i32, state: Option<BrokerState>) {
+pub fn set(world: &mut World, id: i32, state: Option<BrokerState>) {
     ask(world, BalancerRequest::SetBrokers { brokers: vec![BrokerId(id)], state });
 }
 
@@ -151,6 +158,52 @@ fn a_new_broker_is_filled_but_not_with_an_operators_assignment() {
     world.run("down 2");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     assert_eq!(manual(&world), vec![vec![BrokerId(1), BrokerId(3)]; 3]);
+    world.run("up 2");
+    replicate(&mut world, 90);
+    assert_eq!((counts(&world), manual(&world)), (vec![6, 6, 6], vec![vec![BrokerId(1), BrokerId(2)]; 3]));
+    assert_eq!((world.image.balancer.pinned.len(), world.image.balancer.displaced.len()), (3, 0));
+}
+
+#[test]
+fn a_pinned_partition_regains_its_racks_with_a_replacement_broker() {
+    let mut world = world("up 1@a 2@b 3@c 4@a; create t on=1,2,3; down 3");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_eq!(counts(&world), [1, 1, 0, 1]);
+    let mut restored = ClusterImage { offset: world.image.offset, ..ClusterImage::default() };
+    restored.replay_all(&world.image.to_records());
+    assert_eq!(restored, world.image);
+    world.run("up 5@c");
+    replicate(&mut world, 60);
+    assert_eq!((counts(&world), world.image.balancer.pinned.len()), (vec![1, 1, 0, 0, 1], 1));
+}
+
+#[test]
+fn a_broker_that_an_operator_has_emptied_stays_empty_until_it_is_activated() {
+    let mut world = world("up 1 2; create t 6x2; up 3");
+    wait(&mut world, 40);
+    let first = status(&mut world).running[0].partition;
+    // The operator sees none of the moves, and names only one partition.
+    world.run(&format!("reassign t-{first} 1,2"));
+    world.elect_controller();
+    replicate(&mut world, 90);
+    assert_eq!((counts(&world), status(&mut world).brokers[2].condition), (vec![6, 6, 0], Condition::Emptied));
+    world.run("down 2");
+    replicate(&mut world, TIMEOUT_SECONDS + 10);
+    assert_obstacle(&mut world, "vltava brokers activate 3");
+    set(&mut world, 3, None);
+    replicate(&mut world, 10);
+    assert_eq!(counts(&world), [6, 0, 6]);
+}
+
+#[test]
+fn a_topic_that_was_created_during_a_restart_gets_its_leaders_spread() {
+    let mut world = world("up 1 2 3; down 3; create t 6x3; create manual on=1,2,3/1,3,2; up 3");
+    replicate(&mut world, 90);
+    let preferred = |name| {
+        let partitions = &world.image.topic_by_name(name).unwrap().partitions;
+        [1, 2, 3].map(|id| partitions.iter().filter(|it| it.replicas[0] == BrokerId(id)).count())
+    };
+    assert_eq!([preferred("t"), preferred("manual")], [[2, 2, 2], [2, 0, 0]]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ const MIB: u64 = 1 << 20;
 
 const GOALS: Goals = Goals {
     relieves_disks: true,
+    spreads_racks: true,
     evens_replicas: true,
     evens_leaders: true,
     is_thorough: true,
@@ -36,7 +37,7 @@ fn random_cluster(dice: &mut Dice, brokers: usize, partitions: usize) -> Cluster
     let (racks, mut cluster) = (dice.below(4), Cluster::default());
     for _ in 0..partitions {
         let mut free = Vec::from_iter(0..brokers);
-        let replica = |_| Replica { broker: free.remove(dice.below(free.len())), disk: Some(0), is_lost: false };
+        let replica = |_| Replica::new(free.remove(dice.below(free.len())), Some(0));
         let replicas: Vec<Replica> = (0..2).map(replica).collect();
         cluster.partitions.push(Partition {
             topic: dice.below(2),
@@ -44,6 +45,7 @@ fn random_cluster(dice: &mut Dice, brokers: usize, partitions: usize) -> Cluster
             bytes: (1 + dice.below(100) as u64) * MIB,
             bytes_per_second: dice.below(3) as u64 * MIB,
             mobility: if dice.below(8) == 0 { Mobility::RepairOnly } else { Mobility::Free },
+            assigned: vec![],
         });
     }
     let leaving = dice.below(brokers * 3);
@@ -255,10 +257,11 @@ fn racks_of_unequal_size_are_even_within() {
     let broker = |rack: &str| Broker { rack: Some(rack.to_owned()), role: Role::Active, disks: vec![Disk::UNLIMITED] };
     let partition = |index: usize| Partition {
         topic: index,
-        replicas: [0, 1].map(|broker| Replica { broker, disk: Some(0), is_lost: false }).to_vec(),
+        replicas: [0, 1].map(|broker| Replica::new(broker, Some(0))).to_vec(),
         bytes: (10 + index as u64 % 7) * MIB,
         bytes_per_second: 0,
         mobility: Mobility::Free,
+        assigned: vec![],
     };
     let cluster =
         Cluster { brokers: ["a", "b", "b", "b"].map(broker).to_vec(), partitions: (0..60).map(partition).collect() };
@@ -275,10 +278,11 @@ fn a_new_broker_is_filled_cheaply_from_brokers_with_hundreds_of_replicas() {
     let dice = &mut Dice(1);
     let partition = |index: usize| Partition {
         topic: index / 90,
-        replicas: [index % 3, (index + 1) % 3].map(|broker| Replica { broker, disk: Some(0), is_lost: false }).to_vec(),
+        replicas: [index % 3, (index + 1) % 3].map(|broker| Replica::new(broker, Some(0))).to_vec(),
         bytes: (1 + dice.below(100) as u64) * MIB,
         bytes_per_second: 0,
         mobility: Mobility::Free,
+        assigned: vec![],
     };
     let broker = Broker { rack: None, role: Role::Active, disks: vec![Disk::UNLIMITED] };
     let cluster = Cluster { brokers: vec![broker; 4], partitions: (0..900).map(partition).collect() };
@@ -290,4 +294,29 @@ fn a_new_broker_is_filled_cheaply_from_brokers_with_hundreds_of_replicas() {
     // The new broker is at most 6 % below the mean when it is within 8 % of the three others.
     let (planned, fewest) = (outcome.moves.iter().map(|it| it.bytes).sum::<u64>(), mean * 94 / 100);
     assert!(planned * 5 <= fewest * 6, "{planned} bytes instead of {fewest}");
+}
+
+#[test]
+fn a_disk_that_other_files_fill_on_all_brokers_neither_stops_moves_nor_causes_any() {
+    let partition = |index: usize| Partition {
+        topic: 0,
+        replicas: vec![Replica::new(index % 2, Some(0))],
+        bytes: 10 * MIB,
+        bytes_per_second: 0,
+        mobility: Mobility::Free,
+        assigned: vec![],
+    };
+    for (total_gib, used_percent) in [(4, 78), (4, 84), (500, 84), (500, 93), (500, 97)] {
+        let total_bytes = total_gib << 30;
+        let disk = Disk { total_bytes, available_bytes: total_bytes / 100 * (100 - used_percent), ..Disk::UNLIMITED };
+        let broker = Broker { rack: None, role: Role::Active, disks: vec![disk] };
+        let cluster = Cluster { brokers: vec![broker; 3], partitions: (0..6).map(partition).collect() };
+        let outcome = plan(&cluster, &GOALS);
+        let reasons = Vec::from_iter(outcome.moves.iter().map(|it| it.reason));
+        assert_eq!(
+            (reasons, outcome.full_disks.is_empty()),
+            (vec![Reason::Bytes; 2], used_percent < 95),
+            "{used_percent}"
+        );
+    }
 }

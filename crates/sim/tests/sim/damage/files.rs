@@ -150,7 +150,9 @@ impl Files {
     fn classify(&self, path: &Path) -> String {
         let name = path.file_name().unwrap_or_default().to_str().unwrap();
         let kind = match name.rsplit_once('.') {
-            _ if is_set_aside(path) || ["vltava-set-aside-ages", "vltava-job-progress"].contains(&name) => return "temporary".to_owned(),
+            _ if is_set_aside(path) || ["vltava-set-aside-ages", "vltava-job-progress"].contains(&name) => {
+                return "temporary".to_owned();
+            }
             Some((_, "tmp" | "deleted" | "cleaned" | "swap")) => return "temporary".to_owned(),
             Some((_, "log")) => "segments",
             Some((stem, extension)) if stem.starts_with('0') => extension,
