@@ -1,4 +1,4 @@
-"""The balancer heals and evens out a cluster without a command, and leaves alone what it should."""
+"""The balancer heals a cluster and fills new brokers without a command, and leaves alone what it should."""
 
 import json
 import subprocess
@@ -21,12 +21,14 @@ from harness.balancing import (
     wait_settled,
 )
 from harness.history import EAGER, RunningProducer, check, read_all
+from harness.kafka import java_command
 from harness.log_files import assert_replicas_identical, partition_directory
 from harness.processes import LOOPBACK, REPLICATED, Broker, Cluster, binary, free_ports, kill_together, wait_for
 from harness.topics import create_topic
 
 TOPIC = "balanced"
 INTERVAL_MS = 500
+REASSIGN_PARTITIONS = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 
 #: Small partitions count, and the free space of this machine does not. No broker counts as dead until a test says so.
 PROMPT = {
@@ -184,7 +186,7 @@ def test_explicit_assignments_stay_except_for_repairs(make_cluster):
     assert cluster.ask(lambda connection: wire.reassign(connection, "reassigned", 0, [1, 2])) == "NONE"
     wait_for_replicas(cluster, {1: 1, 2: 1}, "reassigned")
     written = fill(cluster, TOPIC, [16] * 3)
-    wait_for_obstacle(cluster, "an operator has placed 4 partitions")
+    wait_settled(cluster)
     assert list(assignment(cluster, TOPIC).values()) == [[1, 2]] * 3
     assert assignment(cluster, "reassigned") == {0: [1, 2]}
 
@@ -195,8 +197,12 @@ def test_explicit_assignments_stay_except_for_repairs(make_cluster):
     cluster.wait_in_sync(TOPIC)
     assert [replicas[0] for replicas in assignment(cluster, TOPIC).values()] == [1] * 3, "only lost replicas move"
 
+    cluster.start()
+    wait_for("the return", lambda: list(assignment(cluster, TOPIC).values()) == [[1, 2]] * 3, 60)
     ask(cluster, {"Unpin": {"topics": [TOPIC]}})
-    wait_for_replicas(cluster, {1: 2, 3: 2, 4: 2})
+    add_node(cluster, 5)
+    wait_for("the new broker's share", lambda: replica_counts(cluster)[5], 60)
+    wait_settled(cluster)
     assert read_all(cluster.bootstrap, TOPIC, 3) == written
 
 
@@ -299,6 +305,34 @@ def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_clust
     assert read_all(cluster.bootstrap, TOPIC, 3) == written
     for resource, (name, value) in throttles.items():
         assert admin.describe_configs([resource])[resource].result(30)[name].value == value
+
+
+@pytest.mark.long(except_ids=["vltava"])
+@pytest.mark.parametrize("tool", ["vltava", "kafka"])
+def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluster, tmp_path, tool):
+    cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT, default_replication_factor="2")
+    create_topic(cluster, TOPIC, 6, replicas=2)
+    written = fill(cluster, TOPIC, [16] * 6)
+    add_node(cluster, 3)
+    wait_for("moves", lambda: sum(len(replicas) == 3 for replicas in assignment(cluster, TOPIC).values()) == 4)
+    program = [binary(), "kafka-reassign-partitions"] if tool == "vltava" else java_command(REASSIGN_PARTITIONS)
+
+    def run(*arguments):
+        done = subprocess.run([*program, "--bootstrap-server", cluster.bootstrap, *arguments], capture_output=True, text=True,
+                              timeout=90)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"
+    topics.write_text(json.dumps({"version": 1, "topics": [{"topic": TOPIC}]}))
+    plan.write_text(run("--generate", "--topics-to-move-json-file", topics, "--broker-list", "1,2").strip().splitlines()[-1])
+    run("--execute", "--reassignment-json-file", plan)
+    configure(cluster, throttle_bytes_per_second=100 << 20)
+    wait_for_replicas(cluster, {1: 6, 2: 6})
+    assert "still in progress" not in run("--verify", "--reassignment-json-file", plan)
+    let_it_plan()
+    assert (by_broker(cluster, "condition")[3], by_broker(cluster, "replicas")[3]) == ("emptied", 0)
+    assert read_all(cluster.bootstrap, TOPIC, 6) == written
 
 
 def test_new_partitions_avoid_a_drained_broker(make_cluster):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_balancer import PROMPT, TOPIC, let_it_plan, replica_counts, wait_for_obstacle, wait_for_replicas
+from test_balancer import PROMPT, TOPIC, let_it_plan, replica_counts, wait_for_obstacle
 
 from harness.balancing import alter_broker_config, assignment, by_broker, configure, fill, status, wait_settled
 from harness.history import read_all
@@ -140,8 +140,9 @@ def test_no_disk_is_filled_to_relieve_another(on_small_disks):
     assert assignment(cluster, TOPIC) == before and status(cluster)["completed_moves"] == 0
 
 
-@pytest.mark.long
-def test_the_replicas_of_a_failed_directory_are_rebuilt(tmp_path):
+@pytest.mark.long(except_ids=["running"])
+@pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
+def test_the_replicas_of_a_failed_directory_are_rebuilt_in_another(tmp_path, is_running):
     cluster = Cluster(tmp_path, 3, **PROMPT, min_insync_replicas="1", default_replication_factor="3")
     victim = cluster.broker(1)
     good, failing = victim.directory / "a", victim.directory / "b"
@@ -150,12 +151,14 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt(tmp_path):
         create_topic(cluster.start(), TOPIC, 6, replicas=2)
         written = fill(cluster, TOPIC, [4] * 6)
         wait_for("the logs", lambda: len(hosted(good) | hosted(failing)) == 4)
-        lost = hosted(failing)
+        lost, before = hosted(failing), assignment(cluster, TOPIC)
         assert lost
-        victim.stop()
+        if not is_running:
+            victim.stop()
         failing.rename(victim.directory / "pulled")
         failing.write_text("no disk")
         cluster.start()
+        written |= {(index, 4 + offset): value for (index, offset), value in fill(cluster, TOPIC, [1] * 6).items()}
         configure(cluster, dead_broker_timeout_ms=1000)
 
         def is_rebuilt():
@@ -163,9 +166,17 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt(tmp_path):
             return all(len(partition["isr"]) == len(partition["replicas"]) == 2 for partition in partitions)
 
         wait_for("the repairs", lambda: status(cluster)["completed_moves"] >= len(lost) and is_rebuilt(), 60)
-        # The remaining directory takes its share again.
-        wait_for_replicas(cluster, {1: 4, 2: 4, 3: 4})
         wait_settled(cluster)
+        assert (assignment(cluster, TOPIC), status(cluster)["completed_moves"]) == (before, len(lost))
+        assert lost <= hosted(good)
+        written |= {(index, 5 + offset): value for (index, offset), value in fill(cluster, TOPIC, [2] * 6).items()}
+
+        victim.stop()
+        failing.unlink()
+        (victim.directory / "pulled").rename(failing)
+        cluster.start().wait_in_sync(TOPIC)
         assert read_all(cluster.bootstrap, TOPIC, 6) == written
+        cluster.stop()
+        assert not hosted(failing)
     finally:
         cluster.destroy()

@@ -64,8 +64,14 @@ def test_raft_warnings_about_a_dead_node_are_limited_unless_debugging(make_clust
     else:
         time.sleep(3)
         assert warnings() == 1
+        cluster.others(controller)[-1].kill()
+        wait_for("a line for each node", lambda: len(set(re.findall(r"target=(\d) heartbeat failed", controller.log_text()))) == 2)
+        controller.stop()
+        controller.start()
+        time.sleep(15)
+        assert controller.log_text().count("not registered yet") <= 2
         cluster.start()
-        wait_for("its end", lambda: re.search("this has ended: .*ReplicationCore", controller.log_text()), 120)
+        wait_for("its end", lambda: "this has stopped recurring: not registered yet" in controller.log_text(), 120)
 
 
 def test_on_a_terminal_lines_are_for_people(tmp_path):

@@ -1,6 +1,7 @@
 """Slow jobs on default timers: they begin soon after a start, keep their progress, and say when they are overdue."""
 
 import itertools
+import time
 import re
 
 import pytest
@@ -108,11 +109,31 @@ def test_a_job_that_keeps_failing_is_a_finding_until_it_succeeds(make_cluster, c
     doctor.wait_named(cluster, "node 1 has not completed its job backup for 3 h")
     assert since_success(broker)["backup"] >= 3 * HOUR
     assert broker.metric("vltava_job_overdue") == broker.metric('vltava_job_overdue{name="backup"}') == 1
+    assert broker.log_text().count("cannot take a backup point") == 1
+    broker.stop()
+    cluster.start()
+    clock.skip_jobs(60)
+    wait_for("the age of the backup", lambda: since_success(broker).get("backup", 0) > 2 * HOUR)
     points.unlink()
     (tmp_path / "points").rename(points)
     clock.run([broker], 6 * HOUR)
     doctor.wait_cleared(cluster, "its job")
-    assert [broker.log_text().count(f"{it}cannot take a backup point") for it in ("", "has ended: ")] == [2, 1]
+    assert [broker.log_text().count(f"{it}cannot take a backup point") for it in ("", "has ended: ")] == [3, 1]
+
+
+@pytest.mark.long
+def test_uploads_that_fail_are_no_success(make_cluster, clock, tmp_path):
+    bucket = tmp_path / "bucket"
+    cluster = make_cluster(1, remote_log_storage_system_enable="true", vltava_remote_storage_url=bucket.as_uri())
+    create_topic(cluster, "tiered", remote_storage_enable="true")
+    clock.run(cluster.brokers, HOUR)
+    (wait_for("its directory", lambda: list(bucket.glob("*/*/tiered-*")))[0] / "0").write_text("")
+    produce(cluster, "tiered", [{"value": b"x"}])
+    for _ in range(6):
+        clock.sleep(HOUR)
+        clock.skip_jobs(HOUR)
+        time.sleep(0.5)
+    doctor.wait_named(cluster, "node 1 has not completed its job uploads")
 
 
 def test_a_deleted_topic_frees_its_space_after_its_delay(make_cluster):

@@ -7,6 +7,7 @@ Needs Go:
 
 import argparse
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -19,7 +20,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from harness import balancing
 from harness.history import read_all
 from harness.log_files import assert_replicas_identical, partition_directory
-from harness.processes import Cluster, benchmark_settings, wait_for
+from harness.processes import Cluster, benchmark_settings, binary
 
 from .cluster import client, programs
 from .cluster.loads import Load
@@ -33,11 +34,9 @@ PARTITIONS_PER_BROKER = 6
 
 MAX_SPREAD_PERCENT = 10
 MAX_SLOWDOWN = 2
-MOVES_TIMEOUT_SECONDS = 90
+MOVES_TIMEOUT_SECONDS = 180
 
 SETTINGS = {
-    "vltava.balancer.mode": "off",
-    "vltava.balancer.interval.ms": "2000",
     # The default suits brokers with gigabytes.
     "vltava.balancer.min.imbalance.bytes": str(1 << 20),
     "offsets.topic.num.partitions": "1",
@@ -117,15 +116,13 @@ def run(cluster: Cluster, options: argparse.Namespace) -> bool:
         pass
     before = replica_sizes(cluster)
     print(f"spread of bytes before: {spread(cluster, before)[1]}")
-    print(f"produce with the mode off: {latencies(at_rest)}", flush=True)
+    print(f"produce without moves: {latencies(at_rest)}", flush=True)
 
     with under_load(cluster, load, MOVES_TIMEOUT_SECONDS + 5, backlog_topic=END_TOPIC, backlog_records=1) as moving:
         began = time.monotonic()
-        balancing.configure(cluster, mode="continuous")
-        wait_for("the first move", lambda: balancing.status(cluster)["completed_moves"], MOVES_TIMEOUT_SECONDS, 0.1)
-        balancing.wait_settled(cluster, began + MOVES_TIMEOUT_SECONDS - time.monotonic())
+        subprocess.run([binary(), "brokers", "rebalance", "--bootstrap-server", cluster.bootstrap], check=True,
+                       capture_output=True, timeout=MOVES_TIMEOUT_SECONDS)
         seconds = time.monotonic() - began
-        balancing.configure(cluster, mode="off")
         balancing.fill(cluster, END_TOPIC, [1])
     cluster.wait_in_sync(TOPIC)
     after, moves = replica_sizes(cluster), balancing.status(cluster)["completed_moves"]
@@ -146,7 +143,7 @@ def main() -> None:
     parser.add_argument("--brokers", type=int, default=12, choices=range(2 * RACKS, 25, RACKS))
     parser.add_argument("--megabytes", type=int, default=1000, help="of all replicas together (1000)")
     parser.add_argument("--rate", type=int, default=500, help="records of 256 bytes per second (500)")
-    parser.add_argument("--seconds", type=int, default=15, help="measured with the mode off (15)")
+    parser.add_argument("--seconds", type=int, default=15, help="measured without moves (15)")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of all nodes")
     options = parser.parse_args()
     if min(options.megabytes, options.rate, options.seconds) < 1 or not all("=" in each for each in options.set):

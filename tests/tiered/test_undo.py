@@ -1,6 +1,7 @@
 """A backup undoes mistakes in the cluster that took it: bad writes, deleted topics and deleted schemas."""
 
 import json
+import re
 import stat
 import time
 import urllib.request
@@ -57,7 +58,8 @@ def test_a_topic_returns_beside_the_live_one_as_it_was_at_a_listed_time(start, f
         assert_same(old.read(), records)
     assert set(cluster.committed("billing")) == {("plain", 0), ("plain", 1)}
     assert "exactly one topic" in restore(cluster, "--topics", "plain,tiered", "--as", "both", code=1)[1]
-    assert "already exists" in restore(cluster, "--topics", "plain", "--as", "tiered", code=1)[1]
+    assert "topic tiered: a topic of this name" in restore(cluster, "--topics", "plain", "--as", "tiered", code=1)[1]
+    assert "add --deleted" in restore(cluster, "--topics", "plain", code=1)[1]
     assert "cannot be renamed" in restore(cluster, "--topics", "plain", "--as", "_schemas", code=1)[1]
     assert {stat.S_IMODE((files.directory / key).stat().st_mode) for key in files.objects() if "/logs/" in key} == {0o600}
 
@@ -139,6 +141,72 @@ def test_permanently_deleted_schemas_return_without_replacing_newer_ones(start, 
     assert latest == [payment, newer] and order != newer
     assert ask(cluster, "GET", "/subjects?deleted=true") == ["money", "orders-value", "payments-value"]
     assert ask(cluster, "GET", "/mode/payments-value?defaultToGlobal=true") == {"mode": "READWRITE"}
+
+
+def freeze(cluster, files):
+    """No point follows the next one."""
+    wait_point(files)
+    set_default(cluster, "vltava.backup.interval.ms=900000")
+    time.sleep(1)
+
+
+@pytest.mark.long
+def test_subjects_return_as_they_were_or_not_at_all(start, files):
+    cluster = start(files, **BACKUP, **registry())
+    topics = ("early", "shared", "named", "half")
+    for topic in topics:
+        create_topic(cluster, topic)
+    early, named = register(cluster, "early-value", "Early"), register(cluster, "com.acme.Order", "Order")
+    ask(cluster, "PUT", "/config/early-value", {"compatibility": "FULL_TRANSITIVE"})
+    shared = [register(cluster, f"{it}-value", "Shared", kind) for it, kind in (("shared", "int"), ("shared", "long"), ("other", "long"))]
+    register(cluster, "money", "Money")
+    register(cluster, "half-value", "Half", "Money", references=[{"name": "Money", "subject": "money", "version": 1}])
+    wait_point(files)
+    delete_subject(cluster, "early-value")
+    freeze(cluster, files)
+    vltava(cluster, "topics", "delete", *topics)
+    for subject in ("shared-value", "com.acme.Order"):
+        delete_subject(cluster, subject)
+    newer = register(cluster, "com.acme.Order", "Order", "string")
+
+    def latest(subject):
+        return ask(cluster, "GET", f"/subjects/{subject}/versions/latest")["id"]
+
+    ask(cluster, "PUT", "/mode", {"mode": "READONLY"})
+    assert "mode READONLY" in restore(cluster, "--deleted", "--topics", "early", code=1)[1]
+    ask(cluster, "PUT", "/mode", {"mode": "READWRITE"})
+    restore(cluster, "--deleted", "--topics", "early,shared,named")
+    assert [latest(it) for it in ("early-value", "shared-value", "com.acme.Order")] == [early, shared[1], newer]
+    assert "long" in ask(cluster, "GET", f"/schemas/ids/{named}")["schema"]
+    assert ask(cluster, "GET", "/config/early-value")["compatibilityLevel"] == "FULL_TRANSITIVE"
+
+    for subject in ("half-value", "money"):
+        delete_subject(cluster, subject)
+        register(cluster, subject, "Other", "string")
+    for more in (["--dry-run"], []):
+        assert "refers to the former one" in restore(cluster, "--deleted", "--topics", "half", *more, code=1)[1]
+    assert ask(cluster, "GET", "/subjects/half-value/versions?deleted=true") == [1]
+
+
+@pytest.mark.long
+def test_deleted_names_an_earlier_topic_and_knows_one_that_was_tiered_after_its_point(start, files):
+    cluster = start(files, **BACKUP, vltava_remote_storage_upload_interval_ms="900000")
+    original = Topic(cluster, "orders", **UNTIERED).write(10, 100)
+    wait_point(files)
+    vltava(cluster, "topics", "delete", "orders")
+    orders, late = Topic(cluster, "orders", **UNTIERED), Topic(cluster, "late", **UNTIERED)
+    late.write(10, 100)
+    freeze(cluster, files)
+    vltava(cluster, "configs", "set", "topic", "late", "remote.storage.enable=true")
+    wait_for("the catalog", lambda: any("/late-" in key and "/topic-" in key for key in files.objects()))
+    vltava(cluster, "topics", "delete", "orders", "late")
+
+    _, messages = restore(cluster, "--deleted")
+    late.assert_readable()
+    (advice,) = re.findall(r"left behind; restore it with `(.*) NAME`", messages)
+    restore(cluster, *advice.split(), "orders-old")
+    orders.name = "orders-old"
+    assert_same(orders.read(), original)
 
 
 @pytest.mark.long

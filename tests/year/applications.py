@@ -18,11 +18,14 @@ GROUP, TRANSACTION = 0, 1
 #: `events` has the default retention of seven days.
 EVENTS, TABLE, TIERED = "events", "table", "tiered"
 TIERED_DAYS = 10
+#: It is kept long enough for its remote segments to be merged.
+HISTORY = "history"
 TOPICS = {
     EVENTS: {},
     TABLE: {"cleanup.policy": "compact"},
     TIERED: {"remote.storage.enable": "true", "retention.ms": str(TIERED_DAYS * 86_400_000),
              "local.retention.ms": "86400000"},
+    HISTORY: {"remote.storage.enable": "true", "retention.ms": str(32 * 86_400_000)},
 }
 ROWS, SCRATCH_DAYS = 20, 3
 
@@ -54,6 +57,9 @@ class Applications:
         self.delete(f"scratch-{day - SCRATCH_DAYS}")
         for group in (f"report-{day}", "billing"):
             self.commit(group, day)
+
+    def note(self, day: int) -> None:
+        self.write(HISTORY, self.new_producer(f"batch-{day}"), [Record(day, b"", b"a note")])
 
     def create(self, topic: str, configs: dict[str, str]) -> None:
         entries = b"".join(wire.string(name) + wire.string(value) for name, value in configs.items())

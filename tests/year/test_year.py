@@ -1,7 +1,7 @@
 """Three brokers with default timers live through YEAR_WEEKS weeks of faked time.
 
 The weeks take turns: the brokers run around the clock, are stopped each night, or sleep each night. Each week ends with an
-inspection and a rolling restart.
+inspection and a rolling restart. One broker runs through the last quarter, so that no restart hides a leak.
 """
 
 import json
@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from applications import EVENTS, ROWS, SCRATCH_DAYS, TABLE, TIERED, TIERED_DAYS, TOPICS, Applications
+from applications import EVENTS, HISTORY, ROWS, SCRATCH_DAYS, TABLE, TIERED, TIERED_DAYS, TOPICS, Applications
 
 from harness import damage, doctor, log_files
 from harness.certificates import Authority
@@ -34,7 +34,7 @@ MAX_GROWTH = 1.2
 
 SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges", "set-aside",
              "tiered-retention", "transactional-id-expiry", "uploads"}
-INJECTED = r"certificate CN=node|corrupt|set.aside"
+INJECTED = r"certificate CN=node|corrupt|has set-aside data"
 
 
 class Life:
@@ -63,7 +63,10 @@ class Life:
     def live_a_day(self, night):
         self.applications.work(self.day)
         # Each week's inspection takes the first two hours of the next.
-        self.clock.run(self.cluster.brokers, (8 if self.day and self.day % WEEK == 0 else 10) * HOUR)
+        for hours in (2 if self.day and self.day % WEEK == 0 else 4, 6):
+            if self.day % WEEK == 2:
+                self.applications.note(self.day)
+            self.clock.run(self.cluster.brokers, hours * HOUR)
         if night == "running":
             self.clock.run(self.cluster.brokers, 14 * HOUR)
         elif night == "stopped":
@@ -158,8 +161,17 @@ class Life:
         self.logged_lines = lines
         return sample
 
-    def restart_in_turn(self):
+    def check_tiers(self):
+        """A local segment is closed after a week, and kept for a day. A day's two notes are uploaded apart, and merged."""
+        ranges = re.findall(rf"/{HISTORY}-\d+/0/(\d+)\.(\d+)-\S+\.log", " ".join(self.store.objects()))
+        assert {int(end) - int(base) for base, end in ranges} >= {1, 2}, ranges
         for broker in self.cluster.brokers:
+            first = min(int(it.stem) for it in log_files.partition_directory(broker, TIERED, 0).glob("*.log"))
+            written = self.applications.written[TIERED]
+            assert all(self.day - record.day <= WEEK + 3 for offset, record in written.items() if offset >= first)
+
+    def restart_in_turn(self, brokers):
+        for broker in brokers:
             broker.stop()
             self.cluster.start().wait_in_sync(*TOPICS, "__consumer_offsets", "__transaction_state")
 
@@ -176,7 +188,8 @@ def kibibytes(files):
 def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path, report):
     life, samples, started = Life(new_cluster, clock, tmp_path), [], time.monotonic()
     for week in range(WEEKS):
-        night = ("running", "stopped", "asleep")[week % 3]
+        is_last_quarter = week >= WEEKS - WEEKS // 4
+        night = ("running", "running" if is_last_quarter else "stopped", "asleep")[week % 3]
         for weekday in range(WEEK):
             life.live_a_day(night)
             if weekday == 1 and week % 2 == 0 and week + 1 < WEEKS:
@@ -187,15 +200,17 @@ def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path,
         if not life.rotten:
             life.check_archive()
         life.check_records()
+        life.check_tiers()
         life.check_expiry()
         life.check_backup()
         samples.append(life.measure())
         report(f"week {week + 1}, {night} at night, after {time.monotonic() - started:.0f} s: {samples[-1]}")
-        life.restart_in_turn()
+        life.restart_in_turn(life.cluster.brokers[is_last_quarter:])
     assert not life.rotten
-    assert sum(broker.log_text().count("deleted set-aside data") for broker in life.cluster.brokers) >= WEEKS // 2 - 2
     life.cluster.assert_no_panic()
     if (quarter := WEEKS // 4) >= 3:
+        logs = "".join(broker.log_text() for broker in life.cluster.brokers)
+        assert logs.count("deleted set-aside data") >= WEEKS // 2 - 2
         for name in samples[0]:
             second, last = (max(it[name] for it in part) for part in (samples[quarter:2 * quarter], samples[-quarter:]))
             assert last <= MAX_GROWTH * second, f"{name} grew from {second} to {last}"

@@ -232,3 +232,6 @@ impl From<controller::Preview> for Preview {
 fn broker_ids(numbers: Vec<i32>) -> Vec<BrokerId> {
     numbers.into_iter().map(BrokerId).collect()
 }
+
+/// The client id of `kafka-reassign-partitions`, which does not see the moves that the balancer has started unasked.
+pub const REASSIGNMENT_TOOL: &str = "reassign-partitions-tool";

@@ -22,6 +22,9 @@ use scope::Scope;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = "the restore is not finished; run the command again to continue";
 
+/// A deleted topic's subjects are looked for in so many points, beginning with its last.
+const SEARCHED_POINTS: usize = 16;
+
 /// ACLs are last, because they may take the operator's rights away.
 const LATE_SETTINGS: [Kind; 4] = [Kind::GroupConfigs, Kind::Quotas, Kind::Users, Kind::Acls];
 
@@ -104,14 +107,19 @@ pub async fn run_with(
     run.restored.problems.extend(run.scope.refusal.take());
     // The defaults decide what retention deletes of the restored topics.
     run.settings(Kind::ClusterConfigs).await?;
-    if let Some(registry) = extras.registry.as_ref().filter(|_| run.scope.is_own) {
-        run.import_schemas(registry).await?;
-    }
     let begun = run.begin_topics().await?;
+    // A registry that returns whole has nothing to compare with until then.
+    let is_returning = begun.iter().any(|topic| topic == SCHEMAS_TOPIC);
+    if let Some(registry) = extras.registry.as_ref().filter(|_| run.scope.is_own && !is_returning) {
+        run.import_schemas(registry, &begun).await?;
+    }
     if !begun.is_empty() {
         if !run.options.is_dry_run {
             let waited = wait(&mut run.admin, &begun, max_stall, run.monitor).await;
             run.restored.partitions = waited.context(UNFINISHED)?;
+            if let Some(registry) = extras.registry.as_ref().filter(|_| is_returning && request.deleted.is_some()) {
+                run.import_schemas(registry, &begun).await?;
+            }
         }
         run.restored.problems.extend(damage(&run.restored.partitions));
         if run.scope.is_own || request.deleted.is_some() {
@@ -128,30 +136,52 @@ pub async fn run_with(
 }
 
 impl Run<'_> {
-    /// Precedes the records. A registry that cannot be asked is only a warning, because the topics may have no schemas.
-    async fn import_schemas(&mut self, registry: &vltava_schema_client::Client) -> anyhow::Result<()> {
-        let mut topics: BTreeMap<i64, Vec<&str>> = BTreeMap::new();
-        for topic in &self.scope.topics {
-            topics.entry(self.scope.point_of(topic).time).or_default().push(topic);
-        }
-        // A registry that returns whole has nothing to compare with yet.
-        let is_returning = self.scope.topics.iter().any(|topic| topic == SCHEMAS_TOPIC);
-        for (time, topics) in topics.into_iter().filter(|(time, _)| *time > 0 && !is_returning) {
-            match Lost::find((&mut self.admin, &self.scope.source, time), registry, &topics).await {
-                Ok(lost) if lost.subjects().is_empty() => {}
-                Ok(lost) => {
-                    let (subjects, is_dry_run) = (some_of(lost.subjects()), self.options.is_dry_run);
-                    if !is_dry_run {
-                        let refusal =
-                            "cannot import the deleted schemas; --leave-behind schemas restores the records alone";
-                        lost.import(registry).await.context(refusal)?;
-                    }
-                    let verb = if is_dry_run { "to import" } else { "imported" };
-                    self.monitor
-                        .notice(format!("deleted schemas {verb} under their ids: {}", subjects.escape_debug()))?;
-                }
-                Err(error) => self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?,
+    /// For the topics whose restores have begun. A registry that cannot be asked is only a warning, because they may have no
+    /// schemas.
+    async fn import_schemas(
+        &mut self,
+        registry: &vltava_schema_client::Client,
+        begun: &[String],
+    ) -> anyhow::Result<()> {
+        let mut by_point: BTreeMap<i64, BTreeSet<String>> = BTreeMap::new();
+        for topic in self.scope.topics.iter().filter(|topic| *topic != SCHEMAS_TOPIC) {
+            if begun.contains(self.scope.target.as_ref().unwrap_or(topic)) {
+                by_point.entry(self.scope.point_of(topic).time).or_default().insert(topic.clone());
             }
+        }
+        // A subject is often deleted just before its topic.
+        let searched = if self.scope.deleted.is_empty() { 1 } else { SEARCHED_POINTS };
+        for (mut time, mut topics) in by_point.into_iter().filter(|(time, _)| *time > 0) {
+            for step in 1..=searched {
+                match Lost::find((&mut self.admin, &self.scope.source, time), registry, &mut topics, step == 1).await {
+                    Ok(lost) => self.import(lost, registry).await?,
+                    Err(error) => {
+                        self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?;
+                        break;
+                    }
+                }
+                if topics.is_empty() || step == searched {
+                    break;
+                }
+                let Ok(earlier) = self.admin.point(&self.scope.source, Some(time - 1)).await else { break };
+                time = earlier.time;
+            }
+        }
+        Ok(())
+    }
+
+    async fn import(&mut self, lost: Lost, registry: &vltava_schema_client::Client) -> anyhow::Result<()> {
+        if lost.subjects().is_empty() {
+            return Ok(());
+        }
+        let (subjects, is_dry_run) = (some_of(lost.subjects()).escape_debug().to_string(), self.options.is_dry_run);
+        let verb = if is_dry_run { "to import" } else { "imported" };
+        match lost.import(registry, is_dry_run).await {
+            Ok(()) => self.monitor.notice(format!("deleted schemas {verb} under their ids: {subjects}"))?,
+            Err(error) => self.restored.problems.push(format!(
+                "cannot import the deleted schemas of {subjects}: {error:#}; correct that and run the command again, or add \
+                 --leave-behind schemas"
+            )),
         }
         Ok(())
     }
@@ -196,7 +226,7 @@ impl Run<'_> {
                 Err(failure) if failure.is_retriable => bail!("topic {topic}: {failure}\n{UNFINISHED}"),
                 // No record may come back without its schema.
                 Err(failure) if topic == SCHEMAS_TOPIC => bail!("topic {topic}: {failure}"),
-                Err(failure) => self.restored.problems.push(format!("topic {topic}: {failure}")),
+                Err(failure) => self.restored.problems.push(format!("topic {target}: {failure}")),
             }
         }
         Ok(begun)

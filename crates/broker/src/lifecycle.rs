@@ -299,7 +299,7 @@ impl<R: Replicas> Session<R> {
                     last_error = Some(error);
                 }
                 Ok(other) => tracing::error!(?other, "the controller returned the wrong kind of response"),
-                Err(unavailable) => tracing::info!(%unavailable, "not registered yet"),
+                Err(unavailable) => tracing::info!(name: "every-30-seconds", %unavailable, "not registered yet"),
             }
             sleep(REGISTRATION_RETRY_INTERVAL).await;
         }
@@ -336,7 +336,7 @@ impl<R: Replicas> Session<R> {
                     return if wants_shutdown { Ended::ShutdownApproved } else { Ended::Unknown };
                 }
                 Some(Err(ControllerError { code, message })) => {
-                    tracing::warn!(%code, message, "the controller rejected a heartbeat");
+                    tracing::warn!(name: "every-30-seconds", %code, error = message, "the controller rejected a heartbeat");
                 }
                 None => {}
             }

@@ -13,7 +13,7 @@ const STATUS_MS = 1000;
 const PLAN_MS = 10_000;
 
 const MODES = { off: "moves only on request", advise: "plans, and moves only on request", continuous: "moves by itself" };
-const TONES = { active: "good", down: "bad", dead: "bad", unreported: "warn", draining: "accent", maintenance: "accent" };
+const TONES = { active: "good", down: "bad", dead: "bad", unreported: "warn", draining: "accent", emptied: "accent", maintenance: "accent" };
 
 const MOVE_COLUMNS = {
   Topic: ({ topic }) => topicLink(topic),

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 /// How long a job may take, beyond two of its periods.
 const OVERDUE_MARGIN: Duration = Duration::from_hours(1);
 
-/// After a start, a job has this long to do what became due while the broker was down.
+/// A job has this long to do what became due while the broker was down or asleep.
 const START_MARGIN: Duration = Duration::from_mins(10);
 
 /// The jobs of one broker. Clones share them.
@@ -46,7 +46,8 @@ pub struct JobStatus {
 pub struct Stopwatch(Instant);
 
 struct Record {
-    created: Stopwatch,
+    /// When the job was created, or last learned of much more work than it knew of.
+    surprised: Stopwatch,
     period: Duration,
     success: Stopwatch,
     /// The part of the time since the last success that precedes `success`.
@@ -58,7 +59,7 @@ impl Scheduler {
     #[must_use]
     pub fn job(&self, name: &'static str) -> Job {
         let now = Stopwatch::start();
-        let record = Record { created: now, period: Duration::ZERO, success: now, earlier: Duration::ZERO };
+        let record = Record { surprised: now, period: Duration::ZERO, success: now, earlier: Duration::ZERO };
         self.records().insert(name, record);
         Job { name, scheduler: self.clone(), period: None, turn: now, lead: lead() }
     }
@@ -69,7 +70,7 @@ impl Scheduler {
         let status = |(&name, record): (&&'static str, &Record)| {
             let since_success = record.success.elapsed().saturating_add(record.earlier);
             let is_late = record.period.saturating_mul(2) < since_success.saturating_sub(OVERDUE_MARGIN);
-            JobStatus { name, since_success, is_overdue: is_late && START_MARGIN < record.created.elapsed() }
+            JobStatus { name, since_success, is_overdue: is_late && START_MARGIN < record.surprised.elapsed() }
         };
         self.records().iter().map(status).collect()
     }
@@ -123,7 +124,12 @@ impl Job {
 
     /// For a job that stores its progress: records that it has had work to do for this long.
     pub fn set_due_since(&self, earlier: Duration) {
-        self.update(|record| (record.success, record.earlier) = (self.turn, earlier));
+        self.update(|record| {
+            if record.success.elapsed().saturating_add(record.earlier) < earlier.saturating_sub(OVERDUE_MARGIN) {
+                record.surprised = Stopwatch::start();
+            }
+            (record.success, record.earlier) = (self.turn, earlier);
+        });
     }
 
     fn update(&self, change: impl FnOnce(&mut Record)) {
@@ -199,5 +205,10 @@ mod tests {
         assert_eq!(check(&scheduler), [(50, false)]);
         job.wait(HOUR).await;
         assert_eq!(check(&scheduler), [(51, true)]);
+        job.set_due_since(51 * HOUR);
+        assert_eq!(check(&scheduler), [(51, true)]);
+        // The machine has slept.
+        job.set_due_since(500 * HOUR);
+        assert_eq!(check(&scheduler), [(500, false)]);
     }
 }

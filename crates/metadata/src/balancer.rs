@@ -18,6 +18,3 @@ pub use settings::{CORDONED_LOG_DIRS, DEFAULT_THROTTLE, Mode, Settings, THROTTLE
 pub use state::{BalancerImage, BalancerRecord, BrokerState, OwnMove, Reason, Rebalance, Vacancy};
 pub(crate) use survey::{Basis, FailedLog, PlannedMove, Purpose, may_hold_last_copy};
 pub use survey::{Plan, Survey};
-
-/// The client id of `kafka-reassign-partitions`, which does not see the moves that the balancer has started unasked.
-pub const REASSIGNMENT_TOOL: &str = "reassign-partitions-tool";

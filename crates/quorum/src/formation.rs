@@ -115,7 +115,9 @@ pub(crate) async fn run(
                 JoinRefusal::Conflict(reason) => {
                     tracing::error!(name: "every-30-seconds", "this node cannot join the metadata quorum: {reason}")
                 }
-                JoinRefusal::Pending(reason) => tracing::info!(reason, "waiting for the metadata quorum"),
+                JoinRefusal::Pending(reason) => {
+                    tracing::info!(name: "every-30-seconds", reason, "waiting for the metadata quorum")
+                }
             }
             reported = Some((refusal, Instant::now()));
         }

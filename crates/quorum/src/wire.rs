@@ -79,7 +79,9 @@ pub(crate) fn append_from_wire(
         if log_id.index != expected_index {
             return Err(malformed("entries with a gap"));
         }
-        let payload = decode_payload(entry.payload).map_err(|error| CallError::Refused(error.to_string()))?;
+        // The log keeps the entry until the next snapshot. As a slice, it would keep the whole receive buffer.
+        let payload = decode_payload(bytes::Bytes::copy_from_slice(&entry.payload))
+            .map_err(|error| CallError::Refused(error.to_string()))?;
         entries.push(Entry { log_id, payload });
     }
     Ok(AppendEntriesRequest {

@@ -87,8 +87,7 @@ pub async fn run(node: &Node, uploader: &Uploader<'_>) {
             }
             surveyed = &mut next_survey => surveyed,
         };
-        job.succeed_if(uploading.iter().all(|id| node.problems.get(Job::Upload(*id)).is_none()));
-        next_survey.set(survey(job));
+        let mut is_keeping_up = true;
         let (before, interval) =
             (std::mem::take(&mut waiting), node.duration("vltava.remote.storage.upload.interval.ms"));
         for Backlog { partition, leader, pending_offset, end, overdue_end, known_since } in backlogs {
@@ -98,12 +97,16 @@ pub async fn run(node: &Node, uploader: &Uploader<'_>) {
             // Records that began to wait before this process started must not wait anew.
             let inherited = Duration::from_millis(started_at.0.saturating_sub(known_since.0).max(0).unsigned_abs());
             let end = if interval <= since.elapsed().saturating_add(inherited) { overdue_end } else { end };
-            if let Some(end) = end.filter(|end| pending_offset < *end)
-                && uploading.insert(partition.id())
-            {
+            let Some(end) = end.filter(|end| pending_offset < *end) else { continue };
+            // An upload that hangs reports no problem.
+            is_keeping_up &= node.problems.get(Job::Upload(partition.id())).is_none()
+                && (!uploading.contains(&partition.id()) || since.elapsed() < interval);
+            if uploading.insert(partition.id()) {
                 uploads.push(uploader.upload_until(partition, leader, end));
             }
         }
+        job.succeed_if(is_keeping_up);
+        next_survey.set(survey(job));
         node.problems.expire(|id| uploading.contains(&id));
     }
 }

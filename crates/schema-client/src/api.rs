@@ -173,9 +173,8 @@ impl Client {
         version.ok_or_else(|| Error::Config("the registry has not named the imported version".to_owned()))
     }
 
-    /// Sets how the subject's records count nested Protobuf messages: `COMPILED` or `DECLARED`. Only Vltava's registry has that.
-    pub async fn set_message_indexes(&self, subject: &str, indexes: &str) -> Result<(), Error> {
-        let body = serde_json::json!({ "messageIndexes": indexes });
+    /// Sets the subject's settings that `body`, the request's JSON, names.
+    pub async fn set_config(&self, subject: &str, body: serde_json::Value) -> Result<(), Error> {
         self.send(Method::PUT, &format!("/config/{}", segment(subject)?), body).await.map(drop)
     }
 

@@ -74,8 +74,10 @@ pub struct DeletedTopic {
     pub id: Option<String>,
     /// The [`Point::time`] of that point, or else of the one to take its schemas from.
     pub time: i64,
-    /// Whether a point has an earlier topic of this name, while no point has this one.
-    pub has_predecessor: bool,
+    /// For each other deleted topic of this name, newest first: a time for which `--at` takes the last point that has it.
+    pub predecessors: Vec<i64>,
+    /// The same for this topic, if it has an `id`.
+    pub at: i64,
 }
 
 /// The subjects in a backup point.

@@ -12,6 +12,14 @@ use vltava_schema_client::{Client, Error, Version};
 
 use crate::tiering::restore::{RestoreAdmin, SavedSchemas, Source};
 
+/// A subject's settings, by their stored names and those in a request.
+const CONFIGS: [(&str, &str); 4] = [
+    ("compatibilityLevel", "compatibility"),
+    ("compatibilityGroup", "compatibilityGroup"),
+    ("messageIndexes", "messageIndexes"),
+    ("normalize", "normalize"),
+];
+
 /// A subject and a version.
 type Name = (String, i32);
 
@@ -23,24 +31,31 @@ pub struct Lost {
     referenced: BTreeSet<Name>,
     /// The subjects of the topics, if they have no live version. They return as they were.
     revived: BTreeSet<String>,
-    message_indexes: BTreeMap<String, String>,
+    /// Of the subjects that the registry does not know.
+    configs: BTreeMap<String, Value>,
 }
 
 impl Lost {
+    /// Removes the topics that have a subject in this point from `topics`. `has_records` adds the subjects that are named after
+    /// a record, which any topic may use.
     pub async fn find(
         (admin, source, time): (&mut RestoreAdmin, &Source, i64),
         registry: &Client,
-        topics: &[&str],
+        topics: &mut BTreeSet<String>,
+        has_records: bool,
     ) -> anyhow::Result<Self> {
         let all = admin.saved_schemas(source, time, BTreeSet::new()).await?.subjects;
         if all.is_empty() {
             return Ok(Self::default());
         }
         let [live, known] = [registry.subjects(false).await?, registry.subjects(true).await?].map(BTreeSet::from_iter);
-        let topics = BTreeSet::from_iter(topics.iter().copied());
-        let is_own = |subject: &str| topic_of(subject).is_some_and(|topic| topics.contains(topic));
-        // Any topic may use a subject that is named after a record.
-        let may_be_needed = |it: &String| is_own(it) || (topic_of(it).is_none() && !known.contains(it));
+        let own = BTreeSet::from_iter(
+            all.iter().filter(|it| topic_of(it).is_some_and(|topic| topics.contains(topic))).cloned(),
+        );
+        own.iter().filter_map(|subject| topic_of(subject)).for_each(|topic| _ = topics.remove(topic));
+        let is_revived = |subject: &String| own.contains(subject) && !live.contains(subject);
+        let may_be_needed =
+            |it: &String| own.contains(it) || (has_records && !it.ends_with("-value") && !it.ends_with("-key"));
         let roots = BTreeSet::from_iter(all.into_iter().filter(may_be_needed));
         let saved = with_references(admin, source, time, roots.clone()).await?;
         let (mut lost, mut seen, mut ordered) = (Self::default(), BTreeSet::new(), vec![]);
@@ -51,8 +66,8 @@ impl Lost {
         for name in ordered.into_iter().rev() {
             let value = &saved.versions[name];
             let id = value["id"].as_i64().and_then(|id| i32::try_from(id).ok()).context("a saved schema has no id")?;
-            // A reference needs its version, even if another subject still has that id.
-            let is_present = if lost.referenced.contains(name) {
+            // These need their versions, even if another subject still has the id.
+            let is_present = if lost.referenced.contains(name) || is_revived(&name.0) {
                 registry.any_version(&name.0, Version::Number(name.1)).await.map(|found| found.id == id)
             } else {
                 registry.for_subject(&name.0).definition(SchemaId::Id(id)).await.map(|_| true)
@@ -64,14 +79,9 @@ impl Lost {
                 Err(error) => return Err(error.into()),
             }
             lost.referenced.extend(references(value));
-            lost.revived.extend((is_own(&name.0) && !live.contains(&name.0)).then(|| name.0.clone()));
-            lost.message_indexes.extend(
-                saved
-                    .message_indexes
-                    .get(&name.0)
-                    .filter(|_| !known.contains(&name.0))
-                    .map(|it| (name.0.clone(), it.clone())),
-            );
+            lost.revived.extend(is_revived(&name.0).then(|| name.0.clone()));
+            let config = saved.configs.get(&name.0).filter(|_| !known.contains(&name.0));
+            lost.configs.extend(config.map(|it| (name.0.clone(), it.clone())));
             lost.versions.push((name.clone(), value.clone()));
         }
         lost.versions.reverse();
@@ -83,31 +93,45 @@ impl Lost {
         self.versions.iter().map(|((subject, _), _)| subject.as_str()).collect()
     }
 
-    pub async fn import(self, registry: &Client) -> anyhow::Result<()> {
-        for (subject, indexes) in &self.message_indexes {
-            registry.set_message_indexes(subject, indexes).await.with_context(|| format!("subject {subject}"))?;
-        }
-        let mut hidden = vec![];
-        for (name, mut value) in self.versions {
-            let (subject, version) = &name;
-            let is_live = value["deleted"] != true && self.revived.contains(subject);
+    /// Changes nothing if it can tell that an import would fail.
+    pub async fn import(mut self, registry: &Client, is_dry_run: bool) -> anyhow::Result<()> {
+        for (name @ (subject, version), value) in self.versions.iter_mut().map(|(name, value)| (&*name, value)) {
+            let mode = registry.mode(subject).await?;
+            anyhow::ensure!(!mode.starts_with("READONLY"), "subject {subject} is in the mode {mode}");
             if let Ok(other) = registry.any_version(subject, Version::Number(*version)).await {
                 let problem = format!("version {version} of subject {subject} is now the schema {}", other.id);
                 anyhow::ensure!(
-                    !self.referenced.contains(&name),
+                    !self.referenced.contains(name),
                     "{problem}, but a saved schema refers to the former one"
                 );
                 value["version"] = Value::Null;
             }
-            let version = registry.import(subject, &value).await.with_context(|| format!("subject {subject}"))?;
-            hidden.extend((!is_live).then_some((name.0, version)));
         }
-        for (subject, version) in hidden.into_iter().rev() {
-            // A version that a live one refers to must stay.
-            if let Err(error) = registry.delete(&subject, Some(Version::Number(version)), false).await
-                && !self.referenced.contains(&(subject, version))
-            {
-                return Err(error.into());
+        if is_dry_run {
+            return Ok(());
+        }
+        let mut referenced = vec![];
+        let imported = self.register(registry, &mut referenced).await;
+        for (subject, version) in referenced.into_iter().rev() {
+            // It fails for a version that a live one refers to, which must stay.
+            drop(registry.delete(&subject, Some(Version::Number(version)), false).await);
+        }
+        imported
+    }
+
+    /// Adds the versions that are to be deleted softly, but only after their referrers, to `referenced`.
+    async fn register(&self, registry: &Client, referenced: &mut Vec<Name>) -> anyhow::Result<()> {
+        for (subject, config) in &self.configs {
+            registry.set_config(subject, config.clone()).await.with_context(|| format!("subject {subject}"))?;
+        }
+        for (name @ (subject, _), value) in &self.versions {
+            let version = registry.import(subject, value).await.with_context(|| format!("subject {subject}"))?;
+            if value["deleted"] != true && self.revived.contains(subject) {
+                continue;
+            } else if self.referenced.contains(name) {
+                referenced.push((subject.clone(), version));
+            } else {
+                registry.delete(subject, Some(Version::Number(version)), false).await?;
             }
         }
         Ok(())
@@ -117,7 +141,8 @@ impl Lost {
 #[derive(Default)]
 struct Saved {
     versions: BTreeMap<Name, Value>,
-    message_indexes: BTreeMap<String, String>,
+    /// As the bodies of requests.
+    configs: BTreeMap<String, Value>,
 }
 
 impl Saved {
@@ -151,7 +176,10 @@ async fn with_references(
         }
         for (subject, text) in configs {
             let config: Value = vltava_json::from_slice(text.as_bytes())?;
-            saved.message_indexes.extend(config["messageIndexes"].as_str().map(|it| (subject, it.to_owned())));
+            let settings =
+                CONFIGS.iter().filter_map(|(stored, name)| Some(((*name).to_owned(), config.get(stored)?.clone())));
+            let settings = serde_json::Map::from_iter(settings);
+            saved.configs.extend((!settings.is_empty()).then_some((subject, Value::Object(settings))));
         }
     }
     Ok(saved)
@@ -162,8 +190,7 @@ fn references(value: &Value) -> impl Iterator<Item = Name> {
     value["references"].as_array().into_iter().flatten().filter_map(name)
 }
 
-/// The topic that a subject is named after, in any context.
+/// The topic that a subject is named after, in any context. `key`, `value` or a record's name follows, and has no hyphen.
 fn topic_of(subject: &str) -> Option<&str> {
-    let name = subject.rsplit(':').next()?;
-    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key"))
+    Some(subject.rsplit(':').next()?.rsplit_once('-')?.0)
 }

@@ -11,6 +11,9 @@ use crate::inventory::{Carrier, Kind, LeftBehind, REDRIVE_SUFFIX, SCHEMAS_TOPIC}
 use crate::mirrors::TopicPattern;
 use crate::tiering::restore::{DeletedTopic, Point, RestoreAdmin, Schemas, Source};
 
+/// Of the earlier deleted topics of one name, so many are named.
+const MAX_PREDECESSORS: usize = 5;
+
 pub struct Scope {
     pub source: Source,
     /// Whether the source is this cluster's own directory.
@@ -68,11 +71,14 @@ impl Scope {
         let mut points = BTreeMap::new();
         for (name, topic) in chosen.iter().filter_map(|name| deleted.get_key_value(name)) {
             if topic.id.is_some() {
-                let time = time(topic.time).unwrap_or_default();
+                let time = cut_time(admin, &source, topic.at).await;
                 monitor.notice(format!("topic {name}: the backup has what was written until {time}"))?;
-            } else if topic.has_predecessor {
+            }
+            for at in topic.predecessors.iter().take(MAX_PREDECESSORS) {
+                let time = cut_time(admin, &source, *at).await;
                 monitor.notice(format!(
-                    "topic {name}: only an earlier topic of this name is in the backup; --at restores that"
+                    "warning: topic {name}: an earlier topic of this name is left behind; restore it with `--topics {name} --at \
+                     {time} --as NAME`"
                 ))?;
             }
             let topics = BTreeMap::from_iter(topic.id.clone().map(|id| (name.clone(), id)));
@@ -190,6 +196,11 @@ impl Scope {
     }
 }
 
+/// The earliest `--at` that takes the same point as `at`. If that point is damaged, its restore says so.
+async fn cut_time(admin: &mut RestoreAdmin, source: &Source, at: i64) -> String {
+    time(admin.point(source, Some(at)).await.map_or(at, |point| point.cut_at)).unwrap_or_default()
+}
+
 /// Where a restore reads from.
 #[derive(Default)]
 struct Found {
@@ -271,10 +282,9 @@ async fn find(
             || sources.iter().any(|it| own.created_at < it.created_at)
     };
     if let Some(own) = own.iter().find(|it| from.is_none() && request.topics.is_some() && !is_candidate(it)) {
-        monitor.notice(format!(
-            "warning: this cluster's own backup is not used; for a topic that was deleted here, add --from {} --at TIME",
-            own.directory
-        ))?;
+        let advice = "add --deleted for a topic that was deleted here, or --at TIME for an earlier state";
+        ensure!(!sources.is_empty(), "the object store holds only this cluster's own backup; {advice}");
+        monitor.notice(format!("warning: this cluster's own backup, {}, is not used; {advice}", own.directory))?;
     }
     let own = own.into_iter().find(is_candidate);
     sources.extend(own);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_acl::Operation;
-use vltava_metadata::balancer::REASSIGNMENT_TOOL;
+use vltava_admin_messages::balancer::REASSIGNMENT_TOOL;
 use vltava_metadata::{PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::list_partition_reassignments_response::{

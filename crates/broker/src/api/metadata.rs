@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_acl::{Operation, Resource, ResourceType};
-use vltava_metadata::balancer::REASSIGNMENT_TOOL;
+use vltava_admin_messages::balancer::REASSIGNMENT_TOOL;
 use vltava_metadata::{ClusterImage, PartitionImage, TopicImage};
 use vltava_protocol::make;
 use vltava_protocol::messages::metadata_response::{

@@ -63,11 +63,13 @@ impl<C: Coordinator> ShardSet<C> {
     }
 
     /// Has the shards delete their expired state after each interval, until the set is dropped.
-    pub fn schedule_expiry(self: &Arc<Self>, mut job: Job, interval: Duration) {
-        let set = Arc::downgrade(self);
+    pub fn schedule_expiry(self: &Arc<Self>, job: Job, interval: Duration) {
+        let (set, mut job) = (Arc::downgrade(self), job.with_period(interval));
         task::spawn(async move {
+            // A broker may be restarted more often than that.
+            let mut pause = interval.min(Duration::from_secs(30));
             loop {
-                job.wait(interval).await;
+                job.wait(std::mem::replace(&mut pause, interval)).await;
                 let Some(shards) = set.upgrade().map(|set| set.handles()) else { return };
                 let outcomes =
                     join_all(shards.into_iter().filter(ShardHandle::is_loaded).map(ShardHandle::expire)).await;

@@ -10,9 +10,9 @@ mod verify;
 
 use std::time::Duration;
 
+use vltava_admin::balancer::messages::REASSIGNMENT_TOOL;
 use vltava_client::AdminError;
 use vltava_client::admin::{ByPartition, Partition};
-use vltava_metadata::balancer::REASSIGNMENT_TOOL;
 
 use super::connection::reach;
 use super::exceptions::{self, java_text};

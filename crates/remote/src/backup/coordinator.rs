@@ -72,6 +72,10 @@ impl<'a> Coordinator<'a> {
             };
             let failure = self.take_if_due(access.store_id).await.err();
             failures = if failure.is_some() && is_true(node, ENABLE) { failures.saturating_add(1) } else { 0 };
+            if let Some(newest) = node.image().remote.backup.filter(|it| failures > 0 && it.is_whole) {
+                let age = node.replicas.clock().latest().0.saturating_sub(newest.time.0).max(0).unsigned_abs();
+                job.set_due_since(Duration::from_millis(age).saturating_sub(node.duration(INTERVAL)));
+            }
             node.problems.report(Job::Backup, failure.map(|error| format!("cannot take a backup point: {error}")));
             let is_due =
                 swept_at.is_none_or(|at| node.duration("vltava.remote.storage.sweep.interval.ms") <= at.elapsed());

@@ -21,6 +21,9 @@ const CONCURRENT_WRITES: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDocument {
     pub name: String,
+    /// Empty in the documents of releases up to 0.1.3.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub id: String,
     pub replication_factor: i16,
     pub configs: BTreeMap<String, String>,
     /// The cluster's values of [`RETENTION_CONFIGS`].
@@ -125,6 +128,7 @@ impl TopicDocument {
         let replicas = topic.partitions.first().map_or(1, |first| first.replicas.len() - first.removing_replicas.len());
         Self {
             name: topic.name.clone(),
+            id: topic_id.to_string(),
             replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
             configs: image
                 .configs

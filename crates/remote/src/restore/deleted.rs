@@ -12,15 +12,18 @@ use vltava_types::TopicId;
 use super::points::CONCURRENT_POINTS;
 use super::{Restorer, Wanted};
 use crate::backup::point::{self, Head};
+use crate::catalog::topics::TopicDocument;
 use crate::store::{StoreError, retry_if_corrupt};
 use crate::sweeper::notice::TopicNotice;
-use crate::{document, layout};
+use crate::{catalog, document, layout};
 
 /// A topic in the last point that has it.
 struct LastSaved {
     id: String,
     generation: Option<u64>,
     time: i64,
+    /// Just before the next point.
+    at: i64,
 }
 
 impl Restorer<'_> {
@@ -39,30 +42,56 @@ impl Restorer<'_> {
                 Err(error @ StoreError::Failed(_)) => return Err(error.into()),
                 notice => notice.map_or(i64::MAX, |notice| notice.since),
             };
-            if saved.get(&name).is_none_or(|it| it.generation != Some(generation) && it.time < deleted_at) {
+            let last = saved.get(&name).and_then(|all| all.first());
+            let mut is_newer = last.is_none_or(|it| it.generation != Some(generation) && it.time < deleted_at);
+            if let Some(untiered) = last.filter(|it| is_newer && it.generation.is_none()) {
+                is_newer = self.generation_of(store_id, &name, &untiered.id).await? != Some(generation);
+            }
+            if is_newer {
                 // The notice follows the deletion by up to an interval, and its subjects may have gone with it.
                 let margin_ms = i64::try_from(self.node.task_interval().as_millis() * 2).unwrap_or(i64::MAX);
                 let before = deleted_at.min(self.node.replicas.clock().latest().0).saturating_sub(margin_ms);
                 let mut topic = DeletedTopic::default();
                 topic.time = points.iter().rfind(|it| it.time.0 <= before).or(points.first()).map_or(0, |it| it.time.0);
-                topic.has_predecessor = saved.remove(&name).is_some();
+                topic.predecessors = saved.remove(&name).into_iter().flatten().map(|it| it.at).collect();
                 deleted.insert(name, topic);
             }
         }
-        for (name, LastSaved { id, time, .. }) in saved {
-            let topic = deleted.entry(name).or_default();
-            (topic.id, topic.time) = (Some(id), time);
+        for (name, mut all) in saved {
+            let (topic, LastSaved { id, time, at, .. }) = (deleted.entry(name).or_default(), all.remove(0));
+            (topic.id, topic.time, topic.at) = (Some(id), time, at);
+            topic.predecessors = all.iter().map(|it| it.at).collect();
         }
         Ok(deleted)
     }
 
-    /// Of another cluster, a topic counts as deleted if the newest point lacks it.
+    /// The last generation in which a topic was tiered.
+    pub(super) async fn generation_of(
+        &self,
+        store_id: StoreId,
+        name: &str,
+        id: &str,
+    ) -> Result<Option<u64>, StoreError> {
+        let (parent, mut found) = (layout::topics_directory(store_id), None);
+        for listed in self.store.list(&parent).await?.directories {
+            let Some(generation) = layout::parse_topic_directory(&listed) else { continue };
+            let directory = layout::topic_directory(store_id, name, generation);
+            if directory == format!("{parent}/{listed}")
+                && catalog::read::<TopicDocument>(self.store, &directory).await?.is_some_and(|it| it.id == id)
+            {
+                found = found.max(Some(generation.0));
+            }
+        }
+        Ok(found)
+    }
+
+    /// The deleted topics of each name, newest first. Of another cluster, a topic counts as deleted if the newest point lacks it.
     async fn last_saved(
         &self,
         store_id: StoreId,
         points: &[BackupPoint],
         generation: Option<u64>,
-    ) -> Result<BTreeMap<String, LastSaved>, StoreError> {
+    ) -> Result<BTreeMap<String, Vec<LastSaved>>, StoreError> {
         let read = |point: BackupPoint| async move {
             let key = point::head_key(point);
             (point.time.0, retry_if_corrupt(|| document::read::<Head>(self.store, &key)).await)
@@ -70,7 +99,9 @@ impl Restorer<'_> {
         let reads = Vec::from_iter(points.iter().rev().filter(|it| it.is_whole).map(|point| read(*point).boxed()));
         let mut heads = stream::iter(reads).buffered(CONCURRENT_POINTS);
         let (image, mut newest, mut found) = (self.node.image(), None, BTreeMap::new());
+        let mut next_time = self.node.replicas.clock().latest().0.max(points.last().map_or(0, |it| it.time.0)) + 1;
         while let Some((time, head)) = heads.next().await {
+            let at = std::mem::replace(&mut next_time, time) - 1;
             let topics = match head {
                 Ok(head) => head.topics,
                 // It has just expired.
@@ -89,7 +120,10 @@ impl Restorer<'_> {
                     newest.get(&name).is_some_and(|it| it.id == topic.id)
                 };
                 if !is_live && name != SCHEMAS_TOPIC && generation.is_none_or(|it| topic.generation == Some(it)) {
-                    found.entry(name).or_insert(LastSaved { id: topic.id, generation: topic.generation, time });
+                    let all: &mut Vec<LastSaved> = found.entry(name).or_default();
+                    if all.last().is_none_or(|later| later.id != topic.id) {
+                        all.push(LastSaved { id: topic.id, generation: topic.generation, time, at });
+                    }
                 }
             }
         }

@@ -64,7 +64,7 @@ impl Restorer<'_> {
     ) -> Result<Plan, Failure> {
         if !is_same {
             return Err(Failure::new(
-                "a topic of this name already exists; delete it, leave it out with --topics, or choose another name with --as",
+                "a topic of this name already exists; restore a backup beside it with --as, leave it out with --topics, or delete it",
             ));
         }
         if !options.is_dry_run {

@@ -141,7 +141,11 @@ impl Restorer<'_> {
             self.resume(&image, existing, image.remote.backup_sources.get(&existing).is_some_and(is_same), &options)
                 .await?
         } else {
-            let source = RestoreSource { store_id, generation: topic.generation.map_or(UNTIERED, Generation) };
+            let mut generation = topic.generation;
+            if is_newest && generation.is_none() {
+                generation = self.generation_of(store_id, name, &topic.id).await?;
+            }
+            let source = RestoreSource { store_id, generation: generation.map_or(UNTIERED, Generation) };
             let mut surveys = vec![];
             for index in (0..).take(topic.document.start_offsets.len()) {
                 let entry = saved.partitions.get(&(topic.id.clone(), index));
@@ -152,10 +156,18 @@ impl Restorer<'_> {
             let mut surveys: Vec<Survey> = stream::iter(surveys).buffered(CONCURRENT_REQUESTS).try_collect().await?;
             let mut document = topic.document.clone();
             if is_newest
-                && topic.generation.is_some()
+                && generation.is_some()
                 && let Some((newer, tiered)) = self.survey_tiered(source, name).await?
             {
+                let ends = |surveys: &[Survey]| Vec::from_iter(surveys.iter().map(|it| it.report.end_offset));
+                let saved_ends = ends(&surveys);
                 (document, surveys) = (newer, newest(surveys, tiered));
+                let is_untiered =
+                    options.configs.get("remote.storage.enable").is_some_and(|it| it.eq_ignore_ascii_case("false"));
+                if is_untiered && ends(&surveys) != saved_ends {
+                    let advice = "restore it as a tiered topic, or take only the backup with --at";
+                    return Err(Failure::new(format!("only tiered segments have its newest records; {advice}")));
+                }
             }
             target.clone_into(&mut document.name);
             surveys.iter_mut().for_each(|survey| target.clone_into(&mut survey.report.topic));

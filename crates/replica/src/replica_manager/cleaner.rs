@@ -7,6 +7,7 @@ mod status;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use futures::FutureExt as _;
@@ -43,8 +44,8 @@ struct Passes {
     /// Logs whose last pass was abandoned, with the end of their backoff. Without it, a log on a full disk would at
     /// once be chosen as the dirtiest again.
     backing_off: BTreeMap<TopicPartition, Instant>,
-    /// Whether a pass has cleaned a log since [`Passes::has_progressed`].
-    has_cleaned: bool,
+    /// Whether a pass has taken a step since [`Passes::has_progressed`].
+    has_worked: Arc<AtomicBool>,
     config: Option<CleanerConfig>,
     status: Arc<Mutex<CleanerStatus>>,
 }
@@ -79,8 +80,10 @@ impl LogCleaner {
             let Some(cleaner) = cleaner.upgrade() else { return };
             while let Some((partition, pass, config)) = passes.next_pass(&cleaner).await {
                 let (id, outcome_sender, budget) = (partition.id(), outcome_sender.clone(), Arc::clone(&budget));
+                let has_worked = Arc::clone(&passes.has_worked);
                 let task = task::spawn(async move {
-                    let cleaning = AssertUnwindSafe(clean(&partition, pass, &config, &budget)).catch_unwind().await;
+                    let cleaning =
+                        AssertUnwindSafe(clean(&partition, pass, &config, &budget, &has_worked)).catch_unwind().await;
                     // A pass that sent no outcome would occupy its cleaner thread forever.
                     let outcome = cleaning.unwrap_or_else(|_| {
                         tracing::error!(
@@ -94,7 +97,7 @@ impl LogCleaner {
                 });
                 passes.in_progress.insert(id, task);
             }
-            if passes.has_progressed() {
+            if passes.has_progressed() && !cleaner.clock.is_unchecked() {
                 job.succeed_now();
             }
         }
@@ -121,7 +124,7 @@ impl Passes {
             in_progress: BTreeMap::new(),
             uncleanable: BTreeMap::new(),
             backing_off: BTreeMap::new(),
-            has_cleaned: false,
+            has_worked: Arc::default(),
             config: None,
             status: Arc::clone(status),
         }
@@ -178,9 +181,10 @@ impl Passes {
         .await
     }
 
-    /// Whether a log was cleaned since the last call, or none needs it. A busy cleaner always has a pass in progress.
-    fn has_progressed(&mut self) -> bool {
-        std::mem::take(&mut self.has_cleaned) || (self.in_progress.is_empty() && self.backing_off.is_empty())
+    /// Whether no log is stuck, and a pass has advanced since the last call or none is needed.
+    fn has_progressed(&self) -> bool {
+        let is_stuck = !self.backing_off.is_empty() || self.status.lock().uncleanable_partitions > 0;
+        (self.has_worked.swap(false, Ordering::Relaxed) || self.in_progress.is_empty()) && !is_stuck
     }
 
     fn is_uncleanable(&self, partition: &Partition) -> bool {
@@ -190,7 +194,6 @@ impl Passes {
     fn on_pass_ended(&mut self, partition: &Partition, outcome: &Outcome) {
         self.in_progress.remove(&partition.id());
         if let (Outcome::Cleaned(stats), Some(config)) = (outcome, self.config) {
-            self.has_cleaned = true;
             self.status.lock().on_cleaned(stats, config.options.map.max_keys());
         }
         if let (Outcome::TryLater, Some(config)) = (outcome, self.config) {

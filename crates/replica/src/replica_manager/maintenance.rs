@@ -70,7 +70,7 @@ impl Maintenance {
         if self.config.is_cleanup_paused(now) {
             return true;
         }
-        let mut has_succeeded = true;
+        let mut has_succeeded = !self.context.clock.is_unchecked();
         for partition in self.partitions.all() {
             let mark = partition.age_producers(self.progress.get(partition.id()).idle_mark, now, expiration_ms);
             self.progress.update(partition.id(), |entry| entry.idle_mark = mark);

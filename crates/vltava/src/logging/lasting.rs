@@ -2,9 +2,10 @@
 //!
 //! Code that meets a condition on each attempt logs it each time, under a name that says how often at least:
 //! `every-second`, `every-30-seconds` or `every-5-minutes`. This layer drops the repeats. The condition has ended when
-//! they stop. Two events are repeats if their call site and their fields are equal, apart from numbers.
+//! they stop. Two events are repeats if their call site and their fields are equal, apart from numbers other than ids.
 //!
-//! OpenRaft warns of each failed attempt to reach a node, in varying words. Only their call site is compared.
+//! OpenRaft warns of each failed attempt to reach a node, in varying words. Only their call site and their
+//! `target` are compared. It also stops warning of a node that is still down, so its conditions get no end.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -38,7 +39,8 @@ struct Conditions {
 }
 
 struct Condition {
-    text: String,
+    /// `None` if its end is not logged.
+    text: Option<String>,
     first: Instant,
     last: Instant,
     /// It has ended after this time without a repeat.
@@ -46,7 +48,7 @@ struct Condition {
     repeats: u64,
 }
 
-/// An event's message and other fields, without the numbers.
+/// An event's message and other fields, without counts and measurements.
 #[derive(Default)]
 struct Text(Vec<String>);
 
@@ -70,13 +72,14 @@ impl<S: Subscriber, L: Layer<S>> Layer<S> for LastingConditions<L> {
         let mut text = Text::default();
         event.record(&mut text);
         let text = text.0.join("; ");
-        let key = (site.callsite(), if is_raft { String::new() } else { text.clone() });
+        let subject = if is_raft { text.split(' ').find(|word| word.starts_with("target=")) } else { Some(&*text) };
+        let key = (site.callsite(), subject.unwrap_or_default().to_owned());
         let mut conditions = self.conditions.lock();
         if !conditions.is_watched {
             let shared = Arc::clone(&self.conditions);
             conditions.is_watched = std::thread::Builder::new().spawn(move || watch(&shared)).is_ok();
         }
-        let is_new = conditions.is_new(key, text, silence, Instant::now());
+        let is_new = conditions.is_new(key, (!is_raft).then_some(text), silence, Instant::now());
         drop(conditions);
         if !is_new {
             self.recorder.on_event(event, context);
@@ -86,7 +89,7 @@ impl<S: Subscriber, L: Layer<S>> Layer<S> for LastingConditions<L> {
 }
 
 impl Conditions {
-    fn is_new(&mut self, key: (Identifier, String), text: String, silence: Duration, now: Instant) -> bool {
+    fn is_new(&mut self, key: (Identifier, String), text: Option<String>, silence: Duration, now: Instant) -> bool {
         let is_full = self.lasting.len() >= MAX_CONDITIONS;
         match self.lasting.entry(key) {
             Entry::Occupied(mut known) => {
@@ -118,7 +121,8 @@ fn watch(conditions: &Mutex<Conditions>) {
         let is_watched = locked.is_watched;
         drop(locked);
         for Condition { text, first, last, repeats, .. } in ended {
-            tracing::info!(repeats, seconds = (last - first).as_secs(), "this has ended: {text}");
+            let Some(text) = text else { continue };
+            tracing::info!(repeats, seconds = (last - first).as_secs(), "this has stopped recurring: {text}");
         }
         if !is_watched {
             return;
@@ -134,9 +138,15 @@ impl Visit for Text {
         }
     }
 
-    fn record_i64(&mut self, _: &Field, _: i64) {}
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        if field.name().ends_with("_id") {
+            self.record_debug(field, &value);
+        }
+    }
 
-    fn record_u64(&mut self, _: &Field, _: u64) {}
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.record_i64(field, value.cast_signed());
+    }
 }
 
 #[cfg(test)]
@@ -160,8 +170,8 @@ mod tests {
         let conditions = Arc::clone(&lasting.conditions);
         let subscriber = tracing_subscriber::registry().with(Count(Arc::clone(&logged))).with(lasting);
         let _guard = tracing::subscriber::set_default(subscriber);
-        for (attempt, partition) in ["t-0", "t-0", "t-1", "t-0"].into_iter().enumerate() {
-            tracing::error!(name: "every-5-minutes", attempt, %partition, "stuck");
+        for (attempt, node_id) in [1, 1, 2, 1].into_iter().enumerate() {
+            tracing::error!(name: "every-5-minutes", attempt, node_id, "stuck");
             tracing::warn!("an event");
         }
         assert_eq!([*logged.lock(), *repeated.lock()], [6, 2]);
@@ -171,7 +181,7 @@ mod tests {
             Vec::from_iter(ended.into_iter().map(|condition| (condition.text, condition.repeats)))
         };
         assert_eq!(ended_after(10), []);
-        assert_eq!(ended_after(11), [("stuck; partition: t-0".to_owned(), 2)]);
+        assert_eq!(ended_after(11), [(Some("stuck; node_id: 1".to_owned()), 2)]);
         assert!(conditions.lock().lasting.is_empty());
     }
 }

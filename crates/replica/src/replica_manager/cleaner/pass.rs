@@ -1,6 +1,7 @@
 //! Drives one compaction pass over one log, step by step and within the cleaner's I/O limit.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::time::Instant;
 use vltava_host::{clock, task};
@@ -34,6 +35,7 @@ pub(super) async fn clean(
     mut pass: CleaningPass,
     config: &CleanerConfig,
     budget: &Quota,
+    has_worked: &AtomicBool,
 ) -> Outcome {
     let started = Instant::now();
     loop {
@@ -50,6 +52,7 @@ pub(super) async fn clean(
         pass = returned;
         match progress {
             Ok(Progress::Worked(bytes)) => {
+                has_worked.store(true, Ordering::Relaxed);
                 let pause = budget.pause_after(bytes, config.max_bytes_per_second, Instant::now());
                 if pause.is_zero() {
                     tokio::task::yield_now().await;
