@@ -153,7 +153,8 @@ fn rank_for_bytes(layout: &Layout<'_>, step: Step, mean: u64) -> Option<impl Ord
     let (heavy, light) = (layout.loads[from].bytes, layout.loads[to].bytes);
     // A joining broker takes its share of every topic, because the topics that are large now may be small tomorrow.
     let (surplus, is_filling) = (layout.topic_surplus(partition, from, to), !layout.joining.is_empty());
-    if weight == 0 || weight >= heavy - light || (is_filling && surplus <= 0) {
+    let has_share = surplus <= 0 && layout.loads[from].partitions.len() <= layout.loads[to].partitions.len() + 1;
+    if weight == 0 || weight >= heavy - light || (is_filling && has_share) {
         return None;
     }
     // The band around the mean, shifted to lie between the two if racks or disks keep both on one side.

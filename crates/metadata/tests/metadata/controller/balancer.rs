@@ -317,7 +317,7 @@ fn a_replica_that_missed_an_unverified_election_stays_until_the_leader_has_commi
 fn a_repair_redirects_an_operators_reassignment_that_cannot_complete() {
     let mut world = world("up 1 2 3 4; create t on=1,2; down 2; reassign t-0 2,3");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
-    assert_eq!(counts(&world), [1, 0, 1, 0]);
+    assert_eq!(counts(&world), [0, 0, 1, 1], "the operator has emptied broker 1");
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn size(topic: &str, partition: u64, time: u64) -> u64 {
     match topic.split_once('-') {
         // Four jobs run in turn, and retention empties each topic after eight hours.
         Some(("batch", job)) => {
-            let age = (hour + 24 - 6 * job.parse::<u64>().unwrap()) % 24;
+            let age = (hour + 24 - 6 * job.parse::<u64>().expect("a number")) % 24;
             if age < 8 { 4 * mean * (age + 1).min(3) } else { 0 }
         }
         // A replay fills one partition for three hours on every third day.
@@ -60,7 +60,7 @@ impl Model {
     fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
         let (image, time) = (&self.world.image, self.world.now_ms.unsigned_abs() / 1000);
         let size =
-            |id: TopicPartition| (self.size)(image.topic_name(id.topic_id).unwrap(), id.partition.0 as u64, time);
+            |id: TopicPartition| (self.size)(&image.topics[&id.topic_id].name, id.partition.0 as u64, time);
         image.partitions().map(|(id, _)| (id, size(id))).collect()
     }
 
@@ -111,14 +111,14 @@ impl Model {
         assert!(copied * 5 <= necessary * 6 && copied * 5 >= necessary * 4, "{copied} bytes instead of {necessary}");
         let (image, assignment) = (self.world.image.clone(), self.assignment());
         for (id, partition) in image.partitions() {
-            let used = BTreeSet::from_iter(partition.replicas.iter().map(|id| &image.broker(*id).unwrap().rack));
+            let used = BTreeSet::from_iter(partition.replicas.iter().map(|id| &image.brokers[id].rack));
             assert_eq!((partition.isr.len(), partition.replicas.len(), used.len()), (3, 3, racks), "{id:?}");
         }
         for topic in image.topics.values().filter(|topic| topic.partitions.len() >= 12) {
             let hosts = image.replica_counts.iter().filter(|(_, count)| **count > 0);
             let led =
                 Vec::from_iter(hosts.map(|(id, _)| topic.partitions.iter().filter(|it| it.replicas[0] == *id).count()));
-            assert!(led.iter().max().unwrap() - led.iter().min().unwrap() <= 1, "{} has {led:?}", topic.name);
+            assert!(led.iter().all(|one| led.iter().all(|other| one.abs_diff(*other) <= 1)), "{} has {led:?}", topic.name);
         }
         self.pass(DAY + HOUR / 2, HOUR / 2);
         assert_eq!(self.assignment(), assignment);
