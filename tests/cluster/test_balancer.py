@@ -312,8 +312,11 @@ def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_clust
 def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluster, tmp_path, tool):
     cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT, default_replication_factor="2")
     create_topic(cluster, TOPIC, 6, replicas=2)
+    create_topic(cluster, "empty", 3, replicas=2)
     written = fill(cluster, TOPIC, [16] * 6)
+    wait_for("the sizes", lambda: all((size or 0) > 6 << 20 for size in by_broker(cluster, "bytes").values()))
     add_node(cluster, 3)
+    wait_for_replicas(cluster, {1: 2, 2: 2, 3: 2}, "empty")
     wait_for("moves", lambda: sum(len(replicas) == 3 for replicas in assignment(cluster, TOPIC).values()) == 4)
     program = [binary(), "kafka-reassign-partitions"] if tool == "vltava" else java_command(REASSIGN_PARTITIONS)
 
@@ -324,12 +327,14 @@ def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluste
         return done.stdout
 
     topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"
-    topics.write_text(json.dumps({"version": 1, "topics": [{"topic": TOPIC}]}))
+    topics.write_text(json.dumps({"version": 1, "topics": [{"topic": TOPIC}, {"topic": "empty"}]}))
     plan.write_text(run("--generate", "--topics-to-move-json-file", topics, "--broker-list", "1,2").strip().splitlines()[-1])
     run("--execute", "--reassignment-json-file", plan)
     configure(cluster, throttle_bytes_per_second=100 << 20)
     wait_for_replicas(cluster, {1: 6, 2: 6})
+    wait_for_replicas(cluster, {1: 3, 2: 3}, "empty")
     assert "still in progress" not in run("--verify", "--reassignment-json-file", plan)
+    create_topic(cluster, "later", 3, replicas=2)
     let_it_plan()
     assert (by_broker(cluster, "condition")[3], by_broker(cluster, "replicas")[3]) == ("emptied", 0)
     assert read_all(cluster.bootstrap, TOPIC, 6) == written

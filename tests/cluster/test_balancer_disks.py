@@ -149,7 +149,7 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt_in_another(tmp_path, is_
     victim.settings["log.dirs"] = f"{good},{failing}"
     try:
         create_topic(cluster.start(), TOPIC, 6, replicas=2)
-        written = fill(cluster, TOPIC, [4] * 6)
+        written = fill(cluster, TOPIC, [16] * 6)
         wait_for("the logs", lambda: len(hosted(good) | hosted(failing)) == 4)
         lost, before = hosted(failing), assignment(cluster, TOPIC)
         assert lost
@@ -158,8 +158,12 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt_in_another(tmp_path, is_
         failing.rename(victim.directory / "pulled")
         failing.write_text("no disk")
         cluster.start()
-        written |= {(index, 4 + offset): value for (index, offset), value in fill(cluster, TOPIC, [1] * 6).items()}
-        configure(cluster, dead_broker_timeout_ms=1000)
+        written |= {(index, 16 + offset): value for (index, offset), value in fill(cluster, TOPIC, [1] * 6).items()}
+        configure(cluster, throttle_bytes_per_second=1000, dead_broker_timeout_ms=1000)
+        wait_for("the new logs", lambda: lost <= hosted(good), 60)
+        let_it_plan()
+        assert status(cluster)["completed_moves"] == 0, "the throttle applies"
+        configure(cluster, throttle_bytes_per_second=100 * MIB)
 
         def is_rebuilt():
             partitions = cluster.topic(TOPIC).values()
@@ -168,9 +172,9 @@ def test_the_replicas_of_a_failed_directory_are_rebuilt_in_another(tmp_path, is_
         wait_for("the repairs", lambda: status(cluster)["completed_moves"] >= len(lost) and is_rebuilt(), 60)
         wait_settled(cluster)
         assert (assignment(cluster, TOPIC), status(cluster)["completed_moves"]) == (before, len(lost))
-        assert lost <= hosted(good)
-        written |= {(index, 5 + offset): value for (index, offset), value in fill(cluster, TOPIC, [2] * 6).items()}
+        written |= {(index, 17 + offset): value for (index, offset), value in fill(cluster, TOPIC, [2] * 6).items()}
 
+        configure(cluster, dead_broker_timeout_ms=900_000)
         victim.stop()
         failing.unlink()
         (victim.directory / "pulled").rename(failing)

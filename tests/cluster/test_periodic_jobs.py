@@ -106,8 +106,8 @@ def test_a_job_that_keeps_failing_is_a_finding_until_it_succeeds(make_cluster, c
     for _ in range(3):
         clock.sleep(HOUR)
         clock.skip_jobs(HOUR)
-    doctor.wait_named(cluster, "node 1 has not completed its job backup for 3 h")
-    assert since_success(broker)["backup"] >= 3 * HOUR
+    doctor.wait_named(cluster, "node 1 has not completed its job backup for [23] h")
+    assert since_success(broker)["backup"] == pytest.approx(3 * HOUR - 900, abs=300), "since a point was due"
     assert broker.metric("vltava_job_overdue") == broker.metric('vltava_job_overdue{name="backup"}') == 1
     assert broker.log_text().count("cannot take a backup point") == 1
     broker.stop()

@@ -63,10 +63,13 @@ class Life:
     def live_a_day(self, night):
         self.applications.work(self.day)
         # Each week's inspection takes the first two hours of the next.
-        for hours in (2 if self.day and self.day % WEEK == 0 else 4, 6):
-            if self.day % WEEK == 2:
-                self.applications.note(self.day)
-            self.clock.run(self.cluster.brokers, hours * HOUR)
+        hours = 8 if self.day and self.day % WEEK == 0 else 10
+        for _ in range(3 if self.day % WEEK == 2 else 0):
+            self.applications.note(self.day)
+            self.clock.run(self.cluster.brokers, HOUR)
+            self.clock.run(self.cluster.brokers, HOUR)
+            hours -= 2
+        self.clock.run(self.cluster.brokers, hours * HOUR)
         if night == "running":
             self.clock.run(self.cluster.brokers, 14 * HOUR)
         elif night == "stopped":
@@ -162,9 +165,9 @@ class Life:
         return sample
 
     def check_tiers(self):
-        """A local segment is closed after a week, and kept for a day. A day's two notes are uploaded apart, and merged."""
+        """A local segment is closed after a week, and kept for a day. A day's notes are uploaded apart, and merged."""
         ranges = re.findall(rf"/{HISTORY}-\d+/0/(\d+)\.(\d+)-\S+\.log", " ".join(self.store.objects()))
-        assert {int(end) - int(base) for base, end in ranges} >= {1, 2}, ranges
+        assert any(one[0] == other[0] and one[1] < other[1] for one in ranges for other in ranges), ranges
         for broker in self.cluster.brokers:
             first = min(int(it.stem) for it in log_files.partition_directory(broker, TIERED, 0).glob("*.log"))
             written = self.applications.written[TIERED]

@@ -1,7 +1,7 @@
 //! How fast the balancer's moves may copy without delaying this broker's producers.
 //!
-//! The broker learns the 99th percentile of its produce times while no move runs. Moves start slowly. Their rate grows with
-//! each period in which that percentile holds, and is halved after any other.
+//! The broker learns the 99th percentile of its produce times while no move runs. Moves start slowly. Their rate grows while
+//! at most one request in a hundred is slower than that, and is halved when more are.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,6 +19,9 @@ const IDLE_GROWTH: f64 = 4.0;
 
 /// The quiet times are those of about the last hundred periods.
 const MEMORY: f64 = 0.99;
+
+/// An allowance or a debt of slow requests is worth at most so many periods.
+const MAX_ALLOWANCE_PERIODS: f64 = 20.0;
 
 /// Each bucket is a quarter of a doubling wide, and the last begins at a minute.
 const BUCKETS: usize = 104;
@@ -38,6 +41,8 @@ pub(crate) struct SharedPace {
 pub(crate) struct Pace {
     quiet: [f64; BUCKETS],
     rate: f64,
+    /// How many more slow requests the percentile allows. One period may have too few requests to tell.
+    allowance: f64,
 }
 
 impl Default for SharedPace {
@@ -64,7 +69,7 @@ impl SharedPace {
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { quiet: [0.0; BUCKETS], rate: MAX_RATE }
+        Self { quiet: [0.0; BUCKETS], rate: MAX_RATE, allowance: 0.0 }
     }
 }
 
@@ -77,11 +82,15 @@ impl Pace {
         if total(counts) > 0 && (!is_moving || self.rate <= MIN_RATE) {
             self.quiet.iter_mut().zip(counts).for_each(|(quiet, count)| *quiet = *quiet * MEMORY + f64::from(*count));
         }
+        let earned = total(counts) as f64 / 100.0;
+        let limit = if is_moving { earned * MAX_ALLOWANCE_PERIODS } else { 0.0 };
+        self.allowance = (self.allowance + earned - slow as f64).clamp(-limit, limit);
         let factor = match total(counts) {
             0 => IDLE_GROWTH,
             _ if !is_moving => 0.0,
+            _ if self.allowance >= 0.0 => GROWTH,
             total if slow * 100 > total => 0.5,
-            _ => GROWTH,
+            _ => 1.0,
         };
         self.rate = (self.rate * factor).clamp(MIN_RATE, MAX_RATE);
         self.rate as u64
@@ -135,6 +144,18 @@ mod tests {
     fn harmless_moves_reach_the_default_throttle_in_a_minute() {
         assert!(run(&mut quiet(), 60, true, |_| 5)[59] > 100 * MIB);
         assert_eq!(Pace::default().after(&[0; BUCKETS], true), MAX_RATE as u64);
+    }
+
+    #[test]
+    fn rare_slow_requests_among_few_do_not_hold_up_the_moves() {
+        let mut pace = Pace::default();
+        let mut after = |period: usize, is_moving| {
+            let mut counts = [0; BUCKETS];
+            (counts[40], counts[60]) = (50, u32::from(period.is_multiple_of(3)));
+            pace.after(&counts, is_moving)
+        };
+        (0..100).for_each(|period| _ = after(period, false));
+        assert!((0..90).fold(0, |_, period| after(period, true)) > 100 * MIB);
     }
 
     #[test]

@@ -259,7 +259,7 @@ pub struct DuplicateLog {
 
 /// Whether `candidate` should be used instead of `found`. If exactly one claims to have replaced the other, it wins
 /// unless the other [stayed in use](DuplicateLog::stays). Otherwise the higher leader epoch wins, then the higher log
-/// end offset.
+/// end offset. An empty log has no epoch, so its offset comes first.
 #[must_use]
 pub fn is_newer(candidate: &DuplicateLog, found: &DuplicateLog) -> bool {
     let has_replaced =
@@ -267,6 +267,9 @@ pub fn is_newer(candidate: &DuplicateLog, found: &DuplicateLog) -> bool {
     match (has_replaced(candidate, found), has_replaced(found, candidate)) {
         (Some(has_replaced), None) => has_replaced,
         (None, Some(has_replaced)) => !has_replaced,
+        _ if [candidate, found].iter().any(|it| it.latest_epoch < LeaderEpoch(0)) => {
+            (candidate.log_end_offset, candidate.latest_epoch) > (found.log_end_offset, found.latest_epoch)
+        }
         _ => (candidate.latest_epoch, candidate.log_end_offset) > (found.latest_epoch, found.log_end_offset),
     }
 }
@@ -302,6 +305,9 @@ mod tests {
         check(duplicate(1, None, 3, 20), duplicate(2, None, 3, 10));
         check(duplicate(1, None, 4, 10), duplicate(2, None, 3, 20));
         check(duplicate(1, Some(3), 3, 20), duplicate(2, None, 3, 10));
+        // The first was rebuilt after all records had been deleted.
+        check(duplicate(1, None, -1, 20), duplicate(2, None, 3, 10));
+        check(duplicate(1, None, 3, 10), duplicate(2, None, -1, 0));
         // A source that stayed in use may have been truncated since, too.
         check(DuplicateLog { stays: true, ..duplicate(1, None, 3, 10) }, duplicate(2, Some(1), 3, 20));
         assert!(!is_newer(&duplicate(1, None, 3, 10), &duplicate(2, None, 3, 10)), "a tie keeps the log found first");

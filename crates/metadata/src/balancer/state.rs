@@ -30,7 +30,7 @@ pub struct BalancerImage {
 pub enum Vacancy {
     /// It is new, or the balancer has taken its replicas. The balancer fills it once.
     Joining,
-    /// An operator's reassignment has taken its last replica. The balancer gives it none unasked.
+    /// An operator's reassignment has taken its last replica. It gets none until an operator asks for that.
     Emptied,
 }
 
@@ -158,6 +158,11 @@ impl BalancerImage {
     pub fn repair_directory(&self, partition: TopicPartition, broker_id: BrokerId) -> Option<DirectoryId> {
         self.moves.get(&partition).filter(|own| own.reason == Reason::Repair)?;
         self.target_directory(partition, broker_id)
+    }
+
+    /// Whether a broker is the last choice for new partitions.
+    pub(crate) fn is_withdrawn(&self, broker_id: BrokerId) -> bool {
+        self.brokers.contains_key(&broker_id) || self.vacancies.get(&broker_id) == Some(&Vacancy::Emptied)
     }
 
     #[must_use]

@@ -24,7 +24,7 @@ use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 use moves::Progress;
 pub(super) use moves::on_assigned_by_operator;
-pub(super) use vacancies::{on_relieved_by_operator, set_vacancy};
+pub(super) use vacancies::{on_relieved_by_operator, on_used_by_operator, set_vacancy};
 
 /// The least time between two plans, and between two that an operator's request is waiting for.
 const MIN_PLAN_GAP_MS: i64 = 250;
@@ -146,7 +146,7 @@ impl Controller {
         for &broker_id in image.balancer.brokers.keys().filter(|id| !basis.conditions.contains_key(id)) {
             draft.push(MetadataRecord::Balancer(BalancerRecord::Broker { broker_id, state: None }));
         }
-        vacancies::forget_outdated(&mut draft, &basis.conditions);
+        vacancies::forget_unregistered(&mut draft, &basis.conditions);
         if image.balancer.is_paused {
             return draft.into_records();
         }

@@ -65,7 +65,7 @@ pub(super) fn place_more(
 ) -> Vec<BrokerId> {
     let image = &draft.image;
     let is_usable =
-        |id: &BrokerId| image.is_active(*id) && !image.balancer.brokers.contains_key(id) && !draft.is_cordoned(*id);
+        |id: &BrokerId| image.is_active(*id) && !image.balancer.is_withdrawn(*id) && !draft.is_cordoned(*id);
     let rack = |broker_id: BrokerId| image.broker(broker_id).and_then(|broker| broker.rack.as_deref());
     let mut replicas = current.to_vec();
     while replicas.len() < count {
@@ -148,7 +148,7 @@ fn candidates(draft: &Draft<'_>, topic_id: TopicId) -> Vec<Candidate> {
             broker_id,
             rack,
             is_active: image.is_active(broker_id),
-            is_withdrawn: image.balancer.brokers.contains_key(&broker_id),
+            is_withdrawn: image.balancer.is_withdrawn(broker_id),
             lacks_space: draft.lacks_space(broker_id, &settings),
             leaders,
             replicas,

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use vltava_types::{BrokerId, ErrorCode, TopicPartition};
 
-use super::balancing::{on_assigned_by_operator, on_relieved_by_operator};
+use super::balancing::{on_assigned_by_operator, on_relieved_by_operator, on_used_by_operator};
 use super::draft::{Draft, error};
 use super::placement::check_manual_assignment;
 use super::{Controller, ControllerError, Decision, Reassignment};
@@ -38,10 +38,14 @@ impl Controller {
                 };
                 if answer.is_ok() {
                     on_assigned_by_operator(&mut draft, partition, reassignment.replicas.is_some());
+                    on_used_by_operator(&mut draft, partition);
                 }
-                if let (Ok(()), Some(target)) = (&answer, &reassignment.replicas) {
-                    let before = image.partition(partition.topic_id, partition.partition).into_iter();
-                    relieved.extend(before.flat_map(|it| it.target_replicas()).filter(|id| !target.contains(id)));
+                let before = image.partition(partition.topic_id, partition.partition);
+                if let (Ok(()), Some(target), Some(before)) = (&answer, &reassignment.replicas, before) {
+                    // The operator may not know of the balancer's new replicas.
+                    let is_known =
+                        |id| !before.adding_replicas.contains(&id) || !image.balancer.is_moving_unasked(partition);
+                    relieved.extend(before.target_replicas().filter(|id| !target.contains(id) && is_known(*id)));
                 }
                 (partition, answer)
             })

@@ -2,7 +2,7 @@
 
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition};
 
-use super::balancing::on_assigned_by_operator;
+use super::balancing::{on_assigned_by_operator, on_used_by_operator};
 use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
 use super::metric_names::MetricNames;
@@ -307,6 +307,9 @@ fn add_partition(draft: &mut Draft<'_>, record: PartitionRecord, is_manual: bool
     let partition = TopicPartition { topic_id: record.topic_id, partition: record.partition };
     draft.push(MetadataRecord::Partition(record));
     on_assigned_by_operator(draft, partition, is_manual);
+    if is_manual {
+        on_used_by_operator(draft, partition);
+    }
 }
 
 fn delete_topic(draft: &mut Draft<'_>, selector: &TopicSelector) -> Result<(TopicId, String), ControllerError> {

@@ -78,6 +78,8 @@ impl FeatureUpdate {
             Err("The feature cannot be disabled: the logs may hold data that cannot be read without it.")
         } else if self.level < finalized && name == super::CONTROLLER_VERSION.name {
             Err("The feature cannot be downgraded: a release without it would forget the cluster's formation id.")
+        } else if self.level < finalized && name == super::BALANCER_VERSION.name {
+            Err("The feature cannot be downgraded: a release without it cannot read the balancer's state.")
         } else if self.level < finalized && name == super::REMOTE_STORAGE_VERSION.name {
             Err("The feature cannot be downgraded: a release without it cannot read the merges in the metadata log.")
         } else {

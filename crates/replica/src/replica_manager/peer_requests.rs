@@ -65,8 +65,10 @@ impl PeerRequests {
         };
         let is_balanced = |id| {
             let image = self.broker.committed_image();
-            image.balancer.moves.contains_key(&id)
-                && self.broker.assignment(id, &image).is_some_and(|it| it.adding_replicas.contains(&hello.follower))
+            let is_added =
+                self.broker.assignment(id, &image).is_some_and(|it| it.adding_replicas.contains(&hello.follower));
+            (is_added && image.balancer.moves.contains_key(&id))
+                || image.balancer.repair_directory(id, hello.follower).is_some()
         };
         let follower_quota = self.quota_of(hello.follower);
         let throttle = Throttle {

@@ -122,7 +122,10 @@ impl Balancing {
             return;
         };
         let image = &draft.image;
-        let advancing = image.balancer.moves.iter().filter(|(id, _)| obstacle(draft, **id).is_none());
+        let advancing = image.balancer.moves.iter().filter(|(id, own)| {
+            let is_rebuilding = own.directories.iter().any(|it| self.rebuilding_since_ms.contains_key(&(it.0, **id)));
+            is_rebuilding || obstacle(draft, **id).is_none()
+        });
         let mut running = Vec::from_iter(advancing.map(|(_, own)| own.reason));
         for _ in 0..MAX_STARTS {
             let has_place = |next: &mut PlannedMove| {
@@ -294,6 +297,9 @@ fn start(draft: &mut Draft<'_>, planned: &PlannedMove, is_requested: bool) -> bo
         if !draft.image.is_active(broker) {
             set_vacancy(draft, broker, Some(Vacancy::Joining));
         }
+    }
+    if is_requested && !reason.is_urgent() {
+        vacancies::on_used_by_operator(draft, id);
     }
     if is_pinned && !keeps_pin {
         draft.push(MetadataRecord::Balancer(BalancerRecord::Pinned { partition: id, is_pinned: false }));

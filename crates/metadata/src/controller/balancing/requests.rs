@@ -78,9 +78,10 @@ fn change(draft: &mut Draft<'_>, request: &BalancerRequest) -> Result<(), Contro
             check_known(&before, brokers)?;
             check_positive(*state != Some(BrokerState::Draining { max_moves: 0 }))?;
             for &broker_id in brokers {
-                let is_draining = matches!(before.balancer.brokers.get(&broker_id), Some(BrokerState::Draining { .. }));
                 let is_emptied = before.balancer.vacancies.get(&broker_id) == Some(&Vacancy::Emptied);
-                if state.is_none() && (is_draining || (is_emptied && !before.balancer.is_in_maintenance(broker_id))) {
+                let is_reused = state.is_none() && is_emptied && !before.balancer.is_in_maintenance(broker_id);
+                // A drained broker is filled when it is active again.
+                if is_reused || matches!(state, Some(BrokerState::Draining { .. })) {
                     set_vacancy(draft, broker_id, Some(Vacancy::Joining));
                 }
                 if draft.image.balancer.brokers.get(&broker_id) != state.as_ref() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_types::BrokerId;
+use vltava_types::{BrokerId, TopicPartition};
 
 use super::moves::cancel_move;
 use crate::balancer::{BalancerRecord, Condition, Vacancy};
@@ -57,17 +57,23 @@ pub(in crate::controller) fn on_relieved_by_operator(draft: &mut Draft<'_>, brok
             });
             filling.for_each(|(id, _)| _ = cancel_move(draft, *id));
         }
-        set_vacancy(draft, broker_id, is_empty(&draft.image, broker_id).then_some(Vacancy::Emptied));
+        let is_emptied = vacancy == Some(&Vacancy::Emptied) || is_empty(&draft.image, broker_id);
+        set_vacancy(draft, broker_id, is_emptied.then_some(Vacancy::Emptied));
     }
 }
 
-/// Forgets the vacancies of unregistered brokers, and of emptied ones that have got a replica.
-pub(super) fn forget_outdated(draft: &mut Draft<'_>, conditions: &BTreeMap<BrokerId, Condition>) {
-    let image = draft.image.clone();
-    for (&id, &vacancy) in &image.balancer.vacancies {
-        if !conditions.contains_key(&id) || (vacancy == Vacancy::Emptied && !is_empty(&image, id)) {
-            set_vacancy(draft, id, None);
-        }
+/// An operator has asked for this partition's replicas, so their brokers are in use again.
+pub(in crate::controller) fn on_used_by_operator(draft: &mut Draft<'_>, id: TopicPartition) {
+    let brokers = draft.image.partition(id.topic_id, id.partition).into_iter().flat_map(|it| it.target_replicas());
+    let is_emptied = |id: &BrokerId| draft.image.balancer.vacancies.get(id) == Some(&Vacancy::Emptied);
+    for broker_id in Vec::from_iter(brokers.filter(is_emptied)) {
+        set_vacancy(draft, broker_id, None);
+    }
+}
+
+pub(super) fn forget_unregistered(draft: &mut Draft<'_>, conditions: &BTreeMap<BrokerId, Condition>) {
+    for id in Vec::from_iter(draft.image.balancer.vacancies.keys().copied().filter(|id| !conditions.contains_key(id))) {
+        set_vacancy(draft, id, None);
     }
 }
 

@@ -179,20 +179,40 @@ fn a_pinned_partition_regains_its_racks_with_a_replacement_broker() {
 
 #[test]
 fn a_broker_that_an_operator_has_emptied_stays_empty_until_it_is_activated() {
-    let mut world = world("up 1 2; create t 6x2; up 3");
+    let mut world = world("config brokers vltava.balancer.max.moves=1; up 1 2; create t 6x2; up 3");
     wait(&mut world, 40);
+    // This replaces a move that the operator does not see, and the filling goes on.
     let first = status(&mut world).running[0].partition;
-    // The operator sees none of the moves, and names only one partition.
     world.run(&format!("reassign t-{first} 1,2"));
+    wait(&mut world, 3);
+    let second = status(&mut world).running[0].partition;
+    replicate(&mut world, 1);
+    wait(&mut world, 3);
+    assert_eq!(counts(&world)[2], 2);
+    world.run(&format!("reassign t-{second} 1,2"));
+    world.run("create u 1x2");
     world.elect_controller();
     replicate(&mut world, 90);
-    assert_eq!((counts(&world), status(&mut world).brokers[2].condition), (vec![6, 6, 0], Condition::Emptied));
+    assert_eq!((counts(&world), status(&mut world).brokers[2].condition), (vec![7, 7, 0], Condition::Emptied));
     world.run("down 2");
     replicate(&mut world, TIMEOUT_SECONDS + 10);
     assert_obstacle(&mut world, "vltava brokers activate 3");
     set(&mut world, 3, None);
-    replicate(&mut world, 10);
-    assert_eq!(counts(&world), [6, 0, 6]);
+    replicate(&mut world, 30);
+    assert_eq!(counts(&world), [7, 0, 7]);
+}
+
+#[test]
+fn an_operators_assignment_puts_an_emptied_broker_to_use() {
+    for (line, condition) in [
+        ("create u 1x2", Condition::Emptied),
+        ("create u on=1", Condition::Active),
+        ("reassign t-0 1", Condition::Active),
+    ] {
+        let mut world = world("up 1 2; create t on=1; reassign t-0 2");
+        world.run(line);
+        assert_eq!(status(&mut world).brokers[0].condition, condition, "{line}");
+    }
 }
 
 #[test]

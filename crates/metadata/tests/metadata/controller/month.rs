@@ -59,8 +59,7 @@ impl Model {
 
     fn sizes(&self) -> BTreeMap<TopicPartition, u64> {
         let (image, time) = (&self.world.image, self.world.now_ms.unsigned_abs() / 1000);
-        let size =
-            |id: TopicPartition| (self.size)(&image.topics[&id.topic_id].name, id.partition.0 as u64, time);
+        let size = |id: TopicPartition| (self.size)(&image.topics[&id.topic_id].name, id.partition.0 as u64, time);
         image.partitions().map(|(id, _)| (id, size(id))).collect()
     }
 
@@ -118,7 +117,11 @@ impl Model {
             let hosts = image.replica_counts.iter().filter(|(_, count)| **count > 0);
             let led =
                 Vec::from_iter(hosts.map(|(id, _)| topic.partitions.iter().filter(|it| it.replicas[0] == *id).count()));
-            assert!(led.iter().all(|one| led.iter().all(|other| one.abs_diff(*other) <= 1)), "{} has {led:?}", topic.name);
+            assert!(
+                led.iter().all(|one| led.iter().all(|other| one.abs_diff(*other) <= 1)),
+                "{} has {led:?}",
+                topic.name
+            );
         }
         self.pass(DAY + HOUR / 2, HOUR / 2);
         assert_eq!(self.assignment(), assignment);
