@@ -310,7 +310,8 @@ def test_the_throttle_holds_moves_back_and_leaves_the_users_throttles(make_clust
 @pytest.mark.long(except_ids=["vltava"])
 @pytest.mark.parametrize("tool", ["vltava", "kafka"])
 def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluster, tmp_path, tool):
-    cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT, default_replication_factor="2")
+    cluster = make_cluster(2, vltava_balancer_throttle_bytes_per_second="1000", **PROMPT,
+                           default_replication_factor="2")
     create_topic(cluster, TOPIC, 6, replicas=2)
     create_topic(cluster, "empty", 3, replicas=2)
     written = fill(cluster, TOPIC, [16] * 6)
@@ -321,14 +322,15 @@ def test_kafkas_runbook_empties_a_broker_while_the_balancer_fills_it(make_cluste
     program = [binary(), "kafka-reassign-partitions"] if tool == "vltava" else java_command(REASSIGN_PARTITIONS)
 
     def run(*arguments):
-        done = subprocess.run([*program, "--bootstrap-server", cluster.bootstrap, *arguments], capture_output=True, text=True,
-                              timeout=90)
+        done = subprocess.run([*program, "--bootstrap-server", cluster.bootstrap, *arguments], capture_output=True,
+                              text=True, timeout=90)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
     topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"
     topics.write_text(json.dumps({"version": 1, "topics": [{"topic": TOPIC}, {"topic": "empty"}]}))
-    plan.write_text(run("--generate", "--topics-to-move-json-file", topics, "--broker-list", "1,2").strip().splitlines()[-1])
+    proposal = run("--generate", "--topics-to-move-json-file", topics, "--broker-list", "1,2")
+    plan.write_text(proposal.strip().splitlines()[-1])
     run("--execute", "--reassignment-json-file", plan)
     configure(cluster, throttle_bytes_per_second=100 << 20)
     wait_for_replicas(cluster, {1: 6, 2: 6})

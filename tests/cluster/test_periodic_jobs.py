@@ -159,7 +159,8 @@ def test_more_segments_than_open_files_can_go(make_cluster, clock, how):
         vltava(cluster, "topics", "delete", "hourly")
         create_topic(cluster, "hourly")
     else:
-        vltava(cluster, "configs", "set", "topic", "hourly", "retention.ms=1" if how == "retention" else "cleanup.policy=compact")
+        setting = "retention.ms=1" if how == "retention" else "cleanup.policy=compact"
+        vltava(cluster, "configs", "set", "topic", "hourly", setting)
     wait_for("the segments to go", lambda: clock.run(cluster.brokers, HOUR) or segments() <= 2)
     produce(cluster, "hourly", [{"key": b"k"}])
     assert "too many files" not in cluster.brokers[0].log_text()

@@ -61,7 +61,8 @@ def test_a_topic_returns_beside_the_live_one_as_it_was_at_a_listed_time(start, f
     assert "topic tiered: a topic of this name" in restore(cluster, "--topics", "plain", "--as", "tiered", code=1)[1]
     assert "add --deleted" in restore(cluster, "--topics", "plain", code=1)[1]
     assert "cannot be renamed" in restore(cluster, "--topics", "plain", "--as", "_schemas", code=1)[1]
-    assert {stat.S_IMODE((files.directory / key).stat().st_mode) for key in files.objects() if "/logs/" in key} == {0o600}
+    modes = {stat.S_IMODE((files.directory / key).stat().st_mode) for key in files.objects() if "/logs/" in key}
+    assert modes == {0o600}
 
 
 @pytest.mark.long
@@ -120,7 +121,8 @@ def test_permanently_deleted_schemas_return_without_replacing_newer_ones(start, 
     cluster = start(files, **BACKUP, **registry())
     register(cluster, "money", "Money")
     reference = {"references": [{"name": "Money", "subject": "money", "version": 1}]}
-    payment, order = register(cluster, "payments-value", "Payment", "Money", **reference), register(cluster, "orders-value", "Order")
+    payment = register(cluster, "payments-value", "Payment", "Money", **reference)
+    order = register(cluster, "orders-value", "Order")
     register(cluster, "unrelated-value", "Unrelated")
     for topic, value in (("payments", '{"field":{"field":1}}'), ("orders", '{"field":2}')):
         vltava(cluster, "topics", "create", topic)
@@ -158,7 +160,8 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
         create_topic(cluster, topic)
     early, named = register(cluster, "early-value", "Early"), register(cluster, "com.acme.Order", "Order")
     ask(cluster, "PUT", "/config/early-value", {"compatibility": "FULL_TRANSITIVE"})
-    shared = [register(cluster, f"{it}-value", "Shared", kind) for it, kind in (("shared", "int"), ("shared", "long"), ("other", "long"))]
+    shared = [register(cluster, f"{it}-value", "Shared", kind)
+              for it, kind in (("shared", "int"), ("shared", "long"), ("other", "long"))]
     register(cluster, "money", "Money")
     register(cluster, "half-value", "Half", "Money", references=[{"name": "Money", "subject": "money", "version": 1}])
     wait_point(files)

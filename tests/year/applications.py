@@ -72,7 +72,8 @@ class Applications:
 
     def change_topic(self, api: int, version: int, body: bytes, topic: str, if_done: int) -> None:
         def attempt(connection: wire.Connection) -> bool:
-            return struct.unpack_from(">h", connection.call(api, version, body).data, 14 + len(topic))[0] in (0, if_done)
+            (error,) = struct.unpack_from(">h", connection.call(api, version, body).data, 14 + len(topic))
+            return error in (0, if_done)
 
         wait_for(f"the change of {topic}", lambda: self.cluster.ask(attempt), 60)
 
@@ -103,7 +104,7 @@ class Applications:
     def commit(self, group: str, offset: int) -> None:
         body = wire.string(group) + struct.pack(">ihqi", -1, 0, -1, 1) + wire.string(EVENTS)
         body += struct.pack(">iiqh", 1, 0, offset, 0)
-        self.ask_coordinator(GROUP, group, lambda connection: connection.call(OFFSET_COMMIT, 2, body).data[-2:] == b"\0\0")
+        self.ask_coordinator(GROUP, group, lambda broker: broker.call(OFFSET_COMMIT, 2, body).data[-2:] == b"\0\0")
 
     def ask_coordinator(self, kind: int, key: str, question: Callable[[wire.Connection], object]) -> None:
         def attempt() -> object:
@@ -124,5 +125,6 @@ def batch(records: list[Record], producer: int, timestamp: int) -> bytes:
         body = b"\0\0" + wire.varint(index) + wire.varint(len(key)) + key
         body += wire.varint(-1 if value is None else len(value)) + (value or b"") + b"\0"
         encoded += wire.varint(len(body)) + body
-    checked = struct.pack(">hiqqqhii", 0, len(records) - 1, timestamp, timestamp, producer, 0, 0, len(records)) + encoded
+    checked = struct.pack(">hiqqqhii", 0, len(records) - 1, timestamp, timestamp, producer, 0, 0, len(records))
+    checked += encoded
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, wire.crc32c(checked)) + checked

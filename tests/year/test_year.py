@@ -1,7 +1,8 @@
 """Three brokers with default timers live through YEAR_WEEKS weeks of faked time.
 
-The weeks take turns: the brokers run around the clock, are stopped each night, or sleep each night. Each week ends with an
-inspection and a rolling restart. One broker runs through the last quarter, so that no restart hides a leak.
+The weeks take turns: the brokers run around the clock, are stopped each night, or sleep each night. Each week
+ends with an inspection and a rolling restart.
+One broker runs through the last quarter, so that no restart hides a leak.
 """
 
 import json
@@ -32,8 +33,8 @@ WEEK = 7
 #: Of the last quarter of the year, above the second.
 MAX_GROWTH = 1.2
 
-SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges", "set-aside",
-             "tiered-retention", "transactional-id-expiry", "uploads"}
+SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges",
+             "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
 INJECTED = r"certificate CN=node|corrupt|has set-aside data"
 
 
@@ -129,9 +130,10 @@ class Life:
 
         tool = ("--bootstrap-server", self.cluster.bootstrap)
         recent = set(range(max(0, self.day - WEEK + 1), self.day))
-        assert recent <= set(days("report", "kafka-consumer-groups", "--list")) <= recent | {self.day - WEEK, self.day - WEEK - 1}
+        allowed = recent | {self.day - WEEK, self.day - WEEK - 1}
+        assert recent <= set(days("report", "kafka-consumer-groups", "--list")) <= allowed
         listed = re.findall(r"batch-(\d+)", run_vltava("kafka-transactions", *tool, "list").stdout)
-        assert recent <= set(map(int, listed)) <= recent | {self.day - WEEK, self.day - WEEK - 1}
+        assert recent <= set(map(int, listed)) <= allowed
         assert self.cluster.committed("billing") == {(EVENTS, 0): (self.day - 1, "")}
         producers = run_vltava("kafka-transactions", *tool, "describe-producers", "--topic", EVENTS, "--partition", 0)
         assert len(producers.stdout.splitlines()[1:]) <= 3, producers.stdout
@@ -155,7 +157,7 @@ class Life:
             "memory, MiB": max(broker.resident_bytes() for broker in brokers) >> 20,
             "open files": max(len(os.listdir(f"/proc/{broker.pid}/fd")) for broker in brokers),
             "files": len(files),
-            "logs, KiB": kibibytes(file for file in files if file.suffix == ".log" and "metadata" not in file.parent.name),
+            "logs, KiB": kibibytes(it for it in files if it.suffix == ".log" and "metadata" not in it.parent.name),
             "metadata, KiB": kibibytes(file for file in files if "metadata" in file.parent.name),
             "objects": len(self.store.objects()),
             "bucket, KiB": kibibytes(self.store.directory / key for key in self.store.objects()),

@@ -186,7 +186,10 @@ fn a_broker_that_an_operator_has_emptied_stays_empty_until_it_is_activated() {
     world.run(&format!("reassign t-{first} 1,2"));
     wait(&mut world, 3);
     let second = status(&mut world).running[0].partition;
-    replicate(&mut world, 1);
+    while world.image.balancer.moves.keys().any(|id| id.partition == second) {
+        catch_up(&mut world);
+        wait(&mut world, 1);
+    }
     wait(&mut world, 3);
     assert_eq!(counts(&world)[2], 2);
     world.run(&format!("reassign t-{second} 1,2"));
