@@ -65,7 +65,8 @@ class Life:
         self.applications.work(self.day)
         # Each week's inspection takes the first two hours of the next.
         hours = 8 if self.day and self.day % WEEK == 0 else 10
-        for _ in range(3 if self.day % WEEK == 2 else 0):
+        # Midnight may part three of the four notes. A later day's upload makes their merge due.
+        for _ in range({2: 4, 4: 1}.get(self.day % WEEK, 0)):
             self.applications.note(self.day)
             self.clock.run(self.cluster.brokers, HOUR)
             self.clock.run(self.cluster.brokers, HOUR)
