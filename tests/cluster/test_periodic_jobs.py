@@ -112,8 +112,7 @@ def test_a_job_that_keeps_failing_is_a_finding_until_it_succeeds(make_cluster, c
     assert broker.log_text().count("cannot take a backup point") == 1
     broker.stop()
     cluster.start()
-    clock.skip_jobs(60)
-    wait_for("the age of the backup", lambda: since_success(broker).get("backup", 0) > 2 * HOUR)
+    wait_for("the age of the backup", lambda: clock.skip_jobs(1) or since_success(broker).get("backup", 0) > 2 * HOUR)
     points.unlink()
     (tmp_path / "points").rename(points)
     clock.run([broker], 6 * HOUR)

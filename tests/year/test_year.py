@@ -144,7 +144,9 @@ class Life:
 
     def check_backup(self):
         points = json.loads(vltava(self.cluster, "restore", "--list-points", "-o", "json"))
-        assert WEEK - 1 <= len(points) <= 3 * WEEK and {point["state"] for point in points} == {"complete"}, points
+        # Each step of the clock takes a point, and the notes add ten steps a week.
+        assert WEEK - 1 <= len(points) <= 3 * WEEK + 10, points
+        assert {point["state"] for point in points} == {"complete"}, points
         vltava(self.cluster, "restore", "--topics", EVENTS, "--as", "rehearsal")
         restored = {record.offset(): record.value() for record in consume(self.cluster, "rehearsal")}
         assert restored.items() >= {record.offset(): record.value() for record in consume(self.cluster, EVENTS)}.items()

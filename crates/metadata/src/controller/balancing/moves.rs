@@ -155,9 +155,17 @@ impl Balancing {
         now_ms: i64,
     ) -> bool {
         let image = &draft.image;
-        let patience_ms = settings.dead_broker_timeout_ms.min(MAX_ABSENCE_MS);
-        let offline_since_ms = self.rebuilding_since_ms.get(&(broker, id)).or(self.offline_since_ms.get(&(broker, id)));
-        let since_ms = self.down_since_ms.get(&broker).or(offline_since_ms);
+        let (since_ms, patience_ms) =
+            match (self.down_since_ms.get(&broker), self.rebuilding_since_ms.get(&(broker, id))) {
+                // Its new log counts as offline until the throttle lets the leader answer.
+                (None, Some(since_ms)) => {
+                    (draft.load(broker).and_then(|it| it.find(id)).is_none().then_some(since_ms), MAX_ABSENCE_MS)
+                }
+                (down, _) => (
+                    down.or(self.offline_since_ms.get(&(broker, id))),
+                    settings.dead_broker_timeout_ms.min(MAX_ABSENCE_MS),
+                ),
+            };
         let target = image.balancer.target_directory(id, broker);
         let is_unusable = draft.load(broker).is_some_and(|report| {
             let Some(directory) = report.directories.iter().find(|it| Some(it.directory_id) == target) else {
