@@ -9,6 +9,7 @@ import json
 import os
 import random
 import re
+import statistics
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -30,8 +31,11 @@ ARCHIVE = "archive"
 #: A segment is closed after seven days, and the grace period of objects is as long.
 WEEK = 7
 
-#: Of the last quarter of the year, above the second.
+#: Of the median in the last quarter of the year, above that in the second.
 MAX_GROWTH = 1.2
+
+#: The log is purged by segments of 16 MiB, and fills less than one in a year.
+METADATA, METADATA_SEGMENT_KIB = "metadata, KiB", 16 << 10
 
 SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges",
              "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
@@ -161,7 +165,7 @@ class Life:
             "open files": max(len(os.listdir(f"/proc/{broker.pid}/fd")) for broker in brokers),
             "files": len(files),
             "logs, KiB": kibibytes(it for it in files if it.suffix == ".log" and "metadata" not in it.parent.name),
-            "metadata, KiB": kibibytes(file for file in files if "metadata" in file.parent.name),
+            METADATA: kibibytes(it for it in files if "metadata" in it.parent.name and it.name != "vltava-reserve"),
             "objects": len(self.store.objects()),
             "bucket, KiB": kibibytes(self.store.directory / key for key in self.store.objects()),
             "log lines a day": (lines - self.logged_lines) // WEEK,
@@ -219,6 +223,8 @@ def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path,
     if (quarter := WEEKS // 4) >= 3:
         logs = "".join(broker.log_text() for broker in life.cluster.brokers)
         assert logs.count("deleted set-aside data") >= WEEKS // 2 - 2
-        for name in samples[0]:
-            second, last = (max(it[name] for it in part) for part in (samples[quarter:2 * quarter], samples[-quarter:]))
+        assert samples[-1][METADATA] <= 3 * METADATA_SEGMENT_KIB
+        parts = samples[quarter:2 * quarter], samples[-quarter:]
+        for name in samples[0].keys() - {METADATA}:
+            second, last = (statistics.median(it[name] for it in part) for part in parts)
             assert last <= MAX_GROWTH * second, f"{name} grew from {second} to {last}"

@@ -79,6 +79,12 @@ pub fn long_elections() -> anyhow::Result<()> {
         .env("VLTAVA_MODEL_FAULTS", "3"))
 }
 
+pub fn long_balancer() -> anyhow::Result<()> {
+    run(cargo()
+        .args(["test", "--release", "--package=vltava-metadata", "month::"])
+        .env("VLTAVA_MONTH_STEP_SECONDS", "30"))
+}
+
 pub fn long_sim_storage() -> anyhow::Result<()> {
     run(sim_tests().args(STORAGE_TESTS))
 }

@@ -108,6 +108,7 @@ const SUITES: &[Suite] = &[
     tests(Long, "power-cuts", "Power cuts on ext4, XFS and btrfs. Needs root", runners::power_cuts),
     whole(Long, "long-patterns", "Patterns and host names beside Java", runners::long_patterns),
     whole(Long, "long-elections", "The model of elections, with more faults", runners::long_elections),
+    whole(Long, "long-balancer", "The balancer in a modelled month, with every plan", runners::long_balancer),
     whole(Long, "long-files", "File rotation, more seeds", runners::long_files),
     whole(Long, "long-sim-storage", "Simulated storage, more seeds", runners::long_sim_storage),
     whole(Long, "long-sim-features", "Simulated features, more seeds", runners::long_sim_features),
