@@ -121,3 +121,8 @@ fn check_orphan(test: &str, terminate_with_parent: fn() -> std::io::Result<()>) 
     shell.wait().unwrap();
     assert_eq!(lines.next(), None);
 }
+
+#[test]
+fn the_schedulers_clock_keeps_pace_with_the_monotonic_one() {
+    assert_eq!([super::scheduler_lead_seconds(), super::portable::scheduler_lead_seconds()], [0, 0]);
+}
