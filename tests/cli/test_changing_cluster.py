@@ -179,13 +179,13 @@ def test_a_paused_balancer_starts_no_move(shell, cluster):
 
 def test_the_plan_leaves_an_operators_assignment_alone_until_it_is_unpinned(shell):
     shell.run("balancer pause")
-    shell.create("t", "1,1")
+    shell.create("t", "1:2,1:2")
     assert shell.rows("balancer plan") == []
     done = shell.run("balancer unpin nope t neither --output json", code=1)
     assert json.loads(done.stdout) == [{"topic": "t", "pinned": False}]
     assert "nope" in done.stderr and "neither" in done.stderr
     (move,) = shell.rows("balancer plan")
-    assert [move[name] for name in ("topic", "from", "to", "reason")] == ["t", [1], [2], "replicas"]
+    assert [move[name] for name in ("topic", "from", "to", "reason")] == ["t", [1, 2], [2, 1], "leaders"]
 
 
 def test_a_broker_in_maintenance_gives_up_its_leaderships_and_keeps_its_replicas(shell, cluster):
