@@ -3,6 +3,7 @@
 //! The broker learns the 99th percentile of its produce times while no move runs. Moves start slowly. Their rate grows while
 //! at most one request in a hundred is slower than that, and is halved when more are.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ const MAX_RATE: f64 = (1u64 << 30) as f64;
 const GROWTH: f64 = 1.1;
 const IDLE_GROWTH: f64 = 4.0;
 
-/// The quiet times are those of about the last hundred periods.
-const MEMORY: f64 = 0.99;
+/// The quiet percentile is that of so many periods, without the slowest quarter of them. Those may have had a bulk load.
+const QUIET_PERIODS: usize = 16;
 
 /// An allowance or a debt of slow requests is worth at most so many periods.
 const MAX_ALLOWANCE_PERIODS: f64 = 20.0;
@@ -27,7 +28,7 @@ const MAX_ALLOWANCE_PERIODS: f64 = 20.0;
 const BUCKETS: usize = 104;
 
 /// A request is slow if it takes more than this many buckets longer than the quiet percentile.
-const TOLERANCE_BUCKETS: usize = 1;
+const TOLERANCE_BUCKETS: usize = 2;
 
 type Counts = [u32; BUCKETS];
 
@@ -39,7 +40,8 @@ pub(crate) struct SharedPace {
 
 /// The decisions.
 pub(crate) struct Pace {
-    quiet: [f64; BUCKETS],
+    /// The bucket of the 99th percentile in each of the last quiet periods.
+    quiet: VecDeque<usize>,
     rate: f64,
     /// How many more slow requests the percentile allows. One period may have too few requests to tell.
     allowance: f64,
@@ -69,7 +71,7 @@ impl SharedPace {
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { quiet: [0.0; BUCKETS], rate: MAX_RATE, allowance: 0.0 }
+        Self { quiet: VecDeque::new(), rate: MAX_RATE, allowance: 0.0 }
     }
 }
 
@@ -80,7 +82,9 @@ impl Pace {
         let slow = total(counts.get(self.quiet_percentile() + TOLERANCE_BUCKETS + 1..).unwrap_or_default());
         // What is slow even at the lowest rate has another cause, and must not hold up the moves for good.
         if total(counts) > 0 && (!is_moving || self.rate <= MIN_RATE) {
-            self.quiet.iter_mut().zip(counts).for_each(|(quiet, count)| *quiet = *quiet * MEMORY + f64::from(*count));
+            let is_above = |bucket: &usize| total(&counts[*bucket..]) * 100 > total(counts);
+            self.quiet.truncate(QUIET_PERIODS - 1);
+            self.quiet.push_front((0..BUCKETS).rfind(is_above).unwrap_or(0));
         }
         let earned = total(counts) as f64 / 100.0;
         let limit = if is_moving { earned * MAX_ALLOWANCE_PERIODS } else { 0.0 };
@@ -97,12 +101,9 @@ impl Pace {
     }
 
     fn quiet_percentile(&self) -> usize {
-        let mut left = self.quiet.iter().sum::<f64>() / 100.0;
-        let passed = self.quiet.iter().rposition(|count| {
-            left -= count;
-            left < 0.0
-        });
-        passed.unwrap_or(0)
+        let mut sorted = Vec::from_iter(self.quiet.iter().copied());
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) * 3 / 4).copied().unwrap_or(0)
     }
 }
 
@@ -136,7 +137,10 @@ mod tests {
 
     #[test]
     fn moves_stay_near_the_rate_at_which_producers_begin_to_suffer() {
-        let rates = run(&mut quiet(), 600, true, |rate| if rate > 20 * MIB { 10 } else { 5 });
+        let mut pace = quiet();
+        // A bulk load is not the usual state.
+        run(&mut pace, 3, false, |_| 500);
+        let rates = run(&mut pace, 600, true, |rate| if rate > 20 * MIB { 10 } else { 5 });
         assert!(rates[0] < MIB && rates[60..].iter().all(|rate| (10 * MIB..=22 * MIB).contains(rate)), "{rates:?}");
     }
 
