@@ -34,8 +34,8 @@ WEEK = 7
 #: Of the median in the last quarter of the year, above that in the second.
 MAX_GROWTH = 1.2
 
-#: The log is purged by segments of 16 MiB, and fills less than one in a year.
-METADATA, METADATA_SEGMENT_KIB = "metadata, KiB", 16 << 10
+#: The log grows for months between two purges, so its peaks in the two halves of the year are compared.
+METADATA = "metadata, KiB"
 
 SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges",
              "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
@@ -162,6 +162,7 @@ class Life:
         lines = sum(broker.log_text().count("\n") for broker in brokers)
         sample = {
             "memory, MiB": max(broker.resident_bytes() for broker in brokers) >> 20,
+            "memory without code, MiB": max(map(anonymous_bytes, brokers)) >> 20,
             "open files": max(len(os.listdir(f"/proc/{broker.pid}/fd")) for broker in brokers),
             "files": len(files),
             "logs, KiB": kibibytes(it for it in files if it.suffix == ".log" and "metadata" not in it.parent.name),
@@ -186,6 +187,10 @@ class Life:
         for broker in brokers:
             broker.stop()
             self.cluster.start().wait_in_sync(*TOPICS, "__consumer_offsets", "__transaction_state")
+
+
+def anonymous_bytes(broker):
+    return int(re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{broker.pid}/status").read_text())[1]) << 10
 
 
 def kibibytes(files):
@@ -223,7 +228,8 @@ def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path,
     if (quarter := WEEKS // 4) >= 3:
         logs = "".join(broker.log_text() for broker in life.cluster.brokers)
         assert logs.count("deleted set-aside data") >= WEEKS // 2 - 2
-        assert samples[-1][METADATA] <= 3 * METADATA_SEGMENT_KIB
+        first, second = (max(it[METADATA] for it in half) for half in (samples[:WEEKS // 2], samples[WEEKS // 2:]))
+        assert second <= MAX_GROWTH * first, f"the metadata's peak grew from {first} to {second} KiB"
         parts = samples[quarter:2 * quarter], samples[-quarter:]
         for name in samples[0].keys() - {METADATA}:
             second, last = (statistics.median(it[name] for it in part) for part in parts)

@@ -63,7 +63,7 @@ pub(crate) const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 const METADATA_TOPIC_ID: TopicId = TopicId(Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]));
 
 /// Small segments, because only whole ones can be removed after a snapshot.
-const SEGMENT_BYTES: u32 = 16 * 1024 * 1024;
+const SEGMENT_BYTES: u32 = 256 * 1024;
 
 /// The size of the appends in the writer's queue above which Raft waits. No other write needs a bound, because each follows
 /// an append or has a caller that waits for it.

@@ -3,10 +3,13 @@
 //! Raft's snapshot policy is not enough for two reasons. It counts entries, and one entry may hold a few bytes or the
 //! creation of ten thousand partitions. And a leader postpones each purge while a follower still reads those entries,
 //! which a slow or hung follower does forever. Above the limits, such a follower gets a snapshot instead.
+//!
+//! A quiet cluster would take years to reach either bound, so the log is also trimmed to a much smaller size every hour.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
+use vltava_host::schedule::Stopwatch;
 
 use crate::log_store::LogStore;
 use crate::metrics;
@@ -22,6 +25,12 @@ const KEPT_DIVISOR: usize = 4;
 
 /// The interval between checks. A snapshot and a purge each take some milliseconds.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// One trimming takes a snapshot, and the next purges what it covers. The purged entries are therefore at least this old.
+const TRIM_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Above this size, the log is trimmed.
+const TRIMMED: LogSize = LogSize { entries: usize::MAX, bytes: 2 * 1024 * 1024 };
 
 /// The size of a log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,9 +72,15 @@ fn decide(oversized: u64, applied: Option<u64>, snapshot: Option<u64>) -> Step {
 
 /// Runs until Raft stops.
 pub(crate) async fn run(raft: Raft, log_store: LogStore, limit: LogSize) {
+    let mut since_trimming = Stopwatch::start();
     loop {
         sleep(INTERVAL).await;
-        let Some(oversized) = log_store.oversized(limit) else { continue };
+        let is_trimming = since_trimming.elapsed() >= TRIM_INTERVAL;
+        if is_trimming {
+            since_trimming = Stopwatch::start();
+        }
+        let trimmed = || is_trimming.then(|| log_store.oversized(TRIMMED)).flatten();
+        let Some(oversized) = log_store.oversized(limit).or_else(trimmed) else { continue };
         let metrics = metrics::current(&raft);
         let [applied, snapshot] = [metrics.last_applied, metrics.snapshot].map(|log_id| log_id.map(|id| id.index));
         let Step { purge, takes_snapshot } = decide(oversized, applied, snapshot);

@@ -2,6 +2,10 @@
 
 use vltava_types::{Offset, TimestampMs};
 
+/// A dirty segment counts as at least one block. Compaction keeps a header for each leader epoch, so tiny segments would
+/// otherwise collect behind those headers in a quiet log.
+const MIN_DIRTY_SEGMENT_BYTES: u64 = 4096;
+
 /// The state of a compacted log that these decisions depend on.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogFacts {
@@ -37,7 +41,7 @@ pub struct CleanableRange {
     pub end_offset: Offset,
     /// Bytes of the segments below the first dirty offset.
     pub clean_bytes: u64,
-    /// Bytes of the segments in the range.
+    /// Bytes of the segments in the range. One that is not empty counts as at least 4 KiB.
     pub dirty_bytes: u64,
     /// A record in the range has waited for longer than `max.compaction.lag.ms`.
     pub is_overdue: bool,
@@ -105,8 +109,8 @@ pub fn cleanable_range(log: &LogFacts, cleaned_up_to: Option<Offset>, now: Times
         let next = sealed.get(index + 1).unwrap_or(active).base_offset;
         if is_clean(segment, next) {
             range.clean_bytes += segment.size_bytes;
-        } else if segment.base_offset < end_offset {
-            range.dirty_bytes += segment.size_bytes;
+        } else if segment.base_offset < end_offset && segment.size_bytes > 0 {
+            range.dirty_bytes += segment.size_bytes.max(MIN_DIRTY_SEGMENT_BYTES);
         }
         // As in Kafka, a segment can be overdue even if it is not cleanable yet.
         let first_timestamp = segment.first_timestamp.map_or(-1, TimestampMs::value);
@@ -131,7 +135,7 @@ mod tests {
 
     const NOW: TimestampMs = TimestampMs(100_000);
 
-    /// "base:size@first..largest", the last one active.
+    /// "base:KiB@first..largest", the last one active.
     fn log(segments: &str) -> LogFacts {
         let number = |text: &str| text.parse::<i64>().expect("a number");
         let segments: Vec<_> = segments
@@ -142,7 +146,7 @@ mod tests {
                 let (first, largest) = times.split_once("..").expect("first..largest");
                 SegmentFacts {
                     base_offset: Offset(number(base)),
-                    size_bytes: number(size).unsigned_abs(),
+                    size_bytes: number(size).unsigned_abs() << 10,
                     largest_timestamp: TimestampMs(number(largest)),
                     first_timestamp: Some(TimestampMs(number(first))),
                 }
@@ -167,8 +171,8 @@ mod tests {
             "[{}, {}) clean {} dirty {} ratio {:.2}",
             range.first_dirty_offset,
             range.end_offset,
-            range.clean_bytes,
-            range.dirty_bytes,
+            range.clean_bytes >> 10,
+            range.dirty_bytes >> 10,
             range.dirty_ratio()
         );
         if range.is_due(log.min_cleanable_dirty_ratio) {
@@ -192,6 +196,13 @@ mod tests {
         check(&log(FOUR), Some(30), expect!["[30, 30) clean 90 dirty 0 ratio 0.00"]);
         // A full offset map ended the last pass within a segment.
         check(&log(FOUR), Some(15), expect!["[15, 30) clean 40 dirty 50 ratio 0.56 due"]);
+    }
+
+    #[test]
+    fn tiny_segments_do_not_collect_behind_a_small_clean_part() {
+        check(&log("0:6@1..2 10:1@2..3 20:1@3..4"), Some(10), expect!["[10, 20) clean 6 dirty 4 ratio 0.40"]);
+        let longer = log("0:6@1..2 10:1@2..3 20:1@3..4 30:1@4..5");
+        check(&longer, Some(10), expect!["[10, 30) clean 6 dirty 8 ratio 0.57 due"]);
     }
 
     #[test]
