@@ -46,6 +46,9 @@ pub(super) fn read(reader: &mut Reader, host_name: &str) -> Option<BrokerConfig>
     if let Err(problem) = check_cordoned(&reader.values().list(CORDONED_LOG_DIRS).join(","), &log_dirs) {
         reader.problem(problem);
     }
+    if reader.values().text("vltava.journal.dir").is_some_and(|path| log_dirs.contains(&path.into())) {
+        reader.problem("vltava.journal.dir must not be one of log.dirs".to_owned());
+    }
     let metadata_log_dir = reader.values().text("metadata.log.dir").map_or_else(|| log_dirs[0].clone(), PathBuf::from);
     Some(BrokerConfig {
         node_id,

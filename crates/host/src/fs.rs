@@ -5,16 +5,18 @@
 pub use seam::{read, remove_file, rename, write};
 #[cfg(not(vltava_sim))]
 pub use std::fs::{
-    DirEntry, File, Metadata, OpenOptions, create_dir, create_dir_all, hard_link, metadata, read_dir, read_to_string,
-    remove_dir, remove_dir_all,
+    DirEntry, File, Metadata, OpenOptions, create_dir, create_dir_all, hard_link, metadata, read_dir, read_link,
+    read_to_string, remove_dir, remove_dir_all,
 };
+#[cfg(not(vltava_sim))]
+pub use std::os::unix::fs::symlink;
 // The simulated files implement the real trait.
 pub use std::os::unix::fs::FileExt;
 
 #[cfg(vltava_sim)]
 pub use crate::disk::{
     DirEntry, File, Metadata, OpenOptions, create_dir, create_dir_all, hard_link, metadata, read, read_dir,
-    read_to_string, remove_dir, remove_dir_all, remove_file, rename, write,
+    read_link, read_to_string, remove_dir, remove_dir_all, remove_file, rename, symlink, write,
 };
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]
@@ -22,7 +24,7 @@ pub use crate::compat::are_too_many_open;
 
 use std::io;
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// An open directory. Open it before changing its entries, so that the sync cannot fail for lack of file descriptors.
 #[derive(Debug)]
@@ -30,7 +32,7 @@ pub struct Directory {
     #[cfg(not(vltava_sim))]
     file: File,
     #[cfg(vltava_sim)]
-    path: std::path::PathBuf,
+    path: PathBuf,
 }
 
 impl Directory {
@@ -200,6 +202,24 @@ pub fn write_all_vectored_at(file: &File, mut slices: &mut [io::IoSlice<'_>], mu
         position += written as u64;
     }
     Ok(())
+}
+
+/// Where the file system that holds `path` is mounted. `None` if `path` does not exist, and in the simulator.
+#[must_use]
+pub fn mount_point(path: &Path) -> Option<PathBuf> {
+    #[cfg(not(vltava_sim))]
+    {
+        use std::os::unix::fs::MetadataExt as _;
+        let device = |path: &Path| metadata(path).ok().map(|metadata| metadata.dev());
+        let path = path.canonicalize().ok()?;
+        let own = device(&path)?;
+        path.ancestors().take_while(|ancestor| device(ancestor) == Some(own)).last().map(Path::to_owned)
+    }
+    #[cfg(vltava_sim)]
+    {
+        let _ = path;
+        None
+    }
 }
 
 /// The size and free space of a file system.

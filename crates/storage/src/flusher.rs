@@ -233,6 +233,7 @@ impl Flusher {
             task::spawn(task::critical("write-behind", write_behind(Arc::clone(&shared)))),
             task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
+            task::spawn(task::critical("journal ends", follow_journal_ends(Arc::clone(&shared)))),
             data_threads::spawn(0, task::critical("early commits", commit::run_early(Arc::clone(&shared)))),
         ];
         for thread in 0..shared.has_dirty_logs.len() {
@@ -393,6 +394,13 @@ async fn write_behind(shared: Arc<Shared>) {
     let Some(journal) = &shared.journal else { return };
     let error = journal.write_behind.run().await;
     task::blocking(move || shared.fail(error)).await;
+}
+
+async fn follow_journal_ends(shared: Arc<Shared>) {
+    let Some(journal) = &shared.journal else { return };
+    if let Err(error) = journal.follow_ends().await {
+        task::blocking(move || shared.fail(error)).await;
+    }
 }
 
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {

@@ -7,6 +7,8 @@
 //! spare one takes those that run beside them. A commit holds all bytes of its logs that are not durable yet, so it
 //! depends on no other commit in flight, and entries may overlap.
 //!
+//! The files are in the log directory, or on another [`volume`].
+//!
 //! # Operations
 //!
 //! - **Commit** writes the pending appends of many logs to one journal file, and syncs that file. The appends are then
@@ -41,6 +43,7 @@ mod format;
 mod live_files;
 mod replay;
 mod target;
+mod volume;
 mod write_behind;
 mod writer;
 
@@ -49,17 +52,19 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 use vltava_host::direct_io::Ring;
 use vltava_host::{fs, task};
-use vltava_types::{Offset, TopicId};
+use vltava_types::{DirectoryId, Offset, TopicId};
 
 use crate::error::AtPath;
 use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
+use crate::log::ignore_if_full;
 use crate::segment::Segment;
 use crate::tail::Chunk;
 use crate::{Flush, PacedJob, Pacer, StorageError};
@@ -68,6 +73,8 @@ pub(crate) use contents::JournalContents;
 use file::JournalFile;
 pub(crate) use format::decode_appends;
 pub(crate) use live_files::was_left_open;
+use volume::Volume;
+pub use volume::unmounted_journal_volume;
 use write_behind::WriteBehind;
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
@@ -87,10 +94,16 @@ const MAX_SPARE_PERCENT: u8 = 50;
 /// A checkpoint stops yielding to commits when the file that takes them is this full.
 const URGENT_PERCENT: u8 = 75;
 
+/// How long the recorded ends of a journal on another volume may lag: see [`live_files`].
+const END_RECORD_DELAY: Duration = Duration::from_secs(1);
+
 /// The journal of one log directory. It has no files until it is enabled and a commit has needed them.
 #[derive(Debug)]
 pub struct Journal {
     log_dir: PathBuf,
+    /// Set if the files are outside the log directory.
+    volume: OnceLock<Volume>,
+    has_committed: Notify,
     /// Set when the journal is enabled: the free space that it must not use.
     reserve_bytes: OnceLock<u64>,
     files: [JournalFile; 2],
@@ -144,6 +157,8 @@ impl Journal {
     pub(crate) fn new(log_dir: &Path) -> Self {
         Self {
             log_dir: log_dir.to_owned(),
+            volume: OnceLock::new(),
+            has_committed: Notify::new(),
             reserve_bytes: OnceLock::new(),
             files: FILE_NAMES.map(|name| JournalFile::new(log_dir.join(name))),
             active: AtomicUsize::new(0),
@@ -156,6 +171,15 @@ impl Journal {
             maintenance: Mutex::default(),
             replayed_elsewhere: Mutex::default(),
         }
+    }
+
+    /// See [`crate::LogDir::place_journal`].
+    pub(crate) fn place(&self, journal_dir: Option<&Path>, owner: DirectoryId) -> Result<(), StorageError> {
+        match journal_dir {
+            Some(root) => self.volume.set(Volume::open(root, &self.log_dir, owner)?).expect("it is placed once"),
+            None => volume::forget_mount_point(&self.log_dir),
+        }
+        Ok(())
     }
 
     /// Enables the journal. Call it only after [`crate::LogDir::require_features`] has made older Vltava versions,
@@ -213,6 +237,7 @@ impl Journal {
             Commit::NoSpace => self.needs_maintenance.notify_one(),
             Commit::Stale => {}
             Commit::Durable => {
+                self.has_committed.notify_one();
                 for append in flushes.iter().filter_map(|flush| flush.journaled.as_ref()) {
                     self.write_behind.on_committed(&append.segment, append.positions());
                 }
@@ -274,12 +299,35 @@ impl Journal {
             let _maintenance = journal.maintenance.lock();
             let is_open = !journal.is_closed.load(Ordering::Acquire);
             let Some(reserve_bytes) = journal.reserve_bytes.get().filter(|_| is_open) else { return Ok(()) };
-            let available_bytes = fs::space(&journal.log_dir).map_or(0, |space| space.available_bytes);
-            let usable_bytes = available_bytes.saturating_sub(*reserve_bytes);
-            journal.write_behind.budget.create_reserve(usable_bytes);
-            journal.files[index].recycle(&journal.log_dir, index, usable_bytes)
+            let usable_bytes =
+                |path: &Path| fs::space(path).map_or(0, |space| space.available_bytes.saturating_sub(*reserve_bytes));
+            let (log_dir, volume) = (&journal.log_dir, journal.volume.get());
+            let for_files = usable_bytes(volume.map_or(log_dir, |volume| &volume.directory));
+            journal.write_behind.budget.create_reserve(usable_bytes(log_dir));
+            journal.files[index].recycle(log_dir, volume, index, for_files)
         })
         .await
+    }
+
+    /// Records how far a journal on another volume reaches, shortly after each commit. An error means that the log
+    /// directory has failed.
+    pub(crate) async fn follow_ends(self: &Arc<Self>) -> Result<(), StorageError> {
+        while self.volume.get().is_some() {
+            self.has_committed.notified().await;
+            tokio::time::sleep(END_RECORD_DELAY).await;
+            let journal = Arc::clone(self);
+            task::blocking(move || journal.record_ends()).await?;
+        }
+        Ok(())
+    }
+
+    fn record_ends(&self) -> Result<(), StorageError> {
+        let ends = self.files.each_ref().map(JournalFile::end);
+        let _maintenance = self.maintenance.lock();
+        if self.is_closed.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        ignore_if_full(live_files::record_ends(&self.log_dir, ends))
     }
 
     /// Waits until [`Journal::maintain`] has work.
@@ -349,6 +397,7 @@ impl Journal {
             segments.iter().try_for_each(|segment| segment.sync_data())?;
         }
         live_files::clear(&self.log_dir)?;
+        self.volume.get().into_iter().for_each(Volume::close);
         self.files.iter().try_for_each(JournalFile::remove)
     }
 

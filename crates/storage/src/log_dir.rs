@@ -42,7 +42,7 @@ pub(crate) use entries::{
 };
 pub use hosted_topics::HostedTopics;
 pub use loading::{LoadFailure, LoadedLog};
-pub(crate) use lock::Lock;
+pub(crate) use lock::{LOCK_FILE, Lock};
 pub use removal::Removal;
 pub(crate) use start_epochs::{StartEpoch, StartEpochs};
 pub use survey::Survey;
@@ -163,6 +163,12 @@ impl LogDir {
     #[must_use]
     pub const fn journal(&self) -> &Arc<Journal> {
         &self.journal
+    }
+
+    /// Makes the journal keep its files under `journal_dir` (`vltava.journal.dir`), or in this directory. Call it once,
+    /// after [`LogDir::write_meta_properties`] and before [`LogDir::load`].
+    pub fn place_journal(&self, journal_dir: Option<&Path>) -> Result<(), StorageError> {
+        self.journal.place(journal_dir, self.directory_id())
     }
 
     #[must_use]

@@ -417,6 +417,30 @@ pub fn hard_link(original: impl AsRef<Path>, link: impl AsRef<Path>) -> io::Resu
     state.end_change()
 }
 
+/// The start of a file that stands for a symbolic link. Only [`read_link`] follows it.
+const LINK_PREFIX: &str = "link to ";
+
+/// Durable after [`sync_dir`].
+pub fn symlink(original: impl AsRef<Path>, link: impl AsRef<Path>) -> io::Result<()> {
+    at(link.as_ref(), |state, path| {
+        let (directory, name) = state.find_parent(path)?;
+        if state.find(path).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        state.begin_change(Kind::Entry)?;
+        let contents = format!("{LINK_PREFIX}{}", original.as_ref().display()).into_bytes();
+        let node = state.add(Node::File(FileNode { durable: contents.clone(), contents, ..FileNode::default() }));
+        state.change_entries(EntryChange::Link { directory, name: name.to_owned(), node })?;
+        state.end_change()
+    })
+}
+
+pub fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+    let contents = read(path)?;
+    let target = contents.strip_prefix(LINK_PREFIX.as_bytes()).ok_or_else(|| invalid("the file is no link"))?;
+    Ok(String::from_utf8_lossy(target).into_owned().into())
+}
+
 pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
     at(path.as_ref(), |state, path| {
         let node = state.find(path)?;

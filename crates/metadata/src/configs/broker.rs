@@ -547,6 +547,9 @@ const GENERAL: &[ConfigDef] = &[
     boolean("vltava.io.uring.enable", "true", Low)
         .honoured()
         .doc("Whether a broker with one log directory commits its journal through io_uring, where that is available."),
+    unset_string("vltava.journal.dir", Medium)
+        .honoured()
+        .doc("A directory on a volume of its own for the journals of all log directories. By default each holds its own."),
     long("vltava.disk.reserve.bytes", "67108864", Medium)
         .at_least(0)
         .honoured()

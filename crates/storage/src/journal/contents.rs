@@ -10,6 +10,7 @@ use vltava_host::fs::{self, FileExt};
 use vltava_types::Offset;
 
 use super::format::{self, Entry};
+use super::volume::{self, Volume};
 use super::{FILE_NAMES, live_files};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::segment::{LOG_SUFFIX, file_path};
@@ -19,6 +20,8 @@ use crate::{StorageError, partition_metadata};
 #[derive(Debug, Default)]
 pub(crate) struct JournalContents {
     log_dir: PathBuf,
+    /// Where the files are, or should be.
+    pub(super) files: Vec<PathBuf>,
     /// By log, ordered by segment and position.
     pub(super) entries: BTreeMap<String, Vec<Entry>>,
     /// The files that are missing or outdated, or have a torn or corrupt part.
@@ -30,19 +33,26 @@ pub(crate) struct JournalContents {
 impl JournalContents {
     /// Reads both files without changing anything. A directory without a journal has no entries.
     pub fn read(log_dir: &Path) -> Result<Self, StorageError> {
+        Self::read_with(log_dir, None)
+    }
+
+    /// Like [`JournalContents::read`], and searches `volume` for a file that is not in its place.
+    pub(super) fn read_with(log_dir: &Path, volume: Option<&Volume>) -> Result<Self, StorageError> {
         let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
-        for (name, recorded_salt) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
-            let path = log_dir.join(name);
+        for (name, recorded) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
+            let path = volume::locate(log_dir, name, recorded.salt, volume);
             let bytes = match fs::read(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
                 read => read.at(&path)?,
             };
-            let decoded = format::decode_with(&Bytes::from(bytes), recorded_salt);
+            let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
+            let is_stale = decoded.end.salt == recorded.end.salt && decoded.end.position < recorded.end.position;
             for (log, entries) in decoded.entries {
                 contents.entries.entry(log).or_default().extend(entries);
             }
             contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));
-            contents.corrupt_files.extend(decoded.is_corrupt.then_some(path));
+            contents.corrupt_files.extend((decoded.is_corrupt || is_stale).then(|| path.clone()));
+            contents.files.push(path);
         }
         for entries in contents.entries.values_mut() {
             entries.sort_by_key(|entry| (entry.segment_base_offset, entry.position));
@@ -88,6 +98,20 @@ pub(super) fn is_log_of(directory: &Path, entry: &Entry) -> Result<bool, Storage
     Ok(exists && none_if_corrupt(partition_metadata::read(directory))?.is_none_or(|id| id == entry.topic_id))
 }
 
+/// Whether the log in `directory` has the entry's bytes in their place.
+pub(super) fn is_in_segment(directory: &Path, entry: &Entry) -> bool {
+    let file = fs::OpenOptions::new().read(true).open(file_path(directory, entry.segment_base_offset, LOG_SUFFIX));
+    file.and_then(|file| has_bytes(&file, entry)).unwrap_or(false)
+}
+
+fn has_bytes(segment: &fs::File, entry: &Entry) -> std::io::Result<bool> {
+    let mut stored = vec![0; entry.bytes.len()];
+    match segment.read_exact_at(&mut stored, entry.position) {
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(false),
+        read => read.map(|()| entry.bytes == stored),
+    }
+}
+
 /// The offsets from the first entry that the segment lacks to the end of the run. `None` also if the disk has lost the
 /// segment, or synced bytes that precede the run.
 fn missing_from_segment(
@@ -104,11 +128,8 @@ fn missing_from_segment(
         return Ok(None);
     }
     for entry in run {
-        let mut stored = vec![0; entry.bytes.len()];
-        match file.read_exact_at(&mut stored, entry.position) {
-            Ok(()) if entry.bytes == stored => {}
-            Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(error).at(&path),
-            _ => return Ok(Some(entry.offsets.start..run[run.len() - 1].offsets.end)),
+        if !has_bytes(&file, entry).at(&path)? {
+            return Ok(Some(entry.offsets.start..run[run.len() - 1].offsets.end));
         }
     }
     Ok(None)

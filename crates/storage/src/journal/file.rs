@@ -12,7 +12,8 @@ use vltava_host::fs;
 use vltava_host::task::block_in_place;
 use vltava_types::Offset;
 
-use super::format::{self, FIRST_ENTRY_POSITION};
+use super::format::{self, End, FIRST_ENTRY_POSITION};
+use super::volume::Volume;
 use super::writer::{MIN_BYTES, Write, Writer};
 use super::{Commit, JournalAppend, live_files};
 use crate::error::AtPath;
@@ -23,6 +24,9 @@ const MAX_BYTES: u64 = if cfg!(vltava_sim) { 16 << 10 } else { 64 << 20 };
 
 /// A file grows only if the usable space at its last recycling was this many times its new size.
 const FREE_SPACE_FACTOR: u64 = 32;
+
+/// The same, where no segment needs that space.
+const OWN_VOLUME_FREE_SPACE_FACTOR: u64 = 4;
 
 /// How often a thread that waits for a [`RingWrite`] asks the kernel whether it has ended.
 const RING_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -242,8 +246,9 @@ impl JournalFile {
     }
 
     /// Empties or creates the file, and opens it for commits. It must be sealed, and its segments synced.
-    pub fn recycle(&self, log_dir: &Path, index: usize, usable_bytes: u64) -> Result<(), StorageError> {
-        let max_size = MAX_BYTES.min(usable_bytes / FREE_SPACE_FACTOR / MIN_BYTES * MIN_BYTES);
+    pub fn recycle(&self, log_dir: &Path, volume: Option<&Volume>, index: usize, usable_bytes: u64) -> Result<(), StorageError> {
+        let factor = if volume.is_some() { OWN_VOLUME_FREE_SPACE_FACTOR } else { FREE_SPACE_FACTOR };
+        let max_size = MAX_BYTES.min(usable_bytes / factor / MIN_BYTES * MIN_BYTES);
         let mut open = self.lock();
         if let Some(open) = open.as_mut() {
             open.writer.write_new_header()?;
@@ -252,7 +257,7 @@ impl JournalFile {
         let writer = match open.take() {
             Some(open) => open.writer,
             None if max_size == 0 => return Err(self.full()),
-            None => Writer::create(&self.path, log_dir).inspect_err(|_| {
+            None => self.create(log_dir, volume).inspect_err(|_| {
                 // If the removal fails, the file holds no entry, and the next start removes it.
                 let _ = fs::remove_file(&self.path);
             })?,
@@ -265,7 +270,19 @@ impl JournalFile {
         Ok(())
     }
 
-    /// Deletes the file. It must be sealed, and its segments synced.
+    fn create(&self, log_dir: &Path, volume: Option<&Volume>) -> Result<Writer, StorageError> {
+        match volume {
+            Some(volume) => volume.create(&self.path, log_dir),
+            None => Writer::create(&self.path, log_dir),
+        }
+    }
+
+    /// The end of the entries. It waits for a commit in flight.
+    pub fn end(&self) -> End {
+        self.lock().as_ref().map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.position })
+    }
+
+    /// Deletes the file, or its link. It must be sealed, and its segments synced.
     pub fn remove(&self) -> Result<(), StorageError> {
         let mut open = self.lock();
         if open.is_some() {

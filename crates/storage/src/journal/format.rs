@@ -47,6 +47,20 @@ pub(super) struct Decoded {
     pub is_corrupt: bool,
     /// The file has data, but its salt is unknown.
     pub is_unreadable: bool,
+    /// How far its entries reach.
+    pub end: End,
+}
+
+/// A position in a file that has this salt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct End {
+    pub salt: u64,
+    pub position: u64,
+}
+
+/// A crash can come between a recycling and the record of its salt.
+pub(super) const fn is_current(salt: u64, recorded: u64) -> bool {
+    salt == recorded || salt == next_salt(recorded)
 }
 
 /// The salt after a recycling. It stays odd, and differs in many bits.
@@ -141,8 +155,7 @@ pub(super) fn decode_with(file: &Bytes, recorded_salt: Option<u64>) -> Decoded {
         decoded.is_unreadable = file.iter().skip(FIRST_ENTRY_POSITION).any(|byte| *byte != 0);
         return decoded;
     };
-    // A crash can come between a recycling and the record of its salt.
-    let is_outdated = recorded_salt.is_some_and(|recorded| salt != recorded && salt != next_salt(recorded));
+    let is_outdated = recorded_salt.is_some_and(|recorded| !is_current(salt, recorded));
     decoded.is_corrupt = is_outdated || !file.starts_with(&header(salt));
     let salt = salt.to_be_bytes();
     let mut position = FIRST_ENTRY_POSITION;
@@ -156,11 +169,12 @@ pub(super) fn decode_with(file: &Bytes, recorded_salt: Option<u64>) -> Decoded {
     // The CRC does not cover the salt, so a last entry with a damaged one would pass for an old entry.
     let is_similar = |word: &[u8]| word.iter().zip(salt).filter(|(found, byte)| *found == byte).count() > ALIGNMENT / 2;
     decoded.is_corrupt |= file.get(position..position + ALIGNMENT).is_some_and(is_similar);
+    decoded.end = End { salt: u64::from_be_bytes(salt), position: position as u64 };
     decoded
 }
 
 /// The salt on which two of the header's salt, the header's CRC and the first entry agree.
-fn salt_in_header(file: &[u8]) -> Option<u64> {
+pub(super) fn salt_in_header(file: &[u8]) -> Option<u64> {
     const CRC: Range<usize> = 16..20;
     let salt_at = |position: usize| take(&mut file.get(position..)?).map(u64::from_be_bytes).filter(|salt| *salt != 0);
     let salts = [MAGIC.len(), FIRST_ENTRY_POSITION].map(salt_at);

@@ -7,7 +7,7 @@ use vltava_host::fs;
 use super::contents::{JournalContents, is_log_of, runs, share_segment};
 use super::format::{self, Entry};
 use super::target::Target;
-use super::{FILE_NAMES, Journal, live_files, sync_together};
+use super::{FILE_NAMES, Journal, live_files, sync_together, volume};
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
 use crate::log_dir::{DELETE_SUFFIX, name_of, parse_unique_name};
@@ -20,7 +20,7 @@ impl Journal {
     /// directory before any segment changes. Returns false if any log may be missing acknowledged records.
     pub(crate) fn replay(&self, clean_shutdown: bool, log_starts: &OffsetCheckpoint) -> Result<bool, StorageError> {
         let log_dir = &self.log_dir;
-        let contents = JournalContents::read(log_dir)?;
+        let contents = JournalContents::read_with(log_dir, self.volume.get())?;
         // Its space is for the appends that the segments lack.
         remove_if_present(&log_dir.join(RESERVE_FILE))?;
         let is_complete =
@@ -29,14 +29,18 @@ impl Journal {
             tracing::warn!(path = %path.display(), "part of the journal is torn, corrupt or missing");
         }
         live_files::clear(log_dir)?;
+        contents.files.iter().for_each(|path| volume::remove_replayed(path));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
+        if let Some(volume) = self.volume.get() {
+            volume.remove_leftovers(log_dir);
+        }
         Ok(is_complete && contents.corrupt_files.is_empty())
     }
 
     /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the
     /// index of such a directory. [`Journal::replay`] sets aside what this has not restored.
     pub(crate) fn replay_into(&self, others: &[&Path], on_found: impl Fn(usize)) -> Result<(), StorageError> {
-        for (log, entries) in &JournalContents::read(&self.log_dir)?.entries {
+        for (log, entries) in &JournalContents::read_with(&self.log_dir, self.volume.get())?.entries {
             if is_log_of(&self.log_dir.join(log), &entries[0])? {
                 continue;
             }
@@ -79,7 +83,11 @@ impl Journal {
             set_aside_bytes(&self.log_dir, FILE_NAMES[0], &format::encode(&unreplayed), reason)?;
         }
         for path in &contents.unreadable_files {
-            set_aside(path, reason)?;
+            if path.parent() == Some(&self.log_dir) {
+                set_aside(path, reason)?;
+            } else {
+                set_aside_bytes(&self.log_dir, name_of(path), &fs::read(path).at(path)?, reason)?;
+            }
         }
         Ok(unreplayed.is_empty())
     }

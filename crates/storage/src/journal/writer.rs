@@ -51,7 +51,7 @@ pub(super) struct Write {
 }
 
 impl Writer {
-    pub fn create(path: &Path, log_dir: &Path) -> Result<Self, StorageError> {
+    pub fn create(path: &Path, directory: &Path) -> Result<Self, StorageError> {
         let (file, _) = LazyFile::create_or_open(path.to_owned())?;
         file.keep_open()?;
         let direct = direct_io::open(path).ok().map(Arc::new);
@@ -59,7 +59,7 @@ impl Writer {
             Self { file, direct, salt: 0, position: 0, last_block: Vec::new(), spare: Blocks::default(), size: 0 };
         writer.grow_to(MIN_BYTES)?;
         writer.write_new_header()?;
-        fs::sync_dir(log_dir).at(log_dir)?;
+        fs::sync_dir(directory).at(directory)?;
         Ok(writer)
     }
 

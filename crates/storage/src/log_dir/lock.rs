@@ -7,7 +7,7 @@ use vltava_host::fs;
 use crate::StorageError;
 use crate::error::AtPath;
 
-const LOCK_FILE: &str = ".lock";
+pub(crate) const LOCK_FILE: &str = ".lock";
 
 /// An exclusive lock on `.lock`, released by the operating system when the process ends, however it ends. Simulated
 /// hosts have disks of their own and need none.
@@ -29,7 +29,7 @@ impl Drop for Lock {
 
 impl Lock {
     #[cfg(not(vltava_sim))]
-    pub(super) fn take(directory: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn take(directory: &Path) -> Result<Self, StorageError> {
         let path = directory.join(LOCK_FILE);
         let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).at(&path)?;
         Self::take_file(file, directory)
@@ -59,7 +59,7 @@ impl Lock {
     }
 
     #[cfg(vltava_sim)]
-    pub(super) fn take(directory: &Path) -> Result<Self, StorageError> {
+    pub(crate) fn take(directory: &Path) -> Result<Self, StorageError> {
         let path = directory.join(LOCK_FILE);
         fs::write(&path, b"").at(&path)?;
         Ok(Self {})

@@ -9,7 +9,7 @@ use vltava_host::{random, task};
 use vltava_storage::{LoadProgress, LogDir, LogManager, MetaProperties, Survey};
 use vltava_types::DirectoryId;
 
-use super::preflight::is_only_voter;
+use super::preflight::{is_only_voter, journal_dir};
 
 /// The locked directories of one node.
 pub struct Directories {
@@ -57,7 +57,7 @@ impl Directories {
 
     /// Writes the node id and the cluster id to new directories, and rejects directories of another node or cluster. A
     /// directory that holds only the metadata log gets `quorum_directory_id`, which `kafka-metadata-quorum
-    /// add-controller` reads from it.
+    /// add-controller` reads from it. Then tells the log directories where their journals go.
     pub async fn claim(
         self,
         config: Arc<BrokerConfig>,
@@ -95,6 +95,10 @@ impl Directories {
                 if is_metadata_only && found.directory_id != quorum_directory_id {
                     update_directory_id(&log_dir, &MetaProperties { directory_id: quorum_directory_id, ..found })?;
                 }
+            }
+            let journal_dir = journal_dir(&config);
+            for log_dir in self.logs.online() {
+                log_dir.place_journal(journal_dir.as_deref()).context("vltava.journal.dir cannot be used")?;
             }
             Ok(self)
         })

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_metadata::features::SupportedFeatures;
-use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
+use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey, unmounted_journal_volume};
 
 /// What the directories hold.
 pub struct Layout {
@@ -17,6 +17,7 @@ pub struct Layout {
 
 /// Refuses directories of Apache Kafka or of a newer release, and finds the metadata log.
 pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
+    check_journal_is_mounted(config)?;
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     for path in paths {
@@ -50,6 +51,23 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     }
     let metadata_log_dir = choose_metadata_log(config, &with_metadata)?.to_owned();
     Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some() })
+}
+
+/// `vltava.journal.dir`.
+pub fn journal_dir(config: &BrokerConfig) -> Option<PathBuf> {
+    config.values().text("vltava.journal.dir").map(PathBuf::from)
+}
+
+/// The same mistake on every node would look like the loss of all journals.
+fn check_journal_is_mounted(config: &BrokerConfig) -> anyhow::Result<()> {
+    let Some(journal_dir) = journal_dir(config) else { return Ok(()) };
+    let mut unmounted = config.log_dirs.iter().filter_map(|path| unmounted_journal_volume(path, &journal_dir));
+    let Some(mount_point) = unmounted.next() else { return Ok(()) };
+    bail!(
+        "the volume of vltava.journal.dir is not mounted at {}, and may hold acknowledged records; nothing was \
+         changed. Mount it. If it is lost, mount an empty volume there, or start once without the setting",
+        mount_point.display()
+    )
 }
 
 pub fn check_no_interrupted_recovery(path: &Path) -> anyhow::Result<()> {
