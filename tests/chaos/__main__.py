@@ -137,6 +137,9 @@ class Run:
                 **REPLICATED, **SHORT_REBALANCE_DELAY,
             )
             disks = {broker.node_id: SmallDisk(broker.data, self.options.disk_mib) for broker in cluster.brokers}
+            # One broker has the other placement of the journal. It shares the disk, so that it fills up too.
+            last = cluster.brokers[-1]
+            last.settings["vltava.journal.dir"] = str(last.data / "journals")
             try:
                 cluster.start(120)
                 while time.monotonic() < self.ends:

@@ -15,8 +15,8 @@ pub use std::os::unix::fs::FileExt;
 
 #[cfg(vltava_sim)]
 pub use crate::disk::{
-    DirEntry, File, Metadata, OpenOptions, create_dir, create_dir_all, hard_link, metadata, read, read_dir,
-    read_link, read_to_string, remove_dir, remove_dir_all, remove_file, rename, symlink, write,
+    DirEntry, File, Metadata, OpenOptions, create_dir, create_dir_all, hard_link, metadata, read, read_dir, read_link,
+    read_to_string, remove_dir, remove_dir_all, remove_file, rename, symlink, write,
 };
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]

@@ -164,6 +164,7 @@ async fn exchange(
                 None => stream.dirty.wait().await,
                 Some(pause) => _ = timeout(pause, stream.dirty.wait()).await,
             }
+            task::let_ready_tasks_run().await;
         }
     };
     tokio::select! {

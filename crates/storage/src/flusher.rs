@@ -322,7 +322,11 @@ impl Shared {
         (self.on_flushed)(now - began);
         if let Some((journal, how)) = self.journal.as_ref().zip(how) {
             journal.pacer.on_flushed(how, now - began);
-            self.costs.lock().on_flushed(journal.pacer.appended_bytes(), now);
+            let mut costs = self.costs.lock();
+            if matches!(how, Flushed::ByCommit) {
+                costs.on_committed(now - began);
+            }
+            costs.on_flushed(journal.pacer.appended_bytes(), now);
         }
         now - began
     }

@@ -34,6 +34,9 @@ storage:
   size: 20Gi
   # Empty selects the cluster's default class.
   className: ""
+  # A second volume for each broker's journal, such as 1Gi. Only for a new installation.
+  journalSize: ""
+  journalClassName: ""
 
 # Broker settings by their Kafka names, such as `log.retention.hours: 48`.
 config: {}

@@ -124,7 +124,7 @@ def parse_options() -> argparse.Namespace:
     try:
         for case in {} if options.plan or options.report else alternating(options):
             device.sysfs(options.directory)
-            if case.disk is cases.Disk.LIMITED:
+            if case.disk in (cases.Disk.LIMITED, cases.Disk.TWO_LIMITED):
                 volume.own_cgroup()
     except RuntimeError as error:
         parser.error(str(error))

@@ -24,7 +24,7 @@ const MIN_REGION_BYTES: usize = 16 << 10;
 
 /// Up to this many bytes are copied from the recent batches, which is cheaper than finding them in the file. So are
 /// more, if the file does not have them yet.
-const MAX_RECENT_BYTES: usize = 64 << 10;
+const MAX_RECENT_BYTES: usize = 256 << 10;
 
 /// The source of a read's records.
 #[allow(clippy::large_enum_variant, reason = "a box would cost every fetch an allocation")]

@@ -143,6 +143,13 @@ pub fn run(plan: &Plan) -> Report {
             cluster.configure(broker, [("broker.rack".to_owned(), format!("rack-{}", broker % racks))].into());
         }
     }
+    // With several disks, the faults and the invariants assume that one disk affects one log directory.
+    if plan.data_disks <= 1 && plan.seed % 3 == 2 {
+        for broker in 1..=i32::from(plan.brokers) {
+            let journal_dir = format!("{}-journals", crate::log_dir(broker, plan.data_disks));
+            cluster.configure(broker, [("vltava.journal.dir".to_owned(), journal_dir)].into());
+        }
+    }
     let context = Context {
         plan: Arc::clone(&plan),
         history: Arc::new(Mutex::new(History::default())),

@@ -1,8 +1,8 @@
 //! Chooses between a commit to the journal and a sync of the log's own segment (ADR 8). Owns no clock.
 //!
 //! The journal writes an append twice, and a sync takes several writes. Which costs more depends on the volume's limits,
-//! on the file system and on what the producers have in flight. A busy directory therefore tries the other way from time
-//! to time, and keeps the one that carries more bytes.
+//! on the file system and on what the producers have in flight. A busy directory whose commits are slow therefore tries
+//! the other way from time to time, and keeps the one that carries more bytes.
 
 use std::time::Duration;
 
@@ -17,6 +17,10 @@ const MIN_SYNCED_BYTES: usize = if cfg!(vltava_sim) { 128 } else { 12 << 10 };
 /// In bytes per second. Below it, the journal has the lowest latency and the disk has bandwidth to spare.
 const BUSY_RATE: f64 = if cfg!(vltava_sim) { 1000.0 } else { (24 << 20) as f64 };
 
+/// While commits take less on average, the disk is not what limits the rate. Syncs would then only cost CPU time, and
+/// could win a trial only by chance.
+const MIN_SLOW_COMMIT: Duration = Duration::from_millis(if cfg!(vltava_sim) { 0 } else { 3 });
+
 /// The length of a measurement, and of a trial.
 const PERIOD: Duration = Duration::from_millis(200);
 
@@ -25,7 +29,7 @@ const BACKOFF: u32 = 4;
 const MAX_PERIODS_BETWEEN_TRIALS: u32 = 128;
 
 /// Syncs cost CPU time and latency, so they must carry this many times the journal's rate.
-const REQUIRED_GAIN: f64 = if cfg!(vltava_sim) { 1.0 } else { 1.1 };
+const REQUIRED_GAIN: f64 = if cfg!(vltava_sim) { 1.0 } else { 1.3 };
 
 /// A trial begins at once if the rate falls to this share, as when a volume has spent its burst allowance.
 const SLOWDOWN: f64 = 2.0 / 3.0;
@@ -44,12 +48,19 @@ pub(super) struct Costs {
     periods_between_trials: u32,
     /// When the period began, and the directory's count of appended bytes then.
     period: Option<(Instant, u64)>,
+    /// The commits of the period, and their total duration.
+    commits: (u32, Duration),
 }
 
 impl Costs {
     /// Whether a log with this many bytes to flush is a busy one, which commits straight to its segment.
     pub const fn bypasses_journal(&self, bytes: usize) -> bool {
         self.prefers_syncs != self.is_trial && bytes >= MIN_SYNCED_BYTES
+    }
+
+    /// Call it for each commit, before [`Costs::on_flushed`].
+    pub fn on_committed(&mut self, took: Duration) {
+        self.commits = (self.commits.0 + 1, self.commits.1 + took);
     }
 
     /// Call it after each flush, with the bytes that were ever appended in the directory.
@@ -64,9 +75,11 @@ impl Costs {
 
     fn end_period(&mut self, rate: f64) {
         let usual = self.rate.take().unwrap_or(rate);
+        let (commits, total) = std::mem::take(&mut self.commits);
+        let is_journal_fast = self.prefers_syncs == self.is_trial && total < MIN_SLOW_COMMIT * commits;
         if std::mem::take(&mut self.is_trial) {
             let (syncs, journal) = if self.prefers_syncs { (usual, rate) } else { (rate, usual) };
-            let prefers_syncs = syncs > journal * REQUIRED_GAIN;
+            let prefers_syncs = !is_journal_fast && syncs > journal * REQUIRED_GAIN;
             let stood_for = if prefers_syncs == self.prefers_syncs { self.periods } else { 1 };
             self.periods_between_trials = (stood_for * BACKOFF).min(MAX_PERIODS_BETWEEN_TRIALS);
             self.expected_rate = if prefers_syncs { syncs } else { journal };
@@ -78,14 +91,15 @@ impl Costs {
             self.rate = Some(rate.midpoint(usual));
             self.periods += 1;
             // The load may have begun in the first period.
-            self.is_trial = self.periods >= 2 && (has_slowed || self.periods >= self.periods_between_trials);
+            let is_due = self.periods >= 2 && (has_slowed || self.periods >= self.periods_between_trials);
+            self.is_trial = is_due && !is_journal_fast;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Costs, Instant, PERIOD};
+    use super::{Costs, Duration, Instant, PERIOD};
 
     const BATCH_BYTES: usize = 16 << 10;
 
@@ -93,11 +107,12 @@ mod tests {
         costs: Costs,
         now: Instant,
         appended_bytes: u64,
+        commit_ms: u64,
     }
 
     impl Volume {
         fn new() -> Self {
-            let mut volume = Self { costs: Costs::default(), now: Instant::now(), appended_bytes: 0 };
+            let mut volume = Self { costs: Costs::default(), now: Instant::now(), appended_bytes: 0, commit_ms: 5 };
             volume.costs.on_flushed(0, volume.now);
             volume
         }
@@ -110,6 +125,7 @@ mod tests {
                 periods_with_syncs += u32::from(has_syncs);
                 self.appended_bytes += (if has_syncs { syncs } else { journal } << 20) / 5;
                 self.now += PERIOD;
+                self.costs.on_committed(Duration::from_millis(self.commit_ms));
                 self.costs.on_flushed(self.appended_bytes, self.now);
             }
             periods_with_syncs * 20 / seconds
@@ -121,6 +137,17 @@ mod tests {
         for (journal, syncs, expected) in [(62, 110, 98), (62, 25, 1), (50, 50, 1), (10, 10, 0)] {
             assert_eq!(Volume::new().run(120, journal, syncs), expected, "{journal} and {syncs} MiB/s");
         }
+    }
+
+    #[test]
+    fn a_disk_with_fast_commits_keeps_the_journal_or_returns_to_it() {
+        let mut volume = Volume { commit_ms: 1, ..Volume::new() };
+        assert_eq!(volume.run(20, 200, 300), 0);
+        volume.commit_ms = 5;
+        assert!(volume.run(20, 62, 110) >= 90);
+        volume.commit_ms = 1;
+        volume.run(30, 200, 300);
+        assert_eq!(volume.run(20, 200, 300), 0);
     }
 
     #[test]

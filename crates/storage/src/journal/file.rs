@@ -246,7 +246,13 @@ impl JournalFile {
     }
 
     /// Empties or creates the file, and opens it for commits. It must be sealed, and its segments synced.
-    pub fn recycle(&self, log_dir: &Path, volume: Option<&Volume>, index: usize, usable_bytes: u64) -> Result<(), StorageError> {
+    pub fn recycle(
+        &self,
+        log_dir: &Path,
+        volume: Option<&Volume>,
+        index: usize,
+        usable_bytes: u64,
+    ) -> Result<(), StorageError> {
         let factor = if volume.is_some() { OWN_VOLUME_FREE_SPACE_FACTOR } else { FREE_SPACE_FACTOR };
         let max_size = MAX_BYTES.min(usable_bytes / factor / MIN_BYTES * MIN_BYTES);
         let mut open = self.lock();
@@ -279,7 +285,9 @@ impl JournalFile {
 
     /// The end of the entries. It waits for a commit in flight.
     pub fn end(&self) -> End {
-        self.lock().as_ref().map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.position })
+        self.lock()
+            .as_ref()
+            .map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.position })
     }
 
     /// Deletes the file, or its link. It must be sealed, and its segments synced.

@@ -16,12 +16,16 @@ use vltava_host::{fs, task};
 use crate::StorageError;
 use crate::lazy_file::LazyFile;
 use crate::log::ignore_if_full;
+use crate::pacer::pause;
 use crate::segment::Segment;
 use crate::tail::Budget;
 
 /// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
 /// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
 const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
+
+/// A thread that has written due segments looks for more after this long. While it finds some, a commit wakes no thread.
+const ROUND_PAUSE: Duration = Duration::from_millis(4);
 
 /// An index is written when this much of it is unwritten.
 const INDEX_STEP_BYTES: u64 = if cfg!(vltava_sim) { 32 } else { 2 << 10 };
@@ -103,7 +107,7 @@ impl WriteBehind {
             }
             if !files.is_empty() || !self.queues.lock().due.is_empty() {
                 let write_behind = Arc::clone(self);
-                if let Err(error) = task::blocking(move || write_behind.write(&files)).await {
+                if let Err(error) = task::blocking(move || write_behind.write_until(&files, next_pass)).await {
                     return error;
                 }
             }
@@ -136,12 +140,35 @@ impl WriteBehind {
 
     /// Writes the due segments and `files`. One that lacks space or a file descriptor is left for a later pass.
     pub fn write(&self, files: &[Arc<LazyFile>]) -> Result<(), StorageError> {
-        let is_running = || !self.is_stopped.load(Ordering::Acquire);
-        if is_running() {
+        if self.is_running() {
             self.budget.release_reserve_if_space_is_low()?;
         }
+        self.write_due()?;
+        files.iter().take_while(|_| self.is_running()).try_for_each(|file| ignore_if_full(file.write_tail()))
+    }
+
+    /// Like [`WriteBehind::write`], and goes on with the segments that become due until `next_pass`.
+    fn write_until(&self, files: &[Arc<LazyFile>], next_pass: Instant) -> Result<(), StorageError> {
+        let mut next_round = Instant::now() + ROUND_PAUSE;
+        self.write(files)?;
+        while next_round < next_pass && !self.budget.is_under_pressure() {
+            pause(next_round.saturating_duration_since(Instant::now()));
+            next_round = Instant::now() + ROUND_PAUSE;
+            if !self.write_due()? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_running(&self) -> bool {
+        !self.is_stopped.load(Ordering::Acquire)
+    }
+
+    /// Returns whether any segment was due.
+    fn write_due(&self) -> Result<bool, StorageError> {
         let due = std::mem::take(&mut self.queues.lock().due);
-        for segment in due.iter().filter_map(Weak::upgrade).take_while(|_| is_running()) {
+        for segment in due.iter().filter_map(Weak::upgrade).take_while(|_| self.is_running()) {
             segment.is_due.store(false, Ordering::Release);
             // The last block is left out, because it is about to change again.
             let end = segment.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
@@ -150,6 +177,6 @@ impl WriteBehind {
                 fs::start_writeback(&file, 0, end);
             }
         }
-        files.iter().take_while(|_| is_running()).try_for_each(|file| ignore_if_full(file.write_tail()))
+        Ok(!due.is_empty())
     }
 }

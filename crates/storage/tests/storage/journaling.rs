@@ -2,6 +2,7 @@
 //! real ones.
 
 mod damage;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -10,6 +10,9 @@
 {{- if and .Values.sasl.secretName (not .Values.tls.secretName) }}
 {{- fail "sasl.secretName needs tls.secretName: nodes authenticate each other by certificate" }}
 {{- end }}
+{{- if and .Values.storage.journalClassName (not .Values.storage.journalSize) }}
+{{- fail "storage.journalClassName needs storage.journalSize" }}
+{{- end }}
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}
@@ -39,7 +42,7 @@
 {{- end }}
 {{- end }}
 {{- $managed := include "vltava.managedSettings" . | fromYaml | keys }}
-{{- $managed = concat $managed (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir") }}
+{{- $managed = concat $managed (list "node.id" "broker.id" "process.roles" "advertised.listeners" "log.dir" "vltava.journal.dir") }}
 {{- range $key, $_ := .Values.config }}
 {{- if not (regexMatch `^\w[-\w.]*$` $key) }}
 {{- fail (printf "config: %q is not the name of a broker setting" $key) }}
@@ -60,6 +63,10 @@ voters={{ int .Values.voters }}, tls={{ not (empty .Values.tls.secretName) }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "metadata" "annotations" "vltava/quorum" $wanted }}
 {{- if ne $running $wanted }}
 {{- fail (printf "a rolling update cannot change the quorum from (%s) to (%s); see the limits in docs/operate/kubernetes.md" $running $wanted) }}
+{{- end }}
+{{- $claims := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "vltava.name" .) | dig "spec" "volumeClaimTemplates" list }}
+{{- if and $claims (ne (gt (len $claims) 1) (not (empty .Values.storage.journalSize))) }}
+{{- fail "storage.journalSize cannot be added or removed by an upgrade, because Kubernetes cannot change the claims of a StatefulSet" }}
 {{- end }}
 {{- end }}
 

@@ -151,6 +151,10 @@ spec:
       volumeMounts:
         - name: data
           mountPath: /var/lib/vltava
+        {{- if .Values.storage.journalSize }}
+        - name: journal
+          mountPath: /var/lib/vltava-journal
+        {{- end }}
         - name: config
           mountPath: /etc/vltava/config
           readOnly: true

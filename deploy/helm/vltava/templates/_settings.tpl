@@ -13,6 +13,9 @@ inter.broker.listener.name: INTERNAL
 listeners: INTERNAL://:9092,CONTROLLER://:9093{{ if .Values.external.enabled }},EXTERNAL://:9094{{ end }}
 listener.security.protocol.map: INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }},CONTROLLER:{{ if $tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
 log.dirs: /var/lib/vltava/data
+{{- if .Values.storage.journalSize }}
+vltava.journal.dir: /var/lib/vltava-journal
+{{- end }}
 config.providers: directory
 config.providers.directory.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
 vltava.http.listener: 0.0.0.0:9644

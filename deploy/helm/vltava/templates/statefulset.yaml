@@ -40,3 +40,15 @@ spec:
         resources:
           requests:
             storage: {{ quote .Values.storage.size }}
+    {{- with .Values.storage.journalSize }}
+    - metadata:
+        name: journal
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.storage.journalClassName | default $.Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote . }}
+    {{- end }}

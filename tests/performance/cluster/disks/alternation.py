@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from pathlib import Path
 
+from harness.loop_disk import file_system
 from harness.object_store import FileStore
 
 from .. import limits
@@ -99,6 +100,9 @@ class Alternation:
         if case in cases.BACKGROUND:
             streams = cache(lambda: self.background_streams(case, system, stack))
             return lambda: background.measure(case, *streams(), self.window)
+        if case.disk is Disk.TWO_LIMITED:
+            brokers = cache(lambda: self.start_with_journal_volume(system, stack))
+            return lambda: rounds.stream(brokers(), case, self.window, self.java)
         if case is cases.BEHIND:
             return lambda: rounds.behind(self.brokers(system, case.disk), case, self.window)
         return lambda: rounds.stream(self.brokers(system, case.disk), case, self.window, self.java)
@@ -159,6 +163,12 @@ class Alternation:
         if system != KAFKA:
             rounds.prime(brokers)
         return brokers
+
+    def start_with_journal_volume(self, system: str, stack: ExitStack) -> Brokers:
+        """The second device is backed by memory, so that its writes do not count against the first."""
+        memory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        mounted = stack.enter_context(file_system(memory / "journal.img", 1024, []))
+        return self.start(system, self.run.directory, stack, settings={"vltava.journal.dir": str(mounted)})
 
     def background_streams(self, case: Case, system: str, stack: ExitStack) -> tuple[Stream, Stream]:
         """The quiet and the busy stream, on brokers of their own."""

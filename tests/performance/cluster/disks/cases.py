@@ -17,6 +17,8 @@ class Disk(Enum):
     LOCAL = "local"
     #: The local disk, with the limits of `volume.py`.
     LIMITED = "limited"
+    #: The same, and the journal is on a second device with those limits.
+    TWO_LIMITED = "two-limited"
     #: The disk of `slow_device.py`.
     SLOW = "slow"
 
@@ -57,6 +59,8 @@ def on_volume(case: Case, name: str, title: str, others: tuple[str, ...], partit
 #: Kafka without flushes would write only to the page cache, which the limits do not reach.
 VOLUME = [
     on_volume(ONE_CONNECTION, "volume-16kib-1", "16 KiB, one connection", (BASELINE,)),
+    Case(replace(ONE_CONNECTION.load, name="volume-journal", title="two limited volumes, 16 KiB, one connection"), (),
+         Disk.TWO_LIMITED),
     on_volume(SMALL_BATCHES, "volume-16kib", "16 KiB", (BASELINE, KAFKA_FLUSH)),
     on_volume(SMALL_BATCHES, "volume-100p", "16 KiB, 100 partitions", (BASELINE,), partitions=100),
     on_volume(LARGE_BATCHES, "volume-1mb", "1 MB", ()),

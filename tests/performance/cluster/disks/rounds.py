@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
+from pathlib import Path
 
 from .. import client, measurements
 from ..brokers import Brokers
@@ -32,6 +33,9 @@ def new_topic(brokers: Brokers, load: Load) -> Iterator[str]:
 
 
 def limits(brokers: Brokers, case: Case) -> AbstractContextManager[None]:
+    if case.disk is Disk.TWO_LIMITED:
+        journal_dir = Path(brokers.cluster.brokers[0].settings["vltava.journal.dir"])
+        return volume.limited(brokers.pids, brokers.log_dir, journal_dir)
     return volume.limited(brokers.pids, brokers.log_dir) if case.disk is Disk.LIMITED else nullcontext()
 
 
@@ -50,7 +54,7 @@ def stream(brokers: Brokers, case: Case, window: Window, java: JavaProducer) -> 
             after = device.counters(brokers.log_dir)
             figures["bytes_per_byte"] = (after["written_bytes"] - before["written_bytes"]) / figures["bytes_sent"]
             figures["writes_per_mb"] = (after["writes"] - before["writes"]) / figures["bytes_sent"] * 1e6
-    if case.disk is Disk.LIMITED:
+    if case.disk in (Disk.LIMITED, Disk.TWO_LIMITED):
         figures["volume_share"] = figures["stored_mb_per_second"] * 1e6 / volume.BYTES_PER_SECOND
     return figures
 

@@ -58,7 +58,7 @@ class Rows:
             return [self.behind()]
         if self.case.disk is Disk.SLOW:
             return [self.compared("p50, ms", "p50_ms"), self.compared("p99, ms", "p99_ms")]
-        if self.case.disk is Disk.LIMITED:
+        if self.case.disk in (Disk.LIMITED, Disk.TWO_LIMITED):
             return [self.share()]
         return [self.latency() if self.case.load.rate else self.throughput()]
 

@@ -6,6 +6,7 @@ They apply to the I/O that the members' own threads submit, and so not to the ke
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from itertools import product
 from pathlib import Path
 
 from . import device
@@ -24,14 +25,14 @@ def own_cgroup() -> Path:
 
 
 @contextmanager
-def limited(pids: list[int], directory: Path) -> Iterator[None]:
-    """Limits these processes on the directory's disk. Reads and writes each have the whole limit."""
-    disk, parent = device.sysfs(directory), own_cgroup()
-    number = ((disk.parent if (disk / "partition").exists() else disk) / "dev").read_text().strip()
+def limited(pids: list[int], *directories: Path) -> Iterator[None]:
+    """Limits these processes on each directory's disk. Reads and writes each have the whole limit."""
+    disks, parent = map(device.sysfs, directories), own_cgroup()
+    numbers = [((disk.parent if (disk / "partition").exists() else disk) / "dev").read_text().strip() for disk in disks]
     group = parent / f"vltava-bench-{os.getpid()}"
     group.mkdir()
     try:
-        for direction in ("read", "write"):
+        for number, direction in product(numbers, ("read", "write")):
             (group / f"blkio.throttle.{direction}_bps_device").write_text(f"{number} {BYTES_PER_SECOND}")
             (group / f"blkio.throttle.{direction}_iops_device").write_text(f"{number} {OPERATIONS_PER_SECOND}")
         for pid in pids:

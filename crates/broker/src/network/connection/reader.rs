@@ -16,6 +16,10 @@ use crate::network::frame_pools::{FramePools, Speed};
 /// The buffer's usual size, and the unit in which it grows.
 const READ_AHEAD_BYTES: usize = 16 * 1024;
 
+/// A connection whose reads fill its buffer gets one of this size, if there is spare memory. One read then takes the five
+/// requests that a producer has in flight.
+const BUSY_BUFFER_BYTES: usize = 128 * 1024;
+
 /// The most bytes of later requests to read into an enlarged buffer. They may have to be moved to its start.
 const MAX_READ_AHEAD_BYTES: usize = 64 * 1024;
 
@@ -46,6 +50,8 @@ pub(super) struct FrameReader<R> {
     buffer: BytesMut,
     /// By how much the buffer's memory exceeds the usual size.
     extra_bytes: usize,
+    /// Whether the last read has left no space in the buffer.
+    was_filled: bool,
     /// Covers `extra_bytes` between frames.
     spare: Option<Share>,
     max_frame_bytes: usize,
@@ -104,7 +110,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         usage: Arc<Usage>,
     ) -> Self {
         let buffer = first_bytes;
-        Self { stream, buffer, extra_bytes: 0, spare: None, max_frame_bytes, pools, usage, transfer: None, speed: None }
+        Self {
+            stream,
+            buffer,
+            extra_bytes: 0,
+            was_filled: false,
+            spare: None,
+            max_frame_bytes,
+            pools,
+            usage,
+            transfer: None,
+            speed: None,
+        }
     }
 
     /// Changes the limits for the frames that follow.
@@ -134,7 +151,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             match (read.ok().transpose()?, length) {
                 (Some(0), _) if self.buffer.is_empty() => return Ok(None),
                 (Some(0), _) => return Err(ReadError::Truncated),
-                (Some(count), _) => _ = self.usage.transferred.fetch_add(count, Relaxed),
+                (Some(count), _) => {
+                    self.usage.transferred.fetch_add(count, Relaxed);
+                    self.was_filled = self.buffer.len() == self.buffer.capacity();
+                }
                 (None, Some(length)) => self.check_progress(length)?,
                 (None, None) => self.shrink(),
             }
@@ -228,6 +248,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Makes space for the next `wanted` bytes.
     fn make_space(&mut self, wanted: usize) {
         let (received, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        const BUSY_EXTRA_BYTES: usize = BUSY_BUFFER_BYTES - READ_AHEAD_BYTES;
+        if std::mem::take(&mut self.was_filled)
+            && self.transfer.is_none()
+            && self.extra_bytes < BUSY_EXTRA_BYTES
+            && received + wanted <= BUSY_BUFFER_BYTES
+            && let Some(share) = self.pools.spare.try_take(BUSY_EXTRA_BYTES)
+        {
+            self.reallocate(BUSY_BUFFER_BYTES);
+            self.spare = Some(share);
+            return self.report_buffer();
+        }
         // Asking for more than is left returns to the start of the buffer, which is likely to be in the CPU's cache.
         if received == 0 && self.buffer.try_reclaim(wanted.max(spare + 1)) || self.buffer.try_reclaim(wanted) {
             return;

@@ -12,6 +12,12 @@ pub const WHOLE_DISK: &str = "disk";
 
 pub const START_EPOCHS: &str = "vltava-log-start-epochs";
 
+/// `vltava.journal.dir` in the cases of [`JOURNAL_DIR_KINDS`]. It is within the damaged directory, so that it is copied too.
+pub const JOURNALS: &str = "journals";
+
+pub const JOURNAL_DIR_KINDS: [&str; 5] =
+    [JOURNALS, "journal-directory", "journal-elsewhere", "journal-link", "live-journals-with-ends"];
+
 /// What a case can damage. It damages all files of the kind, in every partition.
 pub const KINDS: &[&str] = &[
     WHOLE_DISK,
@@ -47,6 +53,11 @@ pub const KINDS: &[&str] = &[
     "segment-list",
     "vltava-hosted-topics",
     "journal",
+    JOURNALS,
+    "journal-directory",
+    "journal-elsewhere",
+    "journal-link",
+    "live-journals-with-ends",
     "temporary",
     "metadata-directory",
     "metadata-segments",
@@ -149,6 +160,7 @@ impl Files {
 
     fn classify(&self, path: &Path) -> String {
         let name = path.file_name().unwrap_or_default().to_str().unwrap();
+        let has_journal_dir = self.0.contains_key(Path::new(JOURNALS));
         let kind = match name.rsplit_once('.') {
             _ if is_set_aside(path) || ["vltava-set-aside-ages", "vltava-job-progress"].contains(&name) => {
                 return "temporary".to_owned();
@@ -160,7 +172,11 @@ impl Files {
             _ if name == METADATA => "directory",
             _ if name.ends_with("-offset-limits") => "offset-limits",
             _ if name.starts_with("vltava-segments-") => "segment-list",
+            _ if name.ends_with("-journal") => "journal-directory",
+            _ if name.starts_with("vltava-journal-") && path.starts_with(JOURNALS) => "journal-elsewhere",
+            _ if name.starts_with("vltava-journal-") && has_journal_dir => "journal-link",
             _ if name.starts_with("vltava-journal-") => "journal",
+            _ if name == "vltava-live-journals" && has_journal_dir => "live-journals-with-ends",
             _ if name.parse::<vltava_storage::PartitionName>().is_ok() && self.0[path].is_none() => "partitions",
             _ => name,
         };

@@ -13,7 +13,7 @@ use crate::damage::SECOND;
 use crate::damage::audit::{Served, check_equal, check_ready, has_continued, read_replicas};
 use crate::damage::cases::{Case, Gap, Layout, Order, Stop};
 use crate::damage::clients::{self, TRANSACTIONS, World};
-use crate::damage::files::{Damage, Files, METADATA, WHOLE_DISK};
+use crate::damage::files::{Damage, Files, JOURNAL_DIR_KINDS, JOURNALS, METADATA, WHOLE_DISK};
 
 pub const BROKERS: [i32; 3] = [1, 2, 3];
 const CONTROLLER: i32 = 4;
@@ -297,6 +297,10 @@ fn cluster(case: Case) -> Cluster {
         ]),
         ..ClusterOptions::new(case.seed())
     });
+    for broker in BROKERS.into_iter().filter(|_| JOURNAL_DIR_KINDS.contains(&case.kind)) {
+        let damaged = vltava_sim::log_dir(broker, usize::from(case.layout == Layout::Jbod));
+        cluster.configure(broker, properties(&[("vltava.journal.dir", &format!("{damaged}/{JOURNALS}"))]));
+    }
     if case.layout == Layout::Controller {
         let voters = ("controller.quorum.voters", "4@broker-4:9093");
         for broker in BROKERS {

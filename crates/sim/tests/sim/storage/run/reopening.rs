@@ -62,6 +62,10 @@ impl Run {
         let mut clean_dirs = Vec::new();
         for name in DIRECTORIES {
             let log_dir = open(name)?;
+            // The setting comes and goes.
+            if self.is_journaled && (self.transcript.seed / 4 + self.recoveries as u64) % 3 > 0 {
+                log_dir.place_journal(Some(&path("journals")))?;
+            }
             let marker = log_dir.take_clean_shutdown_marker()?;
             assert!(!clean || marker == Some(BrokerEpoch(7)), "the marker is {marker:?}");
             self.load(&log_dir, marker.is_some(), &mut loaded)?;

@@ -5,13 +5,16 @@ use vltava_storage::Commit;
 use super::*;
 
 /// The seed also selects the setup. One log syncs its segments individually, and two sync the file system. Either
-/// journal file may be the active one.
-const SETUPS: u64 = 32;
+/// journal file may be the active one. The last third has its journal in another directory, and restarts without that setting.
+const SETUPS: u64 = 48;
 
 /// Builds a directory whose last commit is only in the journal. Returns it with its logs and their end offset.
 pub fn committed(seed: u64) -> (SimDisk, Arc<LogDir>, Vec<Log>, Offset) {
     let disk = mount(seed);
     let log_dir = open();
+    if seed % SETUPS >= SETUPS / 3 * 2 {
+        log_dir.place_journal(Some(Path::new("/disk/journals"))).expect("the disk works");
+    }
     let create = |index: u64| {
         let name = PartitionName::new("orders", PartitionIndex(index as i32));
         let mut log = log_dir.create(&name, TopicId::from_random([1; 16]), config()).expect("created");

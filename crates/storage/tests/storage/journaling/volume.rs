@@ -1,0 +1,133 @@
+//! A journal outside its log directory.
+
+use vltava_storage::MetaProperties;
+use vltava_types::{BrokerId, DirectoryId};
+
+use super::*;
+use crate::batch::{batch, read_set_aside};
+
+const ALL: &str = "0..=0@0 1..=1@0 2..=2@0";
+
+struct Disks {
+    data: PathBuf,
+    journals: PathBuf,
+    root: tempfile::TempDir,
+}
+
+impl Disks {
+    /// A running broker with three batches that are only in its journal.
+    async fn running() -> (Self, Arc<LogDir>, Log) {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let disks = Self { data: root.path().join("data"), journals: root.path().join("journals"), root };
+        let (log_dir, _) = load(&disks.data, Some(&disks.journals)).await;
+        log_dir.journal().enable(0);
+        log_dir.journal().maintain().await.expect("there is space");
+        let mut log = create(&log_dir);
+        (0..3).for_each(|_| append_and_commit(&log_dir, &mut log, 1, 0));
+        (disks, log_dir, log)
+    }
+
+    async fn crashed() -> Self {
+        let (disks, log_dir, log) = Self::running().await;
+        drop((log, log_dir));
+        fs::write(segment(&disks.data), b"").expect("written");
+        disks
+    }
+
+    /// The batches after a start with this setting, and whether the log is possibly incomplete.
+    async fn restart(&self, journal_dir: Option<&Path>) -> (String, bool) {
+        let (log_dir, loaded) = load(&self.data, journal_dir).await;
+        assert_eq!(journal_files(&self.data), [""; 0]);
+        (show(&loaded[0].log), log_dir.is_possibly_incomplete(&name()))
+    }
+
+    fn has_set_aside(&self) -> bool {
+        list(&self.data).iter().any(|name| name.ends_with("-stray"))
+    }
+}
+
+async fn load(data: &Path, journal_dir: Option<&Path>) -> (Arc<LogDir>, Vec<LoadedLog>) {
+    let log_dir = Arc::new(LogDir::open(data).expect("opened"));
+    log_dir.place_journal(journal_dir).expect("placed");
+    let (loaded, _) = log_dir.load(1, false, |_| Arc::default()).await.expect("loaded");
+    (log_dir, loaded)
+}
+
+#[tokio::test]
+async fn the_journal_is_replayed_whatever_the_setting_is_after_a_crash() {
+    for setting in [Some("journals"), Some("other"), None] {
+        let disks = Disks::crashed().await;
+        let journal_dir = setting.map(|name| disks.root.path().join(name));
+        assert_eq!(disks.restart(journal_dir.as_deref()).await, (ALL.to_owned(), false));
+        assert_eq!(list(&disks.journals).len(), usize::from(setting == Some("journals")), "only the new run's is left");
+    }
+}
+
+#[tokio::test]
+async fn a_moved_volume_and_a_lost_link_are_found_by_the_salt() {
+    let disks = Disks::crashed().await;
+    let moved = disks.root.path().join("moved");
+    fs::rename(&disks.journals, &moved).expect("renamed");
+    assert_eq!(disks.restart(Some(&moved)).await, (ALL.to_owned(), false));
+
+    let disks = Disks::crashed().await;
+    fs::remove_file(disks.data.join("vltava-journal-0")).expect("removed");
+    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
+    assert!(!disks.has_set_aside());
+}
+
+#[tokio::test]
+async fn another_brokers_volume_is_not_replayed_and_the_own_one_is_set_aside_when_it_returns() {
+    let (disks, other) = (Disks::crashed().await, Disks::crashed().await);
+    let identity = MetaProperties {
+        node_id: BrokerId(1),
+        cluster_id: "cluster".to_owned(),
+        directory_id: DirectoryId::from_random([1; 16]),
+    };
+    let (away, foreign) = (disks.root.path().join("away"), list(&other.journals));
+    fs::rename(&disks.journals, &away).expect("renamed");
+    let path = disks.data.join(MetaProperties::FILE_NAME);
+    LogDir::open(&disks.data).expect("opened").write_meta_properties(&identity).expect("written");
+    assert_eq!(disks.restart(Some(&other.journals)).await, (String::new(), true));
+    assert_eq!(journal_files(&other.journals.join(&foreign[0])).len(), 2);
+    assert!(!disks.has_set_aside());
+
+    // The first run had no directory id yet.
+    fs::remove_file(path).expect("removed");
+    assert_eq!(disks.restart(Some(&away)).await.0, "");
+    let (kept, last) = (read_set_aside(&disks.data, "vltava-journal-0"), batch(2, 1, 0));
+    assert!(kept.windows(last.len()).any(|bytes| bytes == last));
+    assert_eq!(list(&away).len(), 1);
+}
+
+#[tokio::test]
+async fn a_journal_that_an_older_release_has_replayed_is_removed() {
+    let (disks, log_dir, mut log) = Disks::running().await;
+    log.flush().expect("flushed");
+    drop((log, log_dir));
+    for name in ["vltava-journal-0", "vltava-journal-1", "vltava-live-journals"] {
+        fs::remove_file(disks.data.join(name)).expect("removed");
+    }
+    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
+    assert!(!disks.has_set_aside());
+    assert_eq!(list(&disks.journals).len(), 1);
+}
+
+#[tokio::test]
+async fn a_copy_of_a_running_brokers_directory_leaves_its_journal_alone() {
+    let (disks, log_dir, log) = Disks::running().await;
+    let copy = disks.root.path().join("copy");
+    assert!(std::process::Command::new("cp").arg("-a").args([&disks.data, &copy]).status().expect("run").success());
+    drop(load(&copy, Some(&disks.journals)).await);
+    drop((log, log_dir));
+    fs::write(segment(&disks.data), b"").expect("written");
+    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
+}
+
+#[tokio::test]
+async fn a_clean_shutdown_leaves_nothing_on_the_volume() {
+    let (disks, log_dir, mut log) = Disks::running().await;
+    log.close().expect("closed");
+    log_dir.write_clean_shutdown_marker(BrokerEpoch(1)).expect("written");
+    assert_eq!([list(&disks.journals), journal_files(&disks.data)], [[""; 0]; 2]);
+}
