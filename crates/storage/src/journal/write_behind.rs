@@ -22,7 +22,7 @@ use crate::tail::Budget;
 
 /// A segment is written each time small appends have added this much. Its writeback starts too: otherwise a
 /// checkpoint would send a whole journal's worth of data to the disk at once, and commits would queue behind it.
-const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 256 << 10 };
+const STEP_BYTES: u64 = if cfg!(vltava_sim) { 2 << 10 } else { 512 << 10 };
 
 /// A thread that has written due segments looks for more after this long. While it finds some, a commit wakes no thread.
 const ROUND_PAUSE: Duration = Duration::from_millis(4);

@@ -407,6 +407,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn pipelined_frames_get_a_larger_buffer_only_from_spare_memory() {
+        let frame = [&15_000_i32.to_be_bytes()[..], &[7; 15_000]].concat();
+        for (spare_bytes, has_read_ahead) in [(1 << 20, true), (0, false)] {
+            let (stream, pools) = (Cursor::new(frame.repeat(20)), FramePools::new(4 << 20, spare_bytes));
+            let mut reader = FrameReader::new(stream, BytesMut::new(), 1 << 20, pools, Arc::default());
+            let mut most_bytes = 0;
+            for _ in 0..20 {
+                assert_eq!(reader.next().await.expect("no error").expect("a frame").bytes, frame[4..]);
+                reader.on_served();
+                most_bytes = most_bytes.max(reader.received_bytes());
+            }
+            assert_eq!(most_bytes >= 4 * frame.len(), has_read_ahead);
+        }
+    }
+
+    #[tokio::test]
     async fn buffer_grows_with_received_bytes_not_declared_length() {
         let mut bytes = vec![0x7f, 0xff, 0xff, 0xff];
         bytes.resize(1000, 1);
