@@ -1,15 +1,18 @@
 """`vltava.journal.dir` on real processes and mounts."""
 
+import re
 import shutil
 import subprocess
 import time
+from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
-from harness import wire
+from harness import doctor, wire
+from harness.commands import run_vltava
 from harness.log_files import assert_replicas_identical
-from harness.processes import REPLICATED, Cluster, wait_for
-from harness.small_disk import SmallDisk
+from harness.processes import REPLICATED, wait_for
 from harness.topics import consume, create_topic
 from upgrade.power_loss import drop_unsynced_tails
 
@@ -57,25 +60,57 @@ def test_the_setting_comes_and_goes_across_power_cuts(new_cluster, tmp_path):
     assert not list(journals.iterdir())
 
 
-def test_a_broker_waits_for_a_volume_that_is_not_mounted(tmp_path):
-    cluster, written = Cluster(tmp_path / "cluster", 1), []
-    broker, volume, away = cluster.broker(1), SmallDisk(tmp_path / "volume", 128), tmp_path / "away"
-    broker.settings[SETTING] = str(volume.path)
-    away.mkdir()
+def refusal(broker):
+    broker.start()
+    assert broker.process.wait(30) != 0
+    return broker.log_text().splitlines()[-1]
+
+
+@contextmanager
+def mounted(source, target):
+    target.mkdir(exist_ok=True)
+    subprocess.run(["mount", "--bind", source, target], check=True)
     try:
-        create_topic(cluster.start(), TOPIC, replicas=1)
-        write_until_journaled(cluster, written)
-        cut_power(cluster)
-        subprocess.run(["mount", "--bind", volume.path, away], check=True)
-        volume.unmount()
-        broker.start()
-        assert broker.process.wait(30) != 0
-        assert f"is not mounted at {volume.path}" in broker.log_text()
-        subprocess.run(["mount", "--bind", away, volume.path], check=True)
-        assert values(cluster.start()) == written
+        yield
     finally:
-        cluster.destroy()
-        subprocess.run(["umount", "--lazy", "--quiet", away, volume.path], check=False)
+        subprocess.run(["umount", "--lazy", target], check=True)
+
+
+def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
+    cluster, written = new_cluster(1), []
+    broker, volume, journals = cluster.broker(1), tmp_path / "volume", tmp_path / "journals"
+    volume.mkdir()
+    broker.settings[SETTING] = str(journals)
+    create_topic(cluster.start(), TOPIC, replicas=1)
+    assert "not on a volume of its own" in broker.log_text()
+    write_until_journaled(cluster, written)
+    cut_power(cluster)
+    with mounted(volume, journals):
+        assert f"mounted over it, at {journals}" in refusal(broker)
+    assert values(cluster.start()) == written
+    cluster.stop()
+
+    with mounted(volume, journals):
+        write_until_journaled(cluster.start(), written)
+        cut_power(cluster)
+    assert run_vltava("log", "verify", broker.data).returncode != 0
+    for setting in ("", str(journals)):
+        broker.settings[SETTING] = setting
+        assert f"is not mounted at {journals}" in refusal(broker)
+    with mounted(volume, journals):
+        assert values(cluster.start()) == written
+        cluster.stop()
+    assert "or change the setting" in refusal(broker)
+
+
+def test_a_single_node_starts_without_its_journal_only_when_told_and_reports_it(new_cluster, tmp_path):
+    cluster, journals = new_cluster(1, vltava_journal_dir=str(tmp_path / "journals")), tmp_path / "journals"
+    create_topic(cluster.start(), TOPIC, replicas=1)
+    write_until_journaled(cluster, [])
+    cut_power(cluster)
+    shutil.rmtree(journals)
+    Path(re.search(r"remove (\S+) to start", refusal(cluster.broker(1)))[1]).unlink()
+    doctor.wait_named(cluster.start(), "may have lost their last records")
 
 
 @pytest.mark.parametrize("damage", ["snapshot", pytest.param("empty", marks=pytest.mark.long),

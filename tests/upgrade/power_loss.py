@@ -22,7 +22,7 @@ ALIGNMENT = 8
 def drop_unsynced_tails(log_dir: Path) -> None:
     """Removes from the end of each segment the bytes that the journal holds: the most that a power loss can take."""
     starts_by_end: dict[Path, dict[int, int]] = defaultdict(dict)
-    for journal in log_dir.glob("vltava-journal-*"):
+    for journal in log_dir.glob("vltava-journal-?"):
         for segment, start, end in appends(journal):
             starts_by_end[segment][end] = start
     for segment, starts in starts_by_end.items():

@@ -204,21 +204,34 @@ pub fn write_all_vectored_at(file: &File, mut slices: &mut [io::IoSlice<'_>], mu
     Ok(())
 }
 
-/// Where the file system that holds `path` is mounted. `None` if `path` does not exist, and in the simulator.
+/// The mount point that holds `path`, or would hold it if it were created. `None` in the simulator.
 #[must_use]
 pub fn mount_point(path: &Path) -> Option<PathBuf> {
     #[cfg(not(vltava_sim))]
     {
         use std::os::unix::fs::MetadataExt as _;
-        let device = |path: &Path| metadata(path).ok().map(|metadata| metadata.dev());
-        let path = path.canonicalize().ok()?;
-        let own = device(&path)?;
-        path.ancestors().take_while(|ancestor| device(ancestor) == Some(own)).last().map(Path::to_owned)
+        let mount = |path: &Path| metadata(path).ok().map(|metadata| (metadata.dev(), crate::os::mount_id(path)));
+        let path = std::path::absolute(path).ok()?.ancestors().find_map(|ancestor| ancestor.canonicalize().ok())?;
+        let own = mount(&path)?;
+        path.ancestors().take_while(|ancestor| mount(ancestor) == Some(own)).last().map(Path::to_owned)
     }
     #[cfg(vltava_sim)]
     {
         let _ = path;
         None
+    }
+}
+
+/// A text that tells a directory from its copies on this machine.
+pub fn identity(directory: &Path) -> io::Result<String> {
+    #[cfg(not(vltava_sim))]
+    {
+        use std::os::unix::fs::MetadataExt as _;
+        Ok(format!("{} {}", metadata(directory)?.ino(), directory.canonicalize()?.display()))
+    }
+    #[cfg(vltava_sim)]
+    {
+        Ok(directory.display().to_string())
     }
 }
 

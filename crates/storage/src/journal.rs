@@ -41,6 +41,7 @@ mod contents;
 mod file;
 mod format;
 mod live_files;
+mod mount;
 mod replay;
 mod target;
 mod volume;
@@ -73,8 +74,8 @@ pub(crate) use contents::JournalContents;
 use file::JournalFile;
 pub(crate) use format::decode_appends;
 pub(crate) use live_files::was_left_open;
+pub use mount::LastJournalDir;
 use volume::Volume;
-pub use volume::unmounted_journal_volume;
 use write_behind::WriteBehind;
 
 const FILE_NAMES: [&str; 2] = ["vltava-journal-0", "vltava-journal-1"];
@@ -177,9 +178,15 @@ impl Journal {
     pub(crate) fn place(&self, journal_dir: Option<&Path>, owner: DirectoryId) -> Result<(), StorageError> {
         match journal_dir {
             Some(root) => self.volume.set(Volume::open(root, &self.log_dir, owner)?).expect("it is placed once"),
-            None => volume::forget_mount_point(&self.log_dir),
+            None => mount::forget(&self.log_dir),
         }
         Ok(())
+    }
+
+    /// `vltava.journal.dir`, if it is set.
+    #[must_use]
+    pub fn journal_dir(&self) -> Option<&Path> {
+        self.volume.get().map(|volume| volume.root.as_path())
     }
 
     /// Enables the journal. Call it only after [`crate::LogDir::require_features`] has made older Vltava versions,
@@ -304,7 +311,17 @@ impl Journal {
             let (log_dir, volume) = (&journal.log_dir, journal.volume.get());
             let for_files = usable_bytes(volume.map_or(log_dir, |volume| &volume.directory));
             journal.write_behind.budget.create_reserve(usable_bytes(log_dir));
-            journal.files[index].recycle(log_dir, volume, index, for_files)
+            let recycled = journal.files[index].recycle(log_dir, volume, index, for_files);
+            if let (Some(volume), Err(StorageError::Full { path })) = (volume, &recycled)
+                && path.starts_with(&volume.root)
+            {
+                tracing::error!(
+                    name: "every-30-seconds",
+                    path = %volume.root.display(),
+                    "vltava.journal.dir is full, so writes are slower; free space, but keep its *-journal directories"
+                );
+            }
+            recycled
         })
         .await
     }
@@ -326,6 +343,13 @@ impl Journal {
         let _maintenance = self.maintenance.lock();
         if self.is_closed.load(Ordering::Acquire) {
             return Ok(());
+        }
+        if let Some(volume) = self.volume.get().filter(|volume| fs::metadata(&volume.directory).is_err()) {
+            tracing::error!(
+                name: "every-5-minutes",
+                path = %volume.directory.display(),
+                "the journal's directory is gone, so a crash could lose records; stop the node cleanly and restore it"
+            );
         }
         ignore_if_full(live_files::record_ends(&self.log_dir, ends))
     }

@@ -70,7 +70,7 @@ pub use error::StorageError;
 pub use flusher::EARLY_COMMITS;
 pub use flusher::{Flush, Flushable, Flusher};
 pub use inspection::{Depth, Finding, Inspection, SegmentSummary, Severity, inspect};
-pub use journal::{Commit, Journal, unmounted_journal_volume};
+pub use journal::{Commit, Journal, LastJournalDir};
 pub use load_progress::{LoadProgress, Loading};
 pub use log::{Appended, Log, LogOptions, RecoveryCheckpoint, RecoveryPoints};
 pub use log_dir::stopped::{StoppedDirectory, StoppedLog};

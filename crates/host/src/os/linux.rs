@@ -19,6 +19,13 @@ pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes)?)
 }
 
+/// Tells a bind mount from its file system's other mounts. `None` before Linux 5.8.
+pub fn mount_id(path: &std::path::Path) -> Option<u64> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+    let status = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    (status.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(status.stx_mnt_id)
+}
+
 pub fn sync_file_system(directory: &File) -> io::Result<bool> {
     rustix::fs::syncfs(directory)?;
     Ok(true)

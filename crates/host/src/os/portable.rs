@@ -15,6 +15,10 @@ const MAX_COPY_BYTES: usize = 256 << 10;
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+pub const fn mount_id(_path: &std::path::Path) -> Option<u64> {
+    None
+}
+
 /// No portable call evicts pages, so later reads may still come from the page cache.
 pub fn drop_from_cache(_file: &File, _position: u64, _bytes: NonZeroU64) -> io::Result<()> {
     Ok(())

@@ -206,7 +206,9 @@ impl Verdict {
         let log_dir = disk.log_dir.path().display();
         match (std::mem::replace(&mut self.is_slow, is_slow), is_slow) {
             (false, true) => tracing::warn!(
-                %log_dir, "the log directory flushes much more slowly than other brokers'; check or replace its disk"
+                %log_dir,
+                journal_dir = disk.log_dir.journal().journal_dir().map(|path| tracing::field::display(path.display())),
+                "the log directory flushes much more slowly than other brokers'; check or replace its disk"
             ),
             (true, false) => tracing::info!(%log_dir, "the log directory is no longer slow"),
             _ => {}

@@ -63,7 +63,11 @@ impl Checkpoints {
         };
         let journal = JournalContents::read(log_dir)?;
         for path in &journal.corrupt_files {
-            inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
+            if journal.lost_files.contains(path) {
+                inspection.corruption(path, "the journal is missing or outdated; if it has a volume, mount that here");
+            } else {
+                inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
+            }
         }
         Ok(Self { recovery_points, high_watermarks, log_starts, cleaned, clean_shutdown, journal })
     }

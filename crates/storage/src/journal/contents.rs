@@ -10,8 +10,7 @@ use vltava_host::fs::{self, FileExt};
 use vltava_types::Offset;
 
 use super::format::{self, Entry};
-use super::volume::{self, Volume};
-use super::{FILE_NAMES, live_files};
+use super::{FILE_NAMES, live_files, volume};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::segment::{LOG_SUFFIX, file_path};
 use crate::{StorageError, partition_metadata};
@@ -26,6 +25,8 @@ pub(crate) struct JournalContents {
     pub(super) entries: BTreeMap<String, Vec<Entry>>,
     /// The files that are missing or outdated, or have a torn or corrupt part.
     pub corrupt_files: Vec<PathBuf>,
+    /// Those of them that are missing or outdated, which no crash explains.
+    pub lost_files: Vec<PathBuf>,
     /// The files with data, but without a known salt to tell which entries are live.
     pub(super) unreadable_files: Vec<PathBuf>,
 }
@@ -36,22 +37,25 @@ impl JournalContents {
         Self::read_with(log_dir, None)
     }
 
-    /// Like [`JournalContents::read`], and searches `volume` for a file that is not in its place.
-    pub(super) fn read_with(log_dir: &Path, volume: Option<&Volume>) -> Result<Self, StorageError> {
+    /// Like [`JournalContents::read`], and searches `journal_dir` for a file that is not in its place.
+    pub(super) fn read_with(log_dir: &Path, journal_dir: Option<&Path>) -> Result<Self, StorageError> {
         let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
         for (name, recorded) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
-            let path = volume::locate(log_dir, name, recorded.salt, volume);
+            let path = volume::locate(log_dir, name, recorded.salt, journal_dir);
             let bytes = match fs::read(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
                 read => read.at(&path)?,
             };
+            let is_missing = recorded.salt.is_some() && bytes.is_empty();
             let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
+            let is_outdated = recorded.salt.is_some_and(|salt| !format::is_current(decoded.end.salt, salt));
             let is_stale = decoded.end.salt == recorded.end.salt && decoded.end.position < recorded.end.position;
             for (log, entries) in decoded.entries {
                 contents.entries.entry(log).or_default().extend(entries);
             }
             contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));
             contents.corrupt_files.extend((decoded.is_corrupt || is_stale).then(|| path.clone()));
+            contents.lost_files.extend((is_missing || is_outdated || is_stale).then(|| path.clone()));
             contents.files.push(path);
         }
         for entries in contents.entries.values_mut() {

@@ -262,7 +262,9 @@ impl JournalFile {
         }
         let writer = match open.take() {
             Some(open) => open.writer,
-            None if max_size == 0 => return Err(self.full()),
+            None if max_size == 0 => {
+                return Err(volume.map_or_else(|| self.full(), |it| StorageError::Full { path: it.directory.clone() }));
+            }
             None => self.create(log_dir, volume).inspect_err(|_| {
                 // If the removal fails, the file holds no entry, and the next start removes it.
                 let _ = fs::remove_file(&self.path);

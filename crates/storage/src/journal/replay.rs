@@ -20,7 +20,7 @@ impl Journal {
     /// directory before any segment changes. Returns false if any log may be missing acknowledged records.
     pub(crate) fn replay(&self, clean_shutdown: bool, log_starts: &OffsetCheckpoint) -> Result<bool, StorageError> {
         let log_dir = &self.log_dir;
-        let contents = JournalContents::read_with(log_dir, self.volume.get())?;
+        let contents = JournalContents::read_with(log_dir, self.journal_dir())?;
         // Its space is for the appends that the segments lack.
         remove_if_present(&log_dir.join(RESERVE_FILE))?;
         let is_complete =
@@ -28,8 +28,14 @@ impl Journal {
         for path in &contents.corrupt_files {
             tracing::warn!(path = %path.display(), "part of the journal is torn, corrupt or missing");
         }
+        if let Some(path) = contents.lost_files.first() {
+            tracing::error!(
+                path = %path.display(),
+                "the journal is missing or outdated; partitions without another replica may have lost their last records"
+            );
+        }
         live_files::clear(log_dir)?;
-        contents.files.iter().for_each(|path| volume::remove_replayed(path));
+        contents.files.iter().for_each(|path| volume::remove_replayed(path, log_dir));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
         if let Some(volume) = self.volume.get() {
             volume.remove_leftovers(log_dir);
@@ -40,7 +46,7 @@ impl Journal {
     /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the
     /// index of such a directory. [`Journal::replay`] sets aside what this has not restored.
     pub(crate) fn replay_into(&self, others: &[&Path], on_found: impl Fn(usize)) -> Result<(), StorageError> {
-        for (log, entries) in &JournalContents::read_with(&self.log_dir, self.volume.get())?.entries {
+        for (log, entries) in &JournalContents::read_with(&self.log_dir, self.journal_dir())?.entries {
             if is_log_of(&self.log_dir.join(log), &entries[0])? {
                 continue;
             }

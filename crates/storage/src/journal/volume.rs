@@ -1,8 +1,10 @@
 //! Keeps a journal's files outside its log directory (`vltava.journal.dir`).
 //!
-//! Each run of a log directory has a directory of its own there, `<directory id>.<32 hexadecimal digits>-journal`. The
-//! log directory has symbolic links to its files, under their usual names. A start therefore replays the journal
-//! whatever the setting is by then, and so does an older release.
+//! Each run of a log directory has a directory of its own there, `<directory id>.<place>.<random>-journal`. The log
+//! directory has symbolic links to its files, under their usual names. A start therefore replays the journal whatever the
+//! setting is by then, and so does an older release.
+//!
+//! A copy of the log directory has the same links and the same id, but another place. It removes nothing of the original's.
 //!
 //! Only a file that is linked, or has a recorded salt, is ever replayed. The directories of other runs are left over
 //! from a crash or have returned with an old volume. Their records are set aside, unless the segments have them.
@@ -17,14 +19,10 @@ use vltava_types::DirectoryId;
 
 use super::contents::is_in_segment;
 use super::writer::Writer;
-use super::{FILE_NAMES, format};
+use super::{FILE_NAMES, format, mount};
 use crate::error::AtPath;
-use crate::log::ignore_if_full;
 use crate::log_dir::{LOCK_FILE, Lock, name_of, strip_unique_suffix};
-use crate::{SetAsideReason, StorageError, checked_file, set_aside_bytes};
-
-/// In the log directory: the setting of the last start, and on a second line the mount point of its volume.
-const MOUNT_FILE: &str = "vltava-mount-point";
+use crate::{SetAsideReason, StorageError, set_aside_bytes};
 
 const SUFFIX: &str = "-journal";
 
@@ -32,26 +30,22 @@ const SUFFIX: &str = "-journal";
 #[derive(Debug)]
 pub(super) struct Volume {
     /// `vltava.journal.dir`.
-    root: PathBuf,
+    pub root: PathBuf,
+    /// The directory id and the place.
     owner: String,
     pub directory: PathBuf,
-    /// A copy of a running broker's log directory has the same links and the same id.
+    /// In another container, a snapshot of the log directory can even have the same place.
     _lock: Lock,
 }
 
 impl Volume {
     /// Creates this run's directory, durably.
     pub fn open(root: &Path, log_dir: &Path, owner: DirectoryId) -> Result<Self, StorageError> {
-        let (absolute, owner) = (std::path::absolute(root).at(root)?, owner.to_string());
+        let (absolute, owner) = (std::path::absolute(root).at(root)?, format!("{owner}{}", place_of(log_dir)?));
         let directory = absolute.join(format!("{owner}.{:032x}{SUFFIX}", u128::from_be_bytes(random::bytes())));
         fs::create_dir_all_durably(&directory).at_or_full(&directory)?;
         let _lock = Lock::take(&directory)?;
-        if let Some(mount_point) = fs::mount_point(root) {
-            let record = format!("{}\n{}", root.display(), mount_point.display());
-            if checked_file::read(&log_dir.join(MOUNT_FILE)).as_ref() != Some(&record) {
-                ignore_if_full(checked_file::write(&log_dir.join(MOUNT_FILE), &record))?;
-            }
-        }
+        mount::record(log_dir, &absolute)?;
         Ok(Self { root: absolute, owner, directory, _lock })
     }
 
@@ -72,32 +66,40 @@ impl Volume {
     /// Removes the directories of this log directory's other runs. Call it after the replay.
     pub fn remove_leftovers(&self, log_dir: &Path) {
         let is_own = |path: &PathBuf| strip_unique_suffix(name_of(path), SUFFIX) == Some(&self.owner);
-        for directory in self.other_directories().filter(is_own) {
+        for directory in run_directories(&self.root).filter(|path| *path != self.directory && is_own(path)) {
             match remove_leftover(&directory, log_dir) {
                 Ok(()) | Err(StorageError::Locked { .. }) => {}
                 Err(error) => tracing::warn!(path = %directory.display(), %error, "cannot remove an old journal"),
             }
         }
     }
-
-    fn other_directories(&self) -> impl Iterator<Item = PathBuf> {
-        let paths = fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| entry.path());
-        paths.filter(|path| *path != self.directory && strip_unique_suffix(name_of(path), SUFFIX).is_some())
-    }
 }
 
-/// Where the journal file of this name is. If its link is lost or its volume has moved, the salt identifies it.
-pub(super) fn locate(log_dir: &Path, name: &str, salt: Option<u64>, volume: Option<&Volume>) -> PathBuf {
+fn run_directories(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let paths = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| strip_unique_suffix(name_of(path), SUFFIX).is_some())
+}
+
+fn place_of(log_dir: &Path) -> Result<String, StorageError> {
+    Ok(format!(".{:08x}", crc32c::crc32c(fs::identity(log_dir).at(log_dir)?.as_bytes())))
+}
+
+/// Where the journal file of this name is. If its link is lost or its volume has moved, the salt identifies it
+/// under `root`.
+pub(super) fn locate(log_dir: &Path, name: &str, salt: Option<u64>, root: Option<&Path>) -> PathBuf {
     let link = log_dir.join(name);
     let linked = fs::read_link(&link).unwrap_or(link);
-    let Some((salt, volume)) = salt.zip(volume).filter(|(salt, _)| !has_salt(&linked, *salt)) else { return linked };
-    let mut candidates = volume.other_directories().map(|directory| directory.join(name));
+    let Some((salt, root)) = salt.zip(root).filter(|(salt, _)| !has_salt(&linked, *salt)) else { return linked };
+    let mut candidates = run_directories(root).map(|directory| directory.join(name));
     candidates.find(|path| has_salt(path, salt)).unwrap_or(linked)
 }
 
-/// Removes a file that [`locate`] has found outside the log directory, unless a running broker uses it.
-pub(super) fn remove_replayed(path: &Path) {
-    let is_ours = |directory: &&Path| strip_unique_suffix(name_of(directory), SUFFIX).is_some();
+/// Removes a file that [`locate`] has found outside the log directory, unless it is that of another copy.
+pub(super) fn remove_replayed(path: &Path, log_dir: &Path) {
+    let is_ours = |directory: &&Path| {
+        strip_unique_suffix(name_of(directory), SUFFIX)
+            .is_some_and(|it| place_of(log_dir).is_ok_and(|place| it.ends_with(&place)))
+    };
     let Some(directory) = path.parent().filter(is_ours) else { return };
     // A file that stays is not replayed again, because nothing refers to it.
     if let Ok(_lock) = Lock::take_if_exists(directory)
@@ -105,23 +107,6 @@ pub(super) fn remove_replayed(path: &Path) {
         && FILE_NAMES.iter().all(|name| fs::metadata(directory.join(name)).is_err())
     {
         let _ = remove_directory(directory);
-    }
-}
-
-/// The mount point of the volume on which the last start has found `journal_dir`, if nothing is mounted there now.
-#[must_use]
-pub fn unmounted_journal_volume(log_dir: &Path, journal_dir: &Path) -> Option<PathBuf> {
-    let record = checked_file::read(&log_dir.join(MOUNT_FILE))?;
-    let (setting, mount_point) = record.split_once('\n')?;
-    let is_mounted = fs::mount_point(Path::new(mount_point)).is_some_and(|found| found == Path::new(mount_point));
-    (Path::new(setting) == journal_dir && !is_mounted).then(|| mount_point.into())
-}
-
-/// For a start without the setting. A record that stays only repeats the check if the setting returns.
-pub(super) fn forget_mount_point(log_dir: &Path) {
-    let path = log_dir.join(MOUNT_FILE);
-    if fs::metadata(&path).is_ok() {
-        let _ = fs::remove_file(&path);
     }
 }
 

@@ -98,7 +98,12 @@ impl Directories {
             }
             let journal_dir = journal_dir(&config);
             for log_dir in self.logs.online() {
-                log_dir.place_journal(journal_dir.as_deref()).context("vltava.journal.dir cannot be used")?;
+                if let Err(error) = log_dir.place_journal(journal_dir.as_deref()) {
+                    bail!(
+                        "vltava.journal.dir cannot be used: {error}. Repair that, or start without the setting. Keep \
+                         the volume mounted, and its *-journal directories: they may hold acknowledged records"
+                    );
+                }
             }
             Ok(self)
         })

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_metadata::features::SupportedFeatures;
-use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey, unmounted_journal_volume};
+use vltava_storage::{LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
 
 /// What the directories hold.
 pub struct Layout {
@@ -17,7 +17,7 @@ pub struct Layout {
 
 /// Refuses directories of Apache Kafka or of a newer release, and finds the metadata log.
 pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
-    check_journal_is_mounted(config)?;
+    check_journal_dir(config)?;
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     for path in paths {
@@ -58,16 +58,33 @@ pub fn journal_dir(config: &BrokerConfig) -> Option<PathBuf> {
     config.values().text("vltava.journal.dir").map(PathBuf::from)
 }
 
-/// The same mistake on every node would look like the loss of all journals.
-fn check_journal_is_mounted(config: &BrokerConfig) -> anyhow::Result<()> {
-    let Some(journal_dir) = journal_dir(config) else { return Ok(()) };
-    let mut unmounted = config.log_dirs.iter().filter_map(|path| unmounted_journal_volume(path, &journal_dir));
-    let Some(mount_point) = unmounted.next() else { return Ok(()) };
-    bail!(
-        "the volume of vltava.journal.dir is not mounted at {}, and may hold acknowledged records; nothing was \
-         changed. Mount it. If it is lost, mount an empty volume there, or start once without the setting",
-        mount_point.display()
-    )
+/// A start without the journal is left to the rules for damage only if its volume is in place, and other nodes can have
+/// the records. The same wrong mount on every node would otherwise look like the loss of all journals.
+fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
+    let journal_dir = journal_dir(config).and_then(|path| std::path::absolute(path).ok());
+    for last in config.log_dirs.iter().filter_map(|path| LastJournalDir::of(path, journal_dir.as_deref())) {
+        let (path, before, record) = (last.path.display(), last.mount_point.display(), last.record.display());
+        let now = last.current_mount_point.as_ref().unwrap_or(&last.mount_point);
+        let is_hidden = *now != last.mount_point && now.starts_with(&last.mount_point);
+        let is_unmounted = *now != last.mount_point && !is_hidden;
+        let remedy = if is_unmounted {
+            format!("Its volume is not mounted at {before}; mount it")
+        } else if is_hidden {
+            format!("A volume is now mounted over it, at {}; unmount that for one start", now.display())
+        } else {
+            "Restore it".to_owned()
+        };
+        ensure!(
+            !(last.lacks_journal && (is_unmounted || is_hidden || is_only_voter(config))),
+            "the journal in {path} is missing, and may hold acknowledged records; nothing was changed. {remedy}. \
+             If it is lost, remove {record} to start without it"
+        );
+        ensure!(
+            !(is_unmounted && journal_dir.as_ref() == Some(&last.path)),
+            "vltava.journal.dir cannot be used; nothing was changed. {remedy}, or change the setting"
+        );
+    }
+    Ok(())
 }
 
 pub fn check_no_interrupted_recovery(path: &Path) -> anyhow::Result<()> {

@@ -114,13 +114,11 @@ async fn a_journal_that_an_older_release_has_replayed_is_removed() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_running_brokers_directory_leaves_its_journal_alone() {
-    let (disks, log_dir, log) = Disks::running().await;
+async fn a_copy_of_the_directory_leaves_the_journal_to_the_original() {
+    let disks = Disks::crashed().await;
     let copy = disks.root.path().join("copy");
     assert!(std::process::Command::new("cp").arg("-a").args([&disks.data, &copy]).status().expect("run").success());
-    drop(load(&copy, Some(&disks.journals)).await);
-    drop((log, log_dir));
-    fs::write(segment(&disks.data), b"").expect("written");
+    assert_eq!(show(&load(&copy, Some(&disks.journals)).await.1[0].log), ALL);
     assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
 }
 

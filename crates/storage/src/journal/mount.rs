@@ -1,0 +1,72 @@
+//! `vltava-mount-point`: where a log directory's journal was at the last start, and on which mount.
+//!
+//! A volume that is not mounted looks like a lost one. This record lets a start wait for it instead.
+
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs;
+
+use super::{FILE_NAMES, live_files, volume};
+use crate::log::ignore_if_full;
+use crate::{StorageError, checked_file};
+
+const FILE_NAME: &str = "vltava-mount-point";
+
+/// What has become of `vltava.journal.dir` since a log directory's last start.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LastJournalDir {
+    /// Absolute.
+    pub path: PathBuf,
+    pub mount_point: PathBuf,
+    /// Where the volume that has `path` now is mounted.
+    pub current_mount_point: Option<PathBuf>,
+    /// The last run has left a journal file that cannot be found.
+    pub lacks_journal: bool,
+    /// Without this file, a start does not examine the last one.
+    pub record: PathBuf,
+}
+
+impl LastJournalDir {
+    /// `None` if the last start had no such setting. `journal_dir` is the current one. Writes nothing.
+    #[must_use]
+    pub fn of(log_dir: &Path, journal_dir: Option<&Path>) -> Option<Self> {
+        let record = log_dir.join(FILE_NAME);
+        let text = checked_file::read(&record)?;
+        let (path, mount_point) = text.split_once('\n')?;
+        let is_missing = |(name, recorded): (&str, live_files::Recorded)| {
+            recorded.salt.is_some() && fs::metadata(volume::locate(log_dir, name, recorded.salt, journal_dir)).is_err()
+        };
+        Some(Self {
+            path: path.into(),
+            mount_point: mount_point.into(),
+            current_mount_point: fs::mount_point(Path::new(path)),
+            lacks_journal: FILE_NAMES.into_iter().zip(live_files::read(log_dir).ok()?).any(is_missing),
+            record,
+        })
+    }
+}
+
+/// Durable on return, unless the disk is full.
+pub(super) fn record(log_dir: &Path, journal_dir: &Path) -> Result<(), StorageError> {
+    let Some(mount_point) = fs::mount_point(journal_dir) else { return Ok(()) };
+    if mount_point == Path::new("/") || fs::mount_point(log_dir).as_ref() == Some(&mount_point) {
+        tracing::warn!(
+            path = %journal_dir.display(), mount_point = %mount_point.display(),
+            "vltava.journal.dir is not on a volume of its own; if one should be mounted there, stop the node first"
+        );
+    }
+    let (path, text) = (log_dir.join(FILE_NAME), format!("{}\n{}", journal_dir.display(), mount_point.display()));
+    if checked_file::read(&path).as_ref() == Some(&text) {
+        return Ok(());
+    }
+    ignore_if_full(checked_file::write(&path, &text))
+}
+
+/// For a start without the setting. A record that stays only repeats the checks.
+pub(super) fn forget(log_dir: &Path) {
+    let path = log_dir.join(FILE_NAME);
+    if fs::metadata(&path).is_ok() {
+        let _ = fs::remove_file(&path);
+    }
+}
