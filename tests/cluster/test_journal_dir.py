@@ -93,7 +93,7 @@ def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
     with mounted(volume, journals):
         write_until_journaled(cluster.start(), written)
         cut_power(cluster)
-    assert run_vltava("log", "verify", broker.data).returncode != 0
+    assert "missing or outdated" in run_vltava("log", "verify", broker.data, code=1).stdout
     for setting in ("", str(journals)):
         broker.settings[SETTING] = setting
         assert f"is not mounted at {journals}" in refusal(broker)

@@ -11,6 +11,7 @@ from pathlib import Path
 import chart
 import network
 import pytest
+import volumes
 from brokers import Brokers, namespace
 from commands import CommandFailed, apply, get, http, run, wait_for
 from load import PARTITIONS, Load
@@ -213,6 +214,27 @@ def test_a_single_broker_with_an_open_console(cluster):
                 wait_for("the topic in the console", lambda: "greetings" in http("http://localhost:9644/api/topics")[1])
             finally:
                 forward.kill()
+
+
+def test_a_journal_on_its_own_claim_is_replayed_and_no_upgrade_removes_it(cluster):
+    brokers, single = Brokers("journal", "vltava"), {"replicas": 1, "voters": 1}
+    with namespace("journal"):
+        chart.install("vltava", "journal", single | {"storage": {"journalSize": "1Gi", "journalClassName": "fast"}})
+        brokers.wait_ready(1)
+
+        def is_journaled():
+            brokers.vltava("produce", "greetings", "ahoj", "--timeout=60")
+            return any(b"ahoj" in file.read_bytes() for file in volumes.DIRECTORY.glob("fast-*/*/vltava-journal-?"))
+
+        wait_for("a record on the second volume", is_journaled)
+        status = json.loads(brokers.kubectl("get", "pod", "vltava-0", "--output=json"))["status"]
+        container = status["containerStatuses"][0]["containerID"].removeprefix("containerd://")
+        run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", container)
+        wait_for("the replay", lambda: "replayed the journal" in brokers.kubectl("logs", "vltava-0"))
+        brokers.wait_ready(1)
+        assert "missing" not in brokers.kubectl("logs", "vltava-0")
+        with pytest.raises(CommandFailed, match="cannot be added or removed"):
+            chart.install("vltava", "journal", single)
 
 
 def read_kept(properties):

@@ -37,6 +37,9 @@ MAX_GROWTH = 1.2
 #: The log grows for months between two purges, so its peaks in the two halves of the year are compared.
 METADATA = "metadata, KiB"
 
+#: A new process needs weeks to start all its threads, so this is compared within the quarter without a restart.
+ANONYMOUS, MAX_ANONYMOUS_GROWTH = "memory without code, KiB", 1.1
+
 SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges",
              "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
 INJECTED = r"certificate CN=node|corrupt|has set-aside data"
@@ -162,7 +165,7 @@ class Life:
         lines = sum(broker.log_text().count("\n") for broker in brokers)
         sample = {
             "memory, MiB": max(broker.resident_bytes() for broker in brokers) >> 20,
-            "memory without code, MiB": max(map(anonymous_bytes, brokers)) >> 20,
+            ANONYMOUS: max(map(anonymous_bytes, brokers)) >> 10,
             "open files": max(len(os.listdir(f"/proc/{broker.pid}/fd")) for broker in brokers),
             "files": len(files),
             "logs, KiB": kibibytes(it for it in files if it.suffix == ".log" and "metadata" not in it.parent.name),
@@ -202,7 +205,9 @@ def kibibytes(files):
 
 
 @pytest.mark.timeout(120 * WEEKS)
-def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path, report):
+def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path, report, monkeypatch):
+    # Each thread's cache of free memory fills slowly, and no thread is idle for the ten real seconds that would end it.
+    monkeypatch.setenv("GLIBC_TUNABLES", "glibc.malloc.tcache_count=0")
     life, samples, started = Life(new_cluster, clock, tmp_path), [], time.monotonic()
     for week in range(WEEKS):
         is_last_quarter = week >= WEEKS - WEEKS // 4
@@ -230,7 +235,11 @@ def test_every_job_does_its_work_and_nothing_grows(new_cluster, clock, tmp_path,
         assert logs.count("deleted set-aside data") >= WEEKS // 2 - 2
         first, second = (max(it[METADATA] for it in half) for half in (samples[:WEEKS // 2], samples[WEEKS // 2:]))
         assert second <= MAX_GROWTH * first, f"the metadata's peak grew from {first} to {second} KiB"
+        third = quarter // 3
+        middle, last = (statistics.median(it[ANONYMOUS] for it in part)
+                        for part in (samples[-2 * third:-third], samples[-third:]))
+        assert last <= MAX_ANONYMOUS_GROWTH * middle, f"{ANONYMOUS} grew from {middle} to {last}"
         parts = samples[quarter:2 * quarter], samples[-quarter:]
-        for name in samples[0].keys() - {METADATA}:
+        for name in samples[0].keys() - {METADATA, ANONYMOUS}:
             second, last = (statistics.median(it[name] for it in part) for part in parts)
             assert last <= MAX_GROWTH * second, f"{name} grew from {second} to {last}"

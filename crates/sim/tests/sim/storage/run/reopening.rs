@@ -63,7 +63,7 @@ impl Run {
         for name in DIRECTORIES {
             let log_dir = open(name)?;
             // The setting comes and goes.
-            if self.is_journaled && (self.transcript.seed / 4 + self.recoveries as u64) % 3 > 0 {
+            if self.is_journaled && !(self.transcript.seed / 4 + self.recoveries as u64).is_multiple_of(3) {
                 log_dir.place_journal(Some(&path("journals")))?;
             }
             let marker = log_dir.take_clean_shutdown_marker()?;
