@@ -19,7 +19,7 @@ const BUSY_RATE: f64 = if cfg!(vltava_sim) { 1000.0 } else { (24 << 20) as f64 }
 
 /// While commits take less on average, the disk is not what limits the rate. Syncs would then only cost CPU time, and
 /// could win a trial only by chance.
-const MIN_SLOW_COMMIT: Duration = Duration::from_millis(if cfg!(vltava_sim) { 0 } else { 3 });
+const MIN_SLOW_COMMIT: Duration = Duration::from_millis(if cfg!(vltava_sim) { 0 } else { 2 });
 
 /// The length of a measurement, and of a trial.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ const BACKOFF: u32 = 4;
 const MAX_PERIODS_BETWEEN_TRIALS: u32 = 128;
 
 /// Syncs cost CPU time and latency, so they must carry this many times the journal's rate.
-const REQUIRED_GAIN: f64 = if cfg!(vltava_sim) { 1.0 } else { 1.3 };
+const REQUIRED_GAIN: f64 = if cfg!(vltava_sim) { 1.0 } else { 1.1 };
 
 /// A trial begins at once if the rate falls to this share, as when a volume has spent its burst allowance.
 const SLOWDOWN: f64 = 2.0 / 3.0;
