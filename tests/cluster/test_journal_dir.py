@@ -45,6 +45,10 @@ def values(cluster):
     return [record.value() for record in consume(cluster, TOPIC)]
 
 
+def excludes_older_releases(broker):
+    return f"feature.{SETTING}=1" in (broker.data / "meta.properties").read_text()
+
+
 def test_the_setting_comes_and_goes_across_power_cuts(new_cluster, tmp_path):
     cluster, written = new_cluster(1), []
     broker, journals = cluster.broker(1), tmp_path / "journals"
@@ -53,11 +57,12 @@ def test_the_setting_comes_and_goes_across_power_cuts(new_cluster, tmp_path):
         write_until_journaled(cluster, written)
         assert (broker.data / "vltava-journal-0").is_symlink() == (SETTING in broker.settings)
         cut_power(cluster)
+        assert excludes_older_releases(broker) == (SETTING in broker.settings)
         broker.settings.pop(SETTING, None)
         broker.settings |= {SETTING: str(journals)} if is_set else {}
         assert values(cluster.start()) == written
     assert DAMAGED not in broker.log_text()
-    assert not list(journals.iterdir())
+    assert not list(journals.iterdir()) and not excludes_older_releases(broker)
 
 
 def refusal(broker):
@@ -100,22 +105,13 @@ def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
     with mounted(volume, journals):
         assert values(cluster.start()) == written
         cluster.stop()
+    assert not excludes_older_releases(broker)
     assert "or change the setting" in refusal(broker)
-
-
-def test_a_single_node_starts_without_its_journal_only_when_told_and_reports_it(new_cluster, tmp_path):
-    cluster, journals = new_cluster(1, vltava_journal_dir=str(tmp_path / "journals")), tmp_path / "journals"
-    create_topic(cluster.start(), TOPIC, replicas=1)
-    write_until_journaled(cluster, [])
-    cut_power(cluster)
-    shutil.rmtree(journals)
-    Path(re.search(r"remove (\S+) to start", refusal(cluster.broker(1)))[1]).unlink()
-    doctor.wait_named(cluster.start(), "may have lost their last records")
 
 
 @pytest.mark.parametrize("damage", ["snapshot", pytest.param("empty", marks=pytest.mark.long),
                                     pytest.param("foreign", marks=pytest.mark.long)])
-def test_a_wrong_volume_is_noticed_and_the_other_replicas_repair_the_log(new_cluster, tmp_path, damage):
+def test_a_wrong_volume_is_refused_until_the_operator_lets_the_other_replicas_repair_the_log(new_cluster, tmp_path, damage):
     cluster, written = new_cluster(**REPLICATED), []
     for broker in cluster.brokers:
         broker.settings[SETTING] = str(tmp_path / f"journals-{broker.node_id}")
@@ -135,8 +131,10 @@ def test_a_wrong_volume_is_noticed_and_the_other_replicas_repair_the_log(new_clu
     shutil.rmtree(victim.settings[SETTING])
     replacement.rename(victim.settings[SETTING])
 
+    Path(re.search(r"remove (\S+) to start", refusal(victim))[1]).unlink()
     cluster.start().wait_in_sync(TOPIC)
     assert DAMAGED in victim.log_text()
+    doctor.wait_named(cluster, "may have lost their last records")
     assert values(cluster) == written
     cluster.stop()
     assert assert_replicas_identical(cluster, TOPIC, 1) > 0

@@ -28,7 +28,8 @@ use vltava_host::task::block_in_place;
 use vltava_types::{BrokerEpoch, DirectoryId, Offset, TimestampMs, Uuid};
 
 use crate::error::AtPath;
-use crate::log::check_is_free;
+use crate::log::{check_is_free, ignore_if_full};
+use crate::meta_properties::JOURNAL_DIR_FEATURE;
 use crate::{
     Journal, LoadProgress, Log, MetaProperties, OffsetCheckpoint, Pacer, PartitionName, SetAsideReason, StorageError,
     meta_properties,
@@ -71,6 +72,8 @@ pub struct LogDir {
     /// A random id of this broker start, shared by all its directories: see [`incomplete_logs`].
     start_id: Uuid,
     meta_properties: Mutex<Option<MetaProperties>>,
+    /// Held while the features in `meta.properties` are changed.
+    changing_features: Mutex<()>,
     recovery_points: Arc<OffsetCheckpoint>,
     high_watermarks: Arc<OffsetCheckpoint>,
     log_start_offsets: Arc<OffsetCheckpoint>,
@@ -135,6 +138,7 @@ impl LogDir {
             may_be_stale: AtomicBool::new(false),
             has_flushed_marker: Mutex::default(),
             meta_properties: Mutex::new(read_meta_properties(path)?),
+            changing_features: Mutex::default(),
             recovery_points: checkpoint(RECOVERY_POINT_CHECKPOINT)?,
             high_watermarks: checkpoint(HIGH_WATERMARK_CHECKPOINT)?,
             log_start_offsets: checkpoint(LOG_START_CHECKPOINT)?,
@@ -171,6 +175,17 @@ impl LogDir {
         self.journal.place(journal_dir, self.directory_id())
     }
 
+    /// See [`JOURNAL_DIR_FEATURE`]. On a full disk it does nothing, and an older release follows the journal's links.
+    fn exclude_older_releases(&self, are_excluded: bool) -> Result<(), StorageError> {
+        if self.meta_properties().is_none() {
+            return Ok(());
+        }
+        ignore_if_full(self.change_features(|features| {
+            features.remove(JOURNAL_DIR_FEATURE);
+            features.extend(are_excluded.then(|| (JOURNAL_DIR_FEATURE.to_owned(), 1)));
+        }))
+    }
+
     #[must_use]
     pub fn pacer(&self) -> &Pacer {
         &self.journal.pacer
@@ -205,13 +220,19 @@ impl LogDir {
     /// Records in `meta.properties`, which must exist, that the data may depend on these feature levels. A recorded
     /// level is never lowered. Durable on return.
     pub fn require_features(&self, levels: &BTreeMap<String, i16>) -> Result<(), StorageError> {
-        let path = self.path.join(MetaProperties::FILE_NAME);
+        self.change_features(|required| {
+            for (name, level) in levels {
+                let entry = required.entry(name.clone()).or_default();
+                *entry = (*entry).max(*level);
+            }
+        })
+    }
+
+    fn change_features(&self, change: impl FnOnce(&mut BTreeMap<String, i16>)) -> Result<(), StorageError> {
+        let (_changing, path) = (self.changing_features.lock(), self.path.join(MetaProperties::FILE_NAME));
         let recorded = meta_properties::parse_features(&fs::read_to_string(&path).at(&path)?);
         let mut required = recorded.clone();
-        for (name, level) in levels {
-            let entry = required.entry(name.clone()).or_default();
-            *entry = (*entry).max(*level);
-        }
+        change(&mut required);
         let Some(properties) = self.meta_properties().filter(|_| required != recorded) else { return Ok(()) };
         fs::write_atomically(&path, properties.print_with(&required).as_bytes()).at_or_full(&path)
     }
@@ -240,6 +261,9 @@ impl LogDir {
     /// are written.
     pub fn write_clean_shutdown_marker(&self, broker_epoch: BrokerEpoch) -> Result<(), StorageError> {
         self.journal.close()?;
+        if self.journal.journal_dir().is_some() {
+            self.exclude_older_releases(false)?;
+        }
         let path = self.path.join(CLEAN_SHUTDOWN_FILE);
         let contents = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         fs::write_atomically(&path, contents.as_bytes()).at(&path)

@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 
 use vltava_types::{BrokerId, DirectoryId};
 
+/// Recorded like a feature while the journal may be on another volume, so that older releases refuse the directory.
+pub(crate) const JOURNAL_DIR_FEATURE: &str = "vltava.journal.dir";
+
 /// The contents of `meta.properties` that identify the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {

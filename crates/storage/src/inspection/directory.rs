@@ -64,7 +64,10 @@ impl Checkpoints {
         let journal = JournalContents::read(log_dir)?;
         for path in &journal.corrupt_files {
             if journal.lost_files.contains(path) {
-                inspection.corruption(path, "the journal is missing or outdated; if it has a volume, mount that here");
+                inspection.corruption(
+                    path,
+                    "the journal is missing or outdated; if it has a volume, mount that at this path",
+                );
             } else {
                 inspection.note(path, "a part of the journal is torn or corrupt; the next start skips it");
             }

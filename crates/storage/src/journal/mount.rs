@@ -1,12 +1,13 @@
 //! `vltava-mount-point`: where a log directory's journal was at the last start, and on which mount.
 //!
-//! A volume that is not mounted looks like a lost one. This record lets a start wait for it instead.
+//! A volume that is not mounted looks like a lost one. While this record exists, a start refuses a lost journal, and
+//! can say what to mount.
 
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
 
-use super::{FILE_NAMES, live_files, volume};
+use super::JournalContents;
 use crate::log::ignore_if_full;
 use crate::{StorageError, checked_file};
 
@@ -21,7 +22,7 @@ pub struct LastJournalDir {
     pub mount_point: PathBuf,
     /// Where the volume that has `path` now is mounted.
     pub current_mount_point: Option<PathBuf>,
-    /// The last run has left a journal file that cannot be found.
+    /// The last run has left a journal that is missing or outdated now.
     pub lacks_journal: bool,
     /// Without this file, a start does not examine the last one.
     pub record: PathBuf,
@@ -34,14 +35,11 @@ impl LastJournalDir {
         let record = log_dir.join(FILE_NAME);
         let text = checked_file::read(&record)?;
         let (path, mount_point) = text.split_once('\n')?;
-        let is_missing = |(name, recorded): (&str, live_files::Recorded)| {
-            recorded.salt.is_some() && fs::metadata(volume::locate(log_dir, name, recorded.salt, journal_dir)).is_err()
-        };
         Some(Self {
             path: path.into(),
             mount_point: mount_point.into(),
             current_mount_point: fs::mount_point(Path::new(path)),
-            lacks_journal: FILE_NAMES.into_iter().zip(live_files::read(log_dir).ok()?).any(is_missing),
+            lacks_journal: !JournalContents::read_with(log_dir, journal_dir).ok()?.lost_files.is_empty(),
             record,
         })
     }

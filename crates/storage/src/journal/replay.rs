@@ -31,7 +31,7 @@ impl Journal {
         if let Some(path) = contents.lost_files.first() {
             tracing::error!(
                 path = %path.display(),
-                "the journal is missing or outdated; partitions without another replica may have lost their last records"
+                "the journal is missing or outdated; partitions without an intact replica may have lost their last records"
             );
         }
         live_files::clear(log_dir)?;

@@ -2,7 +2,7 @@
 //!
 //! Each run of a log directory has a directory of its own there, `<directory id>.<place>.<random>-journal`. The log
 //! directory has symbolic links to its files, under their usual names. A start therefore replays the journal whatever the
-//! setting is by then, and so does an older release.
+//! setting is by then. An older release would too, but is kept out by `meta.properties`: it cannot wait for a volume.
 //!
 //! A copy of the log directory has the same links and the same id, but another place. It removes nothing of the original's.
 //!
@@ -65,8 +65,16 @@ impl Volume {
 
     /// Removes the directories of this log directory's other runs. Call it after the replay.
     pub fn remove_leftovers(&self, log_dir: &Path) {
-        let is_own = |path: &PathBuf| strip_unique_suffix(name_of(path), SUFFIX) == Some(&self.owner);
-        for directory in run_directories(&self.root).filter(|path| *path != self.directory && is_own(path)) {
+        for directory in run_directories(&self.root).filter(|path| *path != self.directory) {
+            if strip_unique_suffix(name_of(&directory), SUFFIX) != Some(&self.owner) {
+                if name_of(&directory).split('.').next() == self.owner.split('.').next() {
+                    tracing::warn!(
+                        path = %directory.display(),
+                        "keeping a journal that belongs to a copy or a former path of this log directory"
+                    );
+                }
+                continue;
+            }
             match remove_leftover(&directory, log_dir) {
                 Ok(()) | Err(StorageError::Locked { .. }) => {}
                 Err(error) => tracing::warn!(path = %directory.display(), %error, "cannot remove an old journal"),

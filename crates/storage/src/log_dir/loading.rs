@@ -84,6 +84,7 @@ impl LogDir {
             }
             let had_flushed_marker = log_dir.take_flushed_marker()?;
             let is_journal_intact = log_dir.journal.replay(clean_shutdown, &log_dir.log_start_offsets)?;
+            log_dir.exclude_older_releases(log_dir.journal.journal_dir().is_some())?;
             // This syncs the directory, and with it the removal of the journal.
             Ok((had_flushed_marker && is_journal_intact, log_dir.find_partitions()?))
         })

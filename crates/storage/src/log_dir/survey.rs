@@ -50,7 +50,8 @@ impl Survey {
             // Java starts a properties file with a comment. Brokers that use ZooKeeper have a `broker.id`.
             None => properties.starts_with('#') || properties.contains("broker.id=") || exists("bootstrap.checkpoint"),
         };
-        let required_features = meta_properties::parse_features(&properties);
+        let mut required_features = meta_properties::parse_features(&properties);
+        required_features.remove(meta_properties::JOURNAL_DIR_FEATURE);
         let meta_properties =
             MetaProperties::parse(&properties).ok().filter(|_| !properties.contains(char::REPLACEMENT_CHARACTER));
         let has_malformed_meta_properties = meta_properties.is_none()

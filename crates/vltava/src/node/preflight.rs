@@ -58,29 +58,30 @@ pub fn journal_dir(config: &BrokerConfig) -> Option<PathBuf> {
     config.values().text("vltava.journal.dir").map(PathBuf::from)
 }
 
-/// A start without the journal is left to the rules for damage only if its volume is in place, and other nodes can have
-/// the records. The same wrong mount on every node would otherwise look like the loss of all journals.
+/// Only the operator knows whether a journal is lost for good. With the wrong volumes on every node, the rules for damage
+/// would continue from logs that all lack their last records.
 fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
     let journal_dir = journal_dir(config).and_then(|path| std::path::absolute(path).ok());
-    for last in config.log_dirs.iter().filter_map(|path| LastJournalDir::of(path, journal_dir.as_deref())) {
+    for log_dir in &config.log_dirs {
+        let Some(last) = LastJournalDir::of(log_dir, journal_dir.as_deref()) else { continue };
         let (path, before, record) = (last.path.display(), last.mount_point.display(), last.record.display());
         let now = last.current_mount_point.as_ref().unwrap_or(&last.mount_point);
-        let is_hidden = *now != last.mount_point && now.starts_with(&last.mount_point);
-        let is_unmounted = *now != last.mount_point && !is_hidden;
-        let remedy = if is_unmounted {
-            format!("Its volume is not mounted at {before}; mount it")
-        } else if is_hidden {
+        let remedy = if *now == last.mount_point {
+            "Put back the volume of the last run".to_owned()
+        } else if now.starts_with(&last.mount_point) {
             format!("A volume is now mounted over it, at {}; unmount that for one start", now.display())
         } else {
-            "Restore it".to_owned()
+            format!("Its volume is not mounted at {before}; mount it")
         };
         ensure!(
-            !(last.lacks_journal && (is_unmounted || is_hidden || is_only_voter(config))),
-            "the journal in {path} is missing, and may hold acknowledged records; nothing was changed. {remedy}. \
-             If it is lost, remove {record} to start without it"
+            !last.lacks_journal,
+            "the journal in {path} is missing or outdated, and may hold acknowledged records; nothing was changed. \
+             {remedy}. If it is lost, remove {record} to start without it, and other replicas repair the logs"
         );
+        let has_no_volume = *now != last.mount_point
+            && (now == Path::new("/") || vltava_host::fs::mount_point(log_dir).as_ref() == Some(now));
         ensure!(
-            !(is_unmounted && journal_dir.as_ref() == Some(&last.path)),
+            !(has_no_volume && journal_dir.as_ref() == Some(&last.path)),
             "vltava.journal.dir cannot be used; nothing was changed. {remedy}, or change the setting"
         );
     }

@@ -98,6 +98,7 @@ const EXEMPTIONS: &[(&str, &str, &str)] = &[
     ("directory", "checkpoints.high_watermarks.lower(", ANOTHER_FOLLOWS),
     ("vltava-log-start-epochs.tmp", "checked_file.rs write: ", "only elections use the file"),
     ("directory", "checked_file.rs write: ", "only elections use the file"),
+    ("directory", "change_features: ", ANOTHER_FOLLOWS),
     ("vltava-live-journals", "live_files.rs ", DETECTS_DAMAGE),
     ("directory", "live_files.rs ", DETECTS_DAMAGE),
     ("vltava-set-aside-reason.tmp", "write_reason: ", "an item without a reason counts as a possible last copy"),
