@@ -111,7 +111,7 @@ def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
 
 @pytest.mark.parametrize("damage", ["snapshot", pytest.param("empty", marks=pytest.mark.long),
                                     pytest.param("foreign", marks=pytest.mark.long)])
-def test_a_wrong_volume_is_refused_until_the_operator_lets_the_other_replicas_repair_the_log(new_cluster, tmp_path, damage):
+def test_a_wrong_volume_is_refused_and_then_repaired_from_the_other_replicas(new_cluster, tmp_path, damage):
     cluster, written = new_cluster(**REPLICATED), []
     for broker in cluster.brokers:
         broker.settings[SETTING] = str(tmp_path / f"journals-{broker.node_id}")
