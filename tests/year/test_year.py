@@ -161,6 +161,10 @@ class Life:
 
     def measure(self):
         brokers = self.cluster.brokers
+        # A file is closed once it has been unused from one checkpoint to the next.
+        for _ in range(2):
+            self.clock.skip_jobs(60)
+            wait_for("a checkpoint", lambda: all(since_success(it)["checkpoints"] < 60 for it in brokers))
         files = [Path(parent, name) for it in brokers for parent, _, names in os.walk(it.data) for name in names]
         lines = sum(broker.log_text().count("\n") for broker in brokers)
         sample = {
