@@ -648,7 +648,10 @@ async fn large_requests_that_come_together_become_several_entries() {
         |id| RegisterBroker { rack: Some("r".repeat(700_000)), ..registration(handle, id, port, IncarnationId::ZERO) };
     join_all((2..=6).map(|id| call(handle, ControllerRequest::RegisterBroker(large(id))))).await;
     assert_eq!(handle.images().borrow().brokers.len(), 6);
-    let log = fs::read(cluster.directory(1).join("__cluster_metadata-0/00000000000000000000.log")).expect("the log");
+    let files = fs::read_dir(cluster.directory(1).join("__cluster_metadata-0")).expect("the log's directory");
+    let segments =
+        files.flatten().map(|file| file.path()).filter(|path| path.extension().is_some_and(|it| it == "log"));
+    let log: Vec<u8> = segments.flat_map(|path| fs::read(path).expect("a segment")).collect();
     let entries = batch::batches(&log).map_while(Result::ok).map(|entry| entry.bytes.len());
     let largest = entries.max().expect("there are some");
     assert!((500_000..1_800_000).contains(&largest), "{largest} bytes in one entry");

@@ -102,8 +102,8 @@ async fn another_brokers_volume_is_not_replayed_and_the_own_one_is_set_aside_whe
 
 #[tokio::test]
 async fn a_journal_that_an_older_release_has_replayed_is_removed() {
-    let (disks, log_dir, mut log) = Disks::running().await;
-    log.flush().expect("flushed");
+    let (disks, log_dir, log) = Disks::running().await;
+    log.write_buffered().expect("written");
     drop((log, log_dir));
     for name in ["vltava-journal-0", "vltava-journal-1", "vltava-live-journals"] {
         fs::remove_file(disks.data.join(name)).expect("removed");
