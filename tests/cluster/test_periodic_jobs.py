@@ -39,6 +39,21 @@ def test_the_scrub_begins_at_a_start(cluster):
     wait_for("the scrub", lambda: "the log is corrupt" in broker.log_text())
 
 
+def test_corruption_that_is_not_repaired_is_found_again_after_a_restart(make_cluster, clock):
+    cluster = make_cluster(1)
+    (broker,) = cluster.brokers
+    archive(cluster, 2)
+    broker.stop()
+    damage.corrupt(min(partition_directory(broker, "archive", 0).glob("*.log")))
+    (broker.data / "vltava-job-progress").unlink(missing_ok=True)
+    for _ in range(2):
+        found = broker.log_text().count("corrupt=1")
+        cluster.start()
+        clock.run([broker], HOUR)
+        assert broker.log_text().count("corrupt=1") > found
+        broker.stop()
+
+
 def test_the_scrub_continues_after_a_restart_and_then_waits_for_its_interval(make_cluster, clock):
     cluster = make_cluster(1, vltava_scrub_bytes_per_second="2000000")
     (broker,) = cluster.brokers

@@ -70,6 +70,9 @@ def test_a_cluster_without_a_balancer_is_drained_but_keeps_its_voters(tmp_path, 
     request.addfinalizer(cluster.destroy)
     check(cluster, "balancer status", 1, "no balancer")
     check(cluster, "topics create spread --partitions=4")
+    # The quorum grows from the one voter of the old data.
+    scale_in = ("kubernetes", "before-scaling", "--replicas=3", f"--bootstrap-server={cluster.bootstrap}")
+    wait_for("broker 3 to vote", lambda: "broker 3 votes in the metadata quorum" in vltava(*scale_in)[1], 60, 0.5)
     check(cluster, "kubernetes before-scaling --replicas=3", 1, "broker 3 votes in the metadata quorum")
     check(cluster, "kubernetes before-scaling --replicas=4", 0, "broker 4 can be removed")
     cluster.brokers[-1].stop()

@@ -96,7 +96,7 @@ impl Scrubber {
         due
     }
 
-    /// Continues the partition's round. Returns whether it has ended, or else must be tried again.
+    /// Continues the partition's round. Returns whether it has ended or found corruption, or else must be tried again.
     async fn scrub(&self, partition: &Arc<Partition>, round: &mut Round) -> bool {
         let Some(mut scrubbed) = self.progress.get(partition.id()).scrubbed else { return true };
         // The end is fixed now. Otherwise a log that grows faster than it is scrubbed would starve the others.
@@ -107,9 +107,10 @@ impl Scrubber {
             match self.scrub_segment(partition, segment, round).await {
                 Ok(()) => self.progress.update(partition.id(), |entry| entry.scrubbed = Some(scrubbed)),
                 Err(error) if error.is_full() => return false,
+                // The partition stays due, because a restart before its repair forgets the corruption.
                 Err(_) => {
                     round.corrupt += 1;
-                    break;
+                    return true;
                 }
             }
         }
