@@ -231,7 +231,7 @@ def test_a_journal_on_its_own_claim_is_replayed_and_no_upgrade_removes_it(cluste
         container = status["containerStatuses"][0]["containerID"].removeprefix("containerd://")
         run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", container)
         wait_for("the replay", lambda: "replayed the journal" in brokers.kubectl("logs", "vltava-0"))
-        brokers.wait_ready(1)
+        brokers.wait_ready(1, may_restart="vltava-0")
         assert "missing" not in brokers.kubectl("logs", "vltava-0")
         with pytest.raises(CommandFailed, match="cannot be added or removed"):
             chart.install("vltava", "journal", single)
