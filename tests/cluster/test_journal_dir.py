@@ -72,9 +72,9 @@ def refusal(broker):
 
 
 @contextmanager
-def mounted(source, target):
+def mounted(source, target, how="--bind"):
     target.mkdir(exist_ok=True)
-    subprocess.run(["mount", "--bind", source, target], check=True)
+    subprocess.run(["mount", how, source, target], check=True)
     try:
         yield
     finally:
@@ -107,6 +107,13 @@ def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
         cluster.stop()
     assert not excludes_older_releases(broker)
     assert "or change the setting" in refusal(broker)
+
+
+def test_a_journal_in_memory_is_refused(new_cluster, tmp_path):
+    broker = new_cluster(1).broker(1)
+    broker.settings[SETTING] = str(tmp_path / "memory" / "journals")
+    with mounted("tmpfs", tmp_path / "memory", "--types=tmpfs"):
+        assert "is in memory" in refusal(broker)
 
 
 @pytest.mark.parametrize("damage", ["snapshot", pytest.param("empty", marks=pytest.mark.long),

@@ -45,6 +45,7 @@ def test_a_topic_returns_beside_the_live_one_as_it_was_at_a_listed_time(start, f
     tiered.wait_offloaded(0)
     commit(plain, "billing", 9, 20)
     wait_point(files)
+    assert ", up to " in restore(cluster, "--topics", "tiered", "--as", "old", "--dry-run")[1]
     listed = rows(cluster, f"restore --list-points --at {now()}")[-1]
     assert (listed["topics"], listed["state"]) == (2, "complete")
     for topic, records in zip((plain, tiered), right, strict=True):
@@ -166,6 +167,9 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     register(cluster, "half-value", "Half", "Money", references=[{"name": "Money", "subject": "money", "version": 1}])
     wait_point(files)
     delete_subject(cluster, "early-value")
+    for _ in range(17):
+        produce(cluster, "early", [{"value": b"x"}])
+        wait_point(files)
     freeze(cluster, files)
     vltava(cluster, "topics", "delete", *topics)
     for subject in ("shared-value", "com.acme.Order"):
@@ -189,6 +193,39 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     for more in (["--dry-run"], []):
         assert "refers to the former one" in restore(cluster, "--deleted", "--topics", "half", *more, code=1)[1]
     assert ask(cluster, "GET", "/subjects/half-value/versions?deleted=true") == [1]
+
+
+def test_a_deleted_topic_returns_into_another_cluster_with_its_deleted_subject(start, files):
+    old = start(files, **BACKUP, **registry())
+    ids = [register(old, "orders-value", "Order", kind) for kind in ("int", "long")]
+    vltava(old, "topics", "create", "orders")
+    vltava(old, "produce", "orders", '{"field":2}', "--schema")
+    wait_point(files)
+    delete_subject(old, "orders-value")
+    register(old, "other-value", "Other")
+    wait_point(files)
+    vltava(old, "topics", "delete", "orders")
+    freeze(old, files)
+
+    new = start(files, **registry())
+    restore(new, "--deleted")
+    assert values(new, "orders") == [{"field": 2}]
+    assert [ask(new, "GET", f"/subjects/orders-value/versions/{it}")["id"] for it in (1, 2)] == ids
+
+
+def test_versions_whose_numbers_are_taken_return_in_their_order(start, files):
+    cluster = start(files, **BACKUP, **registry())
+    ids = [register(cluster, "orders-value", "Order", kind) for kind in ("int", "long")]
+    create_topic(cluster, "orders")
+    freeze(cluster, files)
+    vltava(cluster, "topics", "delete", "orders")
+    delete_subject(cluster, "orders-value")
+    register(cluster, "orders-value", "Order", "string")
+    ask(cluster, "DELETE", "/subjects/orders-value")
+
+    restore(cluster, "--deleted")
+    versions = ask(cluster, "GET", "/subjects/orders-value/versions")
+    assert [ask(cluster, "GET", f"/subjects/orders-value/versions/{it}")["id"] for it in versions] == ids
 
 
 @pytest.mark.long

@@ -40,8 +40,8 @@ METADATA = "metadata, KiB"
 #: A new process needs weeks to start all its threads, so this is compared within the quarter without a restart.
 ANONYMOUS, MAX_ANONYMOUS_GROWTH = "memory without code, KiB", 1.1
 
-SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "offset-expiry", "retention", "scrub", "segment-merges",
-             "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
+SLOW_JOBS = {"backup", "bucket-sweep", "compaction", "metadata-trimming", "offset-expiry", "retention", "scrub",
+             "segment-merges", "set-aside", "tiered-retention", "transactional-id-expiry", "uploads"}
 INJECTED = r"certificate CN=node|corrupt|has set-aside data"
 
 

@@ -22,8 +22,8 @@ use scope::Scope;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = "the restore is not finished; run the command again to continue";
 
-/// A deleted topic's subjects are looked for in so many points, beginning with its last.
-const SEARCHED_POINTS: usize = 16;
+/// A deleted topic's subjects are looked for in so many states of the registry, beginning with that of its last point.
+const SEARCHED_STATES: usize = 50;
 
 /// ACLs are last, because they may take the operator's rights away.
 const LATE_SETTINGS: [Kind; 4] = [Kind::GroupConfigs, Kind::Quotas, Kind::Users, Kind::Acls];
@@ -149,24 +149,36 @@ impl Run<'_> {
                 by_point.entry(self.scope.point_of(topic).time).or_default().insert(topic.clone());
             }
         }
-        // A subject is often deleted just before its topic.
-        let searched = if self.scope.deleted.is_empty() { 1 } else { SEARCHED_POINTS };
-        for (mut time, mut topics) in by_point.into_iter().filter(|(time, _)| *time > 0) {
-            for step in 1..=searched {
-                match Lost::find((&mut self.admin, &self.scope.source, time), registry, &mut topics, step == 1).await {
-                    Ok(lost) => self.import(lost, registry).await?,
-                    Err(error) => {
-                        self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?;
-                        break;
-                    }
-                }
-                if topics.is_empty() || step == searched {
-                    break;
-                }
-                let Ok(earlier) = self.admin.point(&self.scope.source, Some(time - 1)).await else { break };
-                time = earlier.time;
-            }
+        for (time, topics) in by_point.into_iter().filter(|(time, _)| *time > 0) {
+            self.import_from(time, topics, registry).await?;
         }
+        Ok(())
+    }
+
+    /// A subject is often deleted before its topic, so earlier points are searched for those of deleted topics.
+    async fn import_from(
+        &mut self,
+        mut point: i64,
+        mut topics: BTreeSet<String>,
+        registry: &vltava_schema_client::Client,
+    ) -> anyhow::Result<()> {
+        for step in 0..SEARCHED_STATES {
+            let saved = (&mut self.admin, &self.scope.source, point);
+            let lost = match Lost::find(saved, registry, &mut topics, step == 0).await {
+                Ok(lost) => lost,
+                Err(error) => {
+                    return Ok(self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?);
+                }
+            };
+            let earlier = lost.earlier.filter(|_| !topics.is_empty() && !self.scope.deleted.is_empty());
+            self.import(lost, registry).await?;
+            let Some(earlier) = earlier else { return Ok(()) };
+            point = earlier;
+        }
+        let (topics, until) = (some_of(&topics), time(point).unwrap_or_default());
+        self.monitor.notice(format!(
+            "warning: the backup points after {until} have no subject of {topics}, and earlier ones were not searched"
+        ))?;
         Ok(())
     }
 

@@ -84,8 +84,7 @@ impl GroupCoordinators {
             move |_, _, shard| report_deleted_topics(shard, &images)
         };
         let shards = ShardSet::start(CONSUMER_OFFSETS_TOPIC, config.node_id, options, replicas, new_service, started);
-        shards
-            .schedule_expiry(replicas.scheduler().job("offset-expiry"), config.groups.offsets_retention_check_interval);
+        shards.schedule_expiry(replicas, "offset-expiry", config.groups.offsets_retention_check_interval);
         task::spawn(task::critical("topic deletions", watch_topic_deletions(Arc::downgrade(&shards), images)));
         Arc::new(Self { shards, cluster })
     }

@@ -87,7 +87,7 @@ impl TransactionCoordinators {
         );
         let interval_ms = values.int("transaction.remove.expired.transaction.cleanup.interval.ms").max(1);
         let interval = Duration::from_millis(interval_ms.unsigned_abs().into());
-        shards.schedule_expiry(replicas.scheduler().job("transactional-id-expiry"), interval);
+        shards.schedule_expiry(replicas, "transactional-id-expiry", interval);
         Self { config, shards, peers: Peers::default(), commit_gate: Arc::default() }
     }
 

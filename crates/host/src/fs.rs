@@ -222,6 +222,20 @@ pub fn mount_point(path: &Path) -> Option<PathBuf> {
     }
 }
 
+/// Whether a file at `path` would be in memory, or be removed with its container.
+#[must_use]
+pub fn is_transient(path: &Path) -> bool {
+    #[cfg(not(vltava_sim))]
+    {
+        mount_point(path).is_some_and(|mount_point| crate::os::is_transient(&mount_point))
+    }
+    #[cfg(vltava_sim)]
+    {
+        let _ = path;
+        false
+    }
+}
+
 /// A text that tells a directory from its copies on this machine.
 pub fn identity(directory: &Path) -> io::Result<String> {
     #[cfg(not(vltava_sim))]

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use vltava_host::schedule::{JobStatus, Scheduler};
 use vltava_host::task::{self, critical};
 use vltava_metadata::controller::{Controller, ControllerError, ControllerRequest, ControllerResponse};
 use vltava_metadata::features::UpdateFeatures;
@@ -120,6 +121,7 @@ struct Inner {
     session: mpsc::Sender<SessionCall>,
     features: Arc<FeatureService>,
     stop_reason: watch::Receiver<Option<String>>,
+    scheduler: Scheduler,
     runtime: Mutex<Option<task::Isolated>>,
     stop: watch::Sender<bool>,
 }
@@ -186,6 +188,7 @@ impl Handle {
             session,
             features,
             stop_reason,
+            scheduler,
         } = parts;
         let inner = Inner {
             identity,
@@ -198,6 +201,7 @@ impl Handle {
             session,
             features,
             stop_reason,
+            scheduler,
             runtime: Mutex::new(Some(runtime)),
             stop,
         };
@@ -290,6 +294,12 @@ impl Handle {
         let metrics = metrics::current(&self.inner.raft);
         let transfer_failures = self.inner.identity.transfer_failures.lock().reports;
         self.inner.identity.commits.lock().activity(&metrics, transfer_failures, Instant::now())
+    }
+
+    /// The quorum's periodic jobs on this node.
+    #[must_use]
+    pub fn jobs(&self) -> Vec<JobStatus> {
+        self.inner.scheduler.statuses()
     }
 
     /// What the balancer did up to a second ago, for metrics. `None` unless this node is the active controller.
@@ -498,6 +508,7 @@ struct Parts {
     session: mpsc::Sender<SessionCall>,
     features: Arc<FeatureService>,
     stop_reason: watch::Receiver<Option<String>>,
+    scheduler: Scheduler,
 }
 
 /// The member's main task, on its own runtime.
@@ -611,9 +622,23 @@ async fn start(
     tasks.spawn(critical("elections", enable_elections(identity.clone(), raft.clone(), role_state.clone())));
     tasks.spawn(critical("step down", step_down::run(raft.clone(), role_state.clone(), config.election_timeout)));
     let limit = LogSize::limit(config.snapshot_every);
-    tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store, limit)));
+    tasks.spawn(critical("retained entries", retained::run(raft.clone(), log_store.clone(), limit)));
+    let scheduler = Scheduler::default();
+    tasks.spawn(critical("trimming", retained::trim(raft.clone(), log_store, scheduler.job("metadata-trimming"))));
     tasks.spawn(critical("formation", forming));
-    Ok(Parts { identity, raft, control_plane, images, role_state, leader, requests, session, features, stop_reason })
+    Ok(Parts {
+        identity,
+        raft,
+        control_plane,
+        images,
+        role_state,
+        leader,
+        requests,
+        session,
+        features,
+        stop_reason,
+        scheduler,
+    })
 }
 
 fn identity(config: &QuorumConfig, node_id: u64, log_store: &LogStore) -> Result<Identity, StartError> {

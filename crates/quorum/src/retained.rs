@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use vltava_host::schedule::Stopwatch;
+use vltava_host::schedule::Job;
 
 use crate::log_store::LogStore;
 use crate::metrics;
@@ -26,8 +26,11 @@ const KEPT_DIVISOR: usize = 4;
 /// The interval between checks. A snapshot and a purge each take some milliseconds.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// One trimming takes a snapshot, and the next purges what it covers. The purged entries are therefore at least this old.
+/// One trimming takes a snapshot, and the next purges what it covers, so that a follower rarely needs the snapshot.
 const TRIM_INTERVAL: Duration = Duration::from_hours(1);
+
+/// A node may be restarted more often than that.
+const FIRST_TRIM_DELAY: Duration = Duration::from_mins(10);
 
 /// Above this size, the log is trimmed.
 const TRIMMED: LogSize = LogSize { entries: usize::MAX, bytes: 2 * 1024 * 1024 };
@@ -72,26 +75,36 @@ fn decide(oversized: u64, applied: Option<u64>, snapshot: Option<u64>) -> Step {
 
 /// Runs until Raft stops.
 pub(crate) async fn run(raft: Raft, log_store: LogStore, limit: LogSize) {
-    let mut since_trimming = Stopwatch::start();
     loop {
         sleep(INTERVAL).await;
-        let is_trimming = since_trimming.elapsed() >= TRIM_INTERVAL;
-        if is_trimming {
-            since_trimming = Stopwatch::start();
-        }
-        let trimmed = || is_trimming.then(|| log_store.oversized(TRIMMED)).flatten();
-        let Some(oversized) = log_store.oversized(limit).or_else(trimmed) else { continue };
-        let metrics = metrics::current(&raft);
-        let [applied, snapshot] = [metrics.last_applied, metrics.snapshot].map(|log_id| log_id.map(|id| id.index));
-        let Step { purge, takes_snapshot } = decide(oversized, applied, snapshot);
-        if let Some(last) = purge {
-            let Ok(()) = raft.trigger().purge_log(last).await else { return };
-            log_store.evict(last);
-        }
-        if takes_snapshot && raft.trigger().snapshot().await.is_err() {
-            return;
-        }
+        let Some(()) = shrink(&raft, &log_store, limit).await else { return };
     }
+}
+
+/// Runs until Raft stops.
+pub(crate) async fn trim(raft: Raft, log_store: LogStore, job: Job) {
+    let (mut job, mut pause) = (job.with_period(TRIM_INTERVAL), FIRST_TRIM_DELAY);
+    loop {
+        job.wait(std::mem::replace(&mut pause, TRIM_INTERVAL)).await;
+        let Some(()) = shrink(&raft, &log_store, TRIMMED).await else { return };
+        job.succeed();
+    }
+}
+
+/// Takes one [`Step`] if the log exceeds the limit. `None` if Raft has stopped.
+async fn shrink(raft: &Raft, log_store: &LogStore, limit: LogSize) -> Option<()> {
+    let Some(oversized) = log_store.oversized(limit) else { return Some(()) };
+    let metrics = metrics::current(raft);
+    let [applied, snapshot] = [metrics.last_applied, metrics.snapshot].map(|log_id| log_id.map(|id| id.index));
+    let Step { purge, takes_snapshot } = decide(oversized, applied, snapshot);
+    if let Some(last) = purge {
+        raft.trigger().purge_log(last).await.ok()?;
+        log_store.evict(last);
+    }
+    if takes_snapshot {
+        raft.trigger().snapshot().await.ok()?;
+    }
+    Some(())
 }
 
 #[cfg(test)]

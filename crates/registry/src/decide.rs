@@ -7,7 +7,7 @@ mod settings;
 
 pub use candidate::{Candidate, Found, Submission, look_up, look_up_verbatim};
 pub use deletion::{delete_subject, delete_version};
-pub use registration::{Registered, register};
+pub use registration::{Registered, register, restore};
 pub use settings::{delete_config, delete_mode, set_config, set_mode};
 
 use crate::contexts;

@@ -153,24 +153,11 @@ impl Client {
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
-    /// Registers a schema under its former id, and returns its version. `body` is the request's JSON, with `id` and perhaps
-    /// `version`. The subject is in the mode `IMPORT` meanwhile.
-    pub async fn import(&self, subject: &str, body: &serde_json::Value) -> Result<i32, Error> {
-        let mode_path = format!("/mode/{}", segment(subject)?);
-        let own_mode = match self.mode_at(mode_path.clone()).await {
-            Err(error) if error.status() == Some(404) => None,
-            mode => Some(mode?),
-        };
-        let forced = format!("{mode_path}?force=true");
-        let set_mode = |mode: &str| self.send(Method::PUT, &forced, serde_json::json!({ "mode": mode }));
-        set_mode("IMPORT").await?;
-        let imported = self.send(Method::POST, &format!("{}/versions", path(subject)?), body.clone()).await;
-        match own_mode {
-            Some(mode) => set_mode(&mode).await?,
-            None => self.transport().send(Method::DELETE, &mode_path, Bytes::new()).await?,
-        };
-        let version = imported?["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-        version.ok_or_else(|| Error::Config("the registry has not named the imported version".to_owned()))
+    /// Adds a version under its former id, live or soft-deleted. `body` is the request's JSON, with `id` and `version`. Only
+    /// Vltava's registry answers.
+    pub async fn restore(&self, subject: &str, body: serde_json::Value, is_deleted: bool) -> Result<(), Error> {
+        let path = format!("/v1/restore/{}?deleted={is_deleted}", segment(subject)?);
+        self.send(Method::POST, &path, body).await.map(drop)
     }
 
     /// Sets the subject's settings that `body`, the request's JSON, names.

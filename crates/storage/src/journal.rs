@@ -176,9 +176,8 @@ impl Journal {
 
     /// See [`crate::LogDir::place_journal`].
     pub(crate) fn place(&self, journal_dir: Option<&Path>, owner: DirectoryId) -> Result<(), StorageError> {
-        match journal_dir {
-            Some(root) => self.volume.set(Volume::open(root, &self.log_dir, owner)?).expect("it is placed once"),
-            None => mount::forget(&self.log_dir),
+        if let Some(root) = journal_dir {
+            self.volume.set(Volume::open(root, &self.log_dir, owner)?).expect("it is placed once");
         }
         Ok(())
     }

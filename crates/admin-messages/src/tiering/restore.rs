@@ -89,6 +89,9 @@ pub struct SavedSchemas {
     pub versions: BTreeMap<String, BTreeMap<i32, String>>,
     /// The values of their configs' records.
     pub configs: BTreeMap<String, String>,
+    /// The last earlier point whose registry differs. Only for a request without subjects.
+    #[serde(default)]
+    pub earlier: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! Imports the schemas that restored topics may need, and that were deleted permanently after their backup point.
 //!
 //! The registry decides each import, so nothing that it has is replaced. A subject that is in use keeps its latest version,
-//! because an imported version is then deleted softly. Its id still resolves.
+//! because the imported ones are then soft-deleted. Their ids still resolve. Each import is one change, and a subject's newest
+//! version comes first, so an interrupted run leaves the right latest versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,11 +27,13 @@ type Name = (String, i32);
 /// The versions that the registry lacks, each after those that it refers to.
 #[derive(Default)]
 pub struct Lost {
+    /// See [`SavedSchemas::earlier`].
+    pub earlier: Option<i64>,
     versions: Vec<(Name, Value)>,
     /// Their subjects must have these versions, because other schemas name them.
     referenced: BTreeSet<Name>,
-    /// The subjects of the topics, if they have no live version. They return as they were.
-    revived: BTreeSet<String>,
+    /// The versions of the topics' subjects that have no live version, and what those refer to. The others are soft-deleted.
+    live: BTreeSet<Name>,
     /// Of the subjects that the registry does not know.
     configs: BTreeMap<String, Value>,
 }
@@ -44,9 +47,10 @@ impl Lost {
         topics: &mut BTreeSet<String>,
         has_records: bool,
     ) -> anyhow::Result<Self> {
-        let all = admin.saved_schemas(source, time, BTreeSet::new()).await?.subjects;
+        let SavedSchemas { subjects: all, earlier, .. } = admin.saved_schemas(source, time, BTreeSet::new()).await?;
+        let mut lost = Self { earlier, ..Self::default() };
         if all.is_empty() {
-            return Ok(Self::default());
+            return Ok(lost);
         }
         let [live, known] = [registry.subjects(false).await?, registry.subjects(true).await?].map(BTreeSet::from_iter);
         let own = BTreeSet::from_iter(
@@ -58,8 +62,8 @@ impl Lost {
             |it: &String| own.contains(it) || (has_records && !it.ends_with("-value") && !it.ends_with("-key"));
         let roots = BTreeSet::from_iter(all.into_iter().filter(may_be_needed));
         let saved = with_references(admin, source, time, roots.clone()).await?;
-        let (mut lost, mut seen, mut ordered) = (Self::default(), BTreeSet::new(), vec![]);
-        for name in saved.versions.keys().filter(|(subject, _)| roots.contains(subject)) {
+        let (mut seen, mut ordered) = (BTreeSet::new(), vec![]);
+        for name in saved.versions.keys().rev().filter(|(subject, _)| roots.contains(subject)) {
             saved.visit(name, &mut seen, &mut ordered);
         }
         // Referrers come first here, so that a version is known to be referenced when its turn comes.
@@ -79,7 +83,9 @@ impl Lost {
                 Err(error) => return Err(error.into()),
             }
             lost.referenced.extend(references(value));
-            lost.revived.extend(is_revived(&name.0).then(|| name.0.clone()));
+            if lost.live.contains(name) || (is_revived(&name.0) && value["deleted"] != true) {
+                lost.live.extend(references(value).chain([name.clone()]));
+            }
             let config = saved.configs.get(&name.0).filter(|_| !known.contains(&name.0));
             lost.configs.extend(config.map(|it| (name.0.clone(), it.clone())));
             lost.versions.push((name.clone(), value.clone()));
@@ -94,47 +100,50 @@ impl Lost {
     }
 
     /// Changes nothing if it can tell that an import would fail.
-    pub async fn import(mut self, registry: &Client, is_dry_run: bool) -> anyhow::Result<()> {
-        for (name @ (subject, version), value) in self.versions.iter_mut().map(|(name, value)| (&*name, value)) {
+    pub async fn import(self, registry: &Client, is_dry_run: bool) -> anyhow::Result<()> {
+        let mut numbers = BTreeMap::new();
+        for subject in self.subjects() {
             let mode = registry.mode(subject).await?;
             anyhow::ensure!(!mode.starts_with("READONLY"), "subject {subject} is in the mode {mode}");
-            if let Ok(other) = registry.any_version(subject, Version::Number(*version)).await {
-                let problem = format!("version {version} of subject {subject} is now the schema {}", other.id);
-                anyhow::ensure!(
-                    !self.referenced.contains(name),
-                    "{problem}, but a saved schema refers to the former one"
-                );
-                value["version"] = Value::Null;
-            }
+            let taken = match registry.versions(subject, true).await {
+                Err(error) if error.status() == Some(404) => vec![],
+                taken => taken?,
+            };
+            numbers.extend(self.numbers(subject, &taken)?);
         }
         if is_dry_run {
             return Ok(());
         }
-        let mut referenced = vec![];
-        let imported = self.register(registry, &mut referenced).await;
-        for (subject, version) in referenced.into_iter().rev() {
-            // It fails for a version that a live one refers to, which must stay.
-            drop(registry.delete(&subject, Some(Version::Number(version)), false).await);
-        }
-        imported
-    }
-
-    /// Adds the versions that are to be deleted softly, but only after their referrers, to `referenced`.
-    async fn register(&self, registry: &Client, referenced: &mut Vec<Name>) -> anyhow::Result<()> {
         for (subject, config) in &self.configs {
             registry.set_config(subject, config.clone()).await.with_context(|| format!("subject {subject}"))?;
         }
         for (name @ (subject, _), value) in &self.versions {
-            let version = registry.import(subject, value).await.with_context(|| format!("subject {subject}"))?;
-            if value["deleted"] != true && self.revived.contains(subject) {
-                continue;
-            } else if self.referenced.contains(name) {
-                referenced.push((subject.clone(), version));
-            } else {
-                registry.delete(subject, Some(Version::Number(version)), false).await?;
+            let mut body = value.clone();
+            body["version"] = numbers[name].into();
+            match registry.restore(subject, body, !self.live.contains(name)).await {
+                Err(error) if error.status() == Some(404) => anyhow::bail!("this registry cannot restore schemas"),
+                restored => restored.with_context(|| format!("subject {subject}"))?,
             }
         }
         Ok(())
+    }
+
+    /// The numbers that a subject's lost versions get. If one is taken, they keep their order and follow all others.
+    fn numbers(&self, subject: &str, taken: &[i32]) -> anyhow::Result<BTreeMap<&Name, i32>> {
+        let names = BTreeSet::from_iter(self.versions.iter().map(|(name, _)| name).filter(|name| name.0 == subject));
+        let mut last = names.iter().map(|name| name.1).chain(taken.iter().copied()).max().unwrap_or(0);
+        let (mut numbers, mut is_shifted) = (BTreeMap::new(), false);
+        for name @ (_, version) in names {
+            let (is_taken, is_referenced) = (taken.contains(version), self.referenced.contains(name));
+            anyhow::ensure!(
+                !(is_taken && is_referenced),
+                "version {version} of subject {subject} is now another schema, but a saved schema refers to the former one"
+            );
+            is_shifted |= is_taken;
+            last = last.saturating_add((is_shifted && !is_referenced).into());
+            numbers.insert(name, if is_shifted && !is_referenced { last } else { *version });
+        }
+        Ok(numbers)
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use vltava_coordinator::{Coordinator, Outcome, Token, partition_for};
-use vltava_host::schedule::Job;
 use vltava_host::task;
 use vltava_metadata::{ClusterImage, TopicImage};
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
@@ -63,8 +62,9 @@ impl<C: Coordinator> ShardSet<C> {
     }
 
     /// Has the shards delete their expired state after each interval, until the set is dropped.
-    pub fn schedule_expiry(self: &Arc<Self>, job: Job, interval: Duration) {
-        let (set, mut job) = (Arc::downgrade(self), job.with_period(interval));
+    pub fn schedule_expiry(self: &Arc<Self>, replicas: &Arc<ReplicaManager>, name: &'static str, interval: Duration) {
+        let mut job = replicas.scheduler().job(name).with_period(interval);
+        let (set, replicas) = (Arc::downgrade(self), Arc::downgrade(replicas));
         task::spawn(async move {
             // A broker may be restarted more often than that.
             let mut pause = interval.min(Duration::from_secs(30));
@@ -73,7 +73,11 @@ impl<C: Coordinator> ShardSet<C> {
                 let Some(shards) = set.upgrade().map(|set| set.handles()) else { return };
                 let outcomes =
                     join_all(shards.into_iter().filter(ShardHandle::is_loaded).map(ShardHandle::expire)).await;
-                job.succeed_if(outcomes.iter().all(|it| matches!(it, Ok(()) | Err(ErrorCode::NotCoordinator))));
+                // Nothing expires by an unchecked clock.
+                let is_checked = replicas.upgrade().is_some_and(|it| !it.clock().is_unchecked());
+                job.succeed_if(
+                    outcomes.iter().all(|it| (it.is_ok() && is_checked) || *it == Err(ErrorCode::NotCoordinator)),
+                );
             }
         });
     }

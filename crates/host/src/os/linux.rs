@@ -26,6 +26,12 @@ pub fn mount_id(path: &std::path::Path) -> Option<u64> {
     (status.stx_mask & StatxFlags::MNT_ID.bits() != 0).then_some(status.stx_mnt_id)
 }
 
+/// Whether the path is on tmpfs, ramfs or a container's writable layer.
+pub fn is_transient(path: &std::path::Path) -> bool {
+    const MAGIC_NUMBERS: [i128; 3] = [0x0102_1994, 0x8584_58f6, 0x794c_7630];
+    rustix::fs::statfs(path).is_ok_and(|status| MAGIC_NUMBERS.contains(&status.f_type.into()))
+}
+
 pub fn sync_file_system(directory: &File) -> io::Result<bool> {
     rustix::fs::syncfs(directory)?;
     Ok(true)

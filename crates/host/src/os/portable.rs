@@ -19,6 +19,10 @@ pub const fn mount_id(_path: &std::path::Path) -> Option<u64> {
     None
 }
 
+pub const fn is_transient(_path: &std::path::Path) -> bool {
+    false
+}
+
 /// No portable call evicts pages, so later reads may still come from the page cache.
 pub fn drop_from_cache(_file: &File, _position: u64, _bytes: NonZeroU64) -> io::Result<()> {
     Ok(())

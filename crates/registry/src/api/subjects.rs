@@ -158,6 +158,20 @@ pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
     }
 }
 
+pub async fn restore(call: Call, Path(subject): Path<String>) -> Reply {
+    call.subject(&subject, Operation::Write)?;
+    call.authorize(Operation::AlterConfigs, None)?;
+    let (submission, is_deleted) = (call.submission(&subject)?, call.query.flag("deleted")?);
+    let user = call.without_body();
+    let decide = move |state: &State| {
+        let submission = user.complete(state, &submission, Operation::Write)?;
+        user.authorize_references(state, [&submission.definition])?;
+        let Decision { records, response } = decide::restore(state, &submission, is_deleted)?;
+        Ok(Decision { records, response: serde_json::json!({ "id": response.id, "version": response.version }) })
+    };
+    reply(&call.change(decide).await?)
+}
+
 pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {
     let (subject, is_permanent) = (call.subject(&subject, Operation::Delete)?, call.query.flag("permanent")?);
     let user = call.without_body();

@@ -52,13 +52,28 @@ pub fn register(state: &State, submission: &Submission) -> Result<Decision<Regis
         (_, Some(_)) => return refuse("is not in import mode, so the registry chooses the id"),
         (_, None) => evolve(state, submission, candidate)?,
     };
-    check_limits(state, subject, &new.definition)?;
-    let value = VersionValue {
-        id: new.id,
-        guid: Some(new.guid.to_string()),
-        definition: new.definition.clone(),
-        deleted: false,
+    add(state, subject, new, false)
+}
+
+/// Imports a version without the mode `IMPORT`, live or soft-deleted. It is one change, so an interrupted restore leaves no
+/// subject in that mode, or with an old version as its latest.
+pub fn restore(state: &State, submission: &Submission, is_deleted: bool) -> Result<Decision<Registered>> {
+    let subject = submission.subject.as_str();
+    let (Some(id), Some(number)) = (submission.id, submission.version) else {
+        return Err(Code::Unprocessable.error("A restored schema needs its id and its version."));
     };
+    check_writable(state, Some(subject))?;
+    let new = import(state, submission, Candidate::new(state, submission)?, id)?;
+    if state.version(subject, Which::Number(number), Visible::All).is_ok() {
+        return Ok(Decision { records: vec![], response: new });
+    }
+    add(state, subject, new, is_deleted)
+}
+
+fn add(state: &State, subject: &str, new: Registered, deleted: bool) -> Result<Decision<Registered>> {
+    check_limits(state, subject, &new.definition)?;
+    let value =
+        VersionValue { id: new.id, guid: Some(new.guid.to_string()), definition: new.definition.clone(), deleted };
     let record = Record::Version { subject: subject.to_owned(), version: new.version, value: Some(value) };
     Ok(Decision { records: vec![record], response: new })
 }

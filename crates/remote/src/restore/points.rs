@@ -219,6 +219,11 @@ impl Restorer<'_> {
             Some(first) => self.timestamp(&first.keys).await?,
             None => -1,
         };
+        let max_timestamp = match (entry.segments.last(), pieces.last()) {
+            (Some(last), _) => last.max_timestamp,
+            (None, Some(tiered)) => self.timestamp(&tiered.keys).await?,
+            (None, None) => -1,
+        };
         // The markers that abort the open transactions, and the registry's record, follow the saved records.
         let end_offset = entry.restored_end() + i64::from(name.topic == SCHEMAS_TOPIC);
         let report = PartitionReport {
@@ -226,7 +231,7 @@ impl Restorer<'_> {
             partition: name.partition.0,
             start_offset: entry.start_offset,
             end_offset,
-            max_timestamp: entry.segments.last().map_or(-1, |last| last.max_timestamp),
+            max_timestamp,
             missing,
             state: State::Planned,
         };

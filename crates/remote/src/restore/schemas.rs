@@ -7,11 +7,13 @@ use serde::Deserialize;
 use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
 use vltava_admin_messages::tiering::Failure;
 use vltava_admin_messages::tiering::restore::SavedSchemas;
+use vltava_metadata::remote::StoreId;
 use vltava_protocol::batch::{self, Record, RecordError};
 
 use super::Restorer;
+use crate::backup::point::{self, Entry, Saved};
 use crate::manifest::Manifest;
-use crate::store::retry_if_corrupt;
+use crate::store::{StoreError, retry_if_corrupt};
 use crate::{document, download};
 
 const MAX_UNCOMPRESSED_BYTES: usize = 64 << 20;
@@ -36,10 +38,7 @@ impl Restorer<'_> {
     ) -> Result<SavedSchemas, Failure> {
         let store_id = self.source(from)?;
         let (point, mut values) = (self.saved(store_id, time).await?, Values::new());
-        let topic = point.head.topics.get(SCHEMAS_TOPIC);
-        let Some(entry) = topic.and_then(|topic| point.partitions.get(&(topic.id.clone(), 0))) else {
-            return Ok(SavedSchemas::default());
-        };
+        let Some(entry) = schemas_entry(&point) else { return Ok(SavedSchemas::default()) };
         for keys in entry.segments.iter().map(|segment| entry.keys(store_id, segment)) {
             let download = || async {
                 let manifest: Manifest = document::read(self.store, &keys.manifest).await?;
@@ -59,8 +58,36 @@ impl Restorer<'_> {
                 None => drop(saved.configs.insert(subject, value)),
             }
         }
+        if subjects.is_empty() {
+            saved.earlier = self.last_point_before(store_id, time, entry.end_offset).await?;
+        }
         Ok(saved)
     }
+
+    /// The last point before `time` in which `_schemas` ends below `end_offset`. That end only grows, so a binary search finds it.
+    async fn last_point_before(
+        &self,
+        store_id: StoreId,
+        time: i64,
+        end_offset: i64,
+    ) -> Result<Option<i64>, StoreError> {
+        let mut points = point::list(self.store, store_id).await?;
+        points.retain(|point| point.is_whole && point.time.0 < time);
+        let (mut rest, mut found) = (&points[..], None);
+        while let (before, [middle, after @ ..]) = rest.split_at(rest.len() / 2) {
+            match Saved::load(self.store, store_id, middle.time).await {
+                Err(error @ StoreError::Failed(_)) => return Err(error),
+                Ok(saved) if schemas_entry(&saved).is_some_and(|it| it.end_offset == end_offset) => rest = before,
+                // The caller reports a damaged point.
+                _ => (rest, found) = (after, Some(middle.time.0)),
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn schemas_entry(point: &Saved) -> Option<&Entry> {
+    point.partitions.get(&(point.head.topics.get(SCHEMAS_TOPIC)?.id.clone(), 0))
 }
 
 fn replay(block: &Bytes, wanted: &BTreeSet<String>, values: &mut Values) -> Result<(), RecordError> {

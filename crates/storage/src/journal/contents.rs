@@ -48,14 +48,13 @@ impl JournalContents {
             };
             let is_missing = recorded.salt.is_some() && bytes.is_empty();
             let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
-            let is_outdated = recorded.salt.is_some_and(|salt| !format::is_current(decoded.end.salt, salt));
             let is_stale = decoded.end.salt == recorded.end.salt && decoded.end.position < recorded.end.position;
             for (log, entries) in decoded.entries {
                 contents.entries.entry(log).or_default().extend(entries);
             }
             contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));
             contents.corrupt_files.extend((decoded.is_corrupt || is_stale).then(|| path.clone()));
-            contents.lost_files.extend((is_missing || is_outdated || is_stale).then(|| path.clone()));
+            contents.lost_files.extend((is_missing || decoded.is_outdated || is_stale).then(|| path.clone()));
             contents.files.push(path);
         }
         for entries in contents.entries.values_mut() {

@@ -47,6 +47,8 @@ pub(super) struct Decoded {
     pub is_corrupt: bool,
     /// The file has data, but its salt is unknown.
     pub is_unreadable: bool,
+    /// The file is from before its last recycling.
+    pub is_outdated: bool,
     /// How far its entries reach.
     pub end: End,
 }
@@ -155,8 +157,8 @@ pub(super) fn decode_with(file: &Bytes, recorded_salt: Option<u64>) -> Decoded {
         decoded.is_unreadable = file.iter().skip(FIRST_ENTRY_POSITION).any(|byte| *byte != 0);
         return decoded;
     };
-    let is_outdated = recorded_salt.is_some_and(|recorded| !is_current(salt, recorded));
-    decoded.is_corrupt = is_outdated || !file.starts_with(&header(salt));
+    decoded.is_outdated = recorded_salt.is_some_and(|recorded| !is_current(salt, recorded));
+    decoded.is_corrupt = decoded.is_outdated || !file.starts_with(&header(salt));
     let salt = salt.to_be_bytes();
     let mut position = FIRST_ENTRY_POSITION;
     let find_salt = |from: usize| file.get(from..)?.chunks_exact(ALIGNMENT).position(|word| word == salt);

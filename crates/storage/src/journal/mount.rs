@@ -1,14 +1,13 @@
 //! `vltava-mount-point`: where a log directory's journal was at the last start, and on which mount.
 //!
 //! A volume that is not mounted looks like a lost one. While this record exists, a start refuses a lost journal, and
-//! can say what to mount.
+//! can say what to mount. It changes only after the replay of the journal that it names, and is durable before a new one exists.
 
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
 
 use super::JournalContents;
-use crate::log::ignore_if_full;
 use crate::{StorageError, checked_file};
 
 const FILE_NAME: &str = "vltava-mount-point";
@@ -45,20 +44,24 @@ impl LastJournalDir {
     }
 }
 
-/// Durable on return, unless the disk is full.
-pub(super) fn record(log_dir: &Path, journal_dir: &Path) -> Result<(), StorageError> {
-    let Some(mount_point) = fs::mount_point(journal_dir) else { return Ok(()) };
+pub(super) fn warn_if_shared(log_dir: &Path, journal_dir: &Path) {
+    let Some(mount_point) = fs::mount_point(journal_dir) else { return };
     if mount_point == Path::new("/") || fs::mount_point(log_dir).as_ref() == Some(&mount_point) {
         tracing::warn!(
             path = %journal_dir.display(), mount_point = %mount_point.display(),
             "vltava.journal.dir is not on a volume of its own; if one should be mounted there, stop the node first"
         );
     }
+}
+
+/// Durable on return.
+pub(super) fn record(log_dir: &Path, journal_dir: &Path) -> Result<(), StorageError> {
+    let Some(mount_point) = fs::mount_point(journal_dir) else { return Ok(()) };
     let (path, text) = (log_dir.join(FILE_NAME), format!("{}\n{}", journal_dir.display(), mount_point.display()));
     if checked_file::read(&path).as_ref() == Some(&text) {
         return Ok(());
     }
-    ignore_if_full(checked_file::write(&path, &text))
+    checked_file::write(&path, &text)
 }
 
 /// For a start without the setting. A record that stays only repeats the checks.

@@ -7,9 +7,10 @@ use vltava_host::fs;
 use super::contents::{JournalContents, is_log_of, runs, share_segment};
 use super::format::{self, Entry};
 use super::target::Target;
-use super::{FILE_NAMES, Journal, live_files, sync_together, volume};
+use super::{FILE_NAMES, Journal, live_files, mount, sync_together, volume};
 use crate::error::AtPath;
 use crate::lazy_file::LazyFile;
+use crate::log::ignore_if_full;
 use crate::log_dir::{DELETE_SUFFIX, name_of, parse_unique_name};
 use crate::segment::remove_if_present;
 use crate::tail::RESERVE_FILE;
@@ -38,7 +39,10 @@ impl Journal {
         contents.files.iter().for_each(|path| volume::remove_replayed(path, log_dir));
         FILE_NAMES.iter().try_for_each(|name| remove_if_present(&log_dir.join(name)))?;
         if let Some(volume) = self.volume.get() {
+            ignore_if_full(mount::record(log_dir, &volume.root))?;
             volume.remove_leftovers(log_dir);
+        } else {
+            mount::forget(log_dir);
         }
         Ok(is_complete && contents.corrupt_files.is_empty())
     }

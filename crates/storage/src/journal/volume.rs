@@ -45,12 +45,14 @@ impl Volume {
         let directory = absolute.join(format!("{owner}.{:032x}{SUFFIX}", u128::from_be_bytes(random::bytes())));
         fs::create_dir_all_durably(&directory).at_or_full(&directory)?;
         let _lock = Lock::take(&directory)?;
-        mount::record(log_dir, &absolute)?;
+        mount::warn_if_shared(log_dir, &absolute);
         Ok(Self { root: absolute, owner, directory, _lock })
     }
 
     /// Creates the file that `link` is to name, and then the link. Both are durable on return.
     pub fn create(&self, link: &Path, log_dir: &Path) -> Result<Writer, StorageError> {
+        // The log directory may have been full at the start.
+        mount::record(log_dir, &self.root)?;
         let path = self.directory.join(name_of(link));
         let writer = Writer::create(&path, &self.directory)?;
         fs::symlink(&path, link).at_or_full(link)?;

@@ -86,6 +86,7 @@ impl Collector for Scrape {
         quorum(out, view, &cluster)?;
         balancer::encode(out, view.quorum.balancer_status().as_ref())?;
         certificates(out, view)?;
+        jobs::encode(out, &view.jobs())?;
         let broker = view.broker.as_ref().map(|running| &*running.broker);
         let broker = broker.map(|broker| (broker, ReplicaState::read(broker, &cluster.image)));
         if let Some((broker, replicas)) = &broker {
@@ -94,7 +95,6 @@ impl Collector for Scrape {
             traffic(out, broker)?;
             log_directories(out, &replicas.log_dirs)?;
             set_aside::encode(out, &broker.replicas.set_aside_usage())?;
-            jobs::encode(out, &broker.replicas.scheduler().statuses())?;
             cleaner(out, broker)?;
             group_lags(out, broker)?;
             shares::encode(out, broker)?;

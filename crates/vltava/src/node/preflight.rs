@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
+use vltava_host::fs;
 use vltava_metadata::features::SupportedFeatures;
 use vltava_storage::{LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
 
@@ -78,11 +79,19 @@ fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
             "the journal in {path} is missing or outdated, and may hold acknowledged records; nothing was changed. \
              {remedy}. If it is lost, remove {record} to start without it, and other replicas repair the logs"
         );
-        let has_no_volume = *now != last.mount_point
-            && (now == Path::new("/") || vltava_host::fs::mount_point(log_dir).as_ref() == Some(now));
+        let has_no_volume =
+            *now != last.mount_point && (now == Path::new("/") || fs::mount_point(log_dir).as_ref() == Some(now));
         ensure!(
             !(has_no_volume && journal_dir.as_ref() == Some(&last.path)),
             "vltava.journal.dir cannot be used; nothing was changed. {remedy}, or change the setting"
+        );
+    }
+    if let Some(path) = journal_dir.filter(|path| fs::is_transient(path)) {
+        ensure!(
+            config.log_dirs.iter().all(|log_dir| fs::is_transient(log_dir)),
+            "vltava.journal.dir is in memory or in a container's own file system, where a crash would lose acknowledged \
+             records; nothing was changed. Mount a volume at {}, or remove the setting",
+            path.display()
         );
     }
     Ok(())

@@ -9,6 +9,7 @@ use vltava_admin::reports::{Certificate, IgnoredConfig, MAX_PARTITIONS, Problem,
 use vltava_admin::rpc::{Failure, to_json};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_host::clock;
+use vltava_host::schedule::JobStatus;
 use vltava_metadata::{ClusterImage, ConfigResource};
 use vltava_peer::reports::ReportsHandler;
 use vltava_security::tls::StoreKind;
@@ -41,6 +42,7 @@ impl Reporter {
         let image = view.quorum.images().borrow().clone();
         let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
         let mut problems = replicas.map(broker_problems).unwrap_or_default();
+        problems.extend(overdue_jobs(view));
         if view.is_quorum_lost() {
             let fix =
                 "Start the stopped voters, or check the network between this node and their controller listeners.";
@@ -70,12 +72,18 @@ impl ReportsHandler for Reporter {
 }
 
 impl NodeView {
+    pub(super) fn jobs(&self) -> Vec<JobStatus> {
+        let of_broker = self.broker.iter().flat_map(|running| running.broker.replicas.scheduler().statuses());
+        of_broker.chain(self.quorum.jobs()).collect()
+    }
+
     /// What the doctor would list for this node, beyond [`NodeView::health`]. Logged errors are only mentioned, because
     /// the HTTP listener has no login.
     #[must_use]
     pub fn findings(&self) -> Vec<String> {
         let image = self.quorum.images().borrow().clone();
         let mut problems = self.broker.as_ref().map(|it| broker_problems(&it.broker.replicas)).unwrap_or_default();
+        problems.extend(overdue_jobs(self));
         if !errors(self, &image).is_empty() {
             problems.push(Problem::warning("has logged errors", "`vltava doctor` lists them."));
         }
@@ -158,15 +166,18 @@ fn broker_problems(replicas: &ReplicaManager) -> Vec<Problem> {
             "Start another node, or remove retired brokers with `vltava kafka-cluster unregister`.",
         ));
     }
-    for job in replicas.scheduler().statuses().into_iter().filter(|job| job.is_overdue) {
+    problems
+}
+
+fn overdue_jobs(view: &NodeView) -> impl Iterator<Item = Problem> {
+    view.jobs().into_iter().filter(|job| job.is_overdue).map(|job| {
         let fix = match job.name {
             "scrub" => "Raise vltava.scrub.bytes.per.second or vltava.scrub.interval.ms, and restart the broker.",
             _ => "See the other findings, the node's log and docs/operate/health.md#periodic-jobs.",
         };
         let hours = job.since_success.as_secs() / 3600;
-        problems.push(Problem::warning(format!("has not completed its job {} for {hours} h", job.name), fix));
-    }
-    problems
+        Problem::warning(format!("has not completed its job {} for {hours} h", job.name), fix)
+    })
 }
 
 /// `None` unless the partition is assigned to this broker.

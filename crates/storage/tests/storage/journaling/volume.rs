@@ -1,6 +1,6 @@
 //! A journal outside its log directory.
 
-use vltava_storage::MetaProperties;
+use vltava_storage::{LastJournalDir, MetaProperties};
 use vltava_types::{BrokerId, DirectoryId};
 
 use super::*;
@@ -128,4 +128,28 @@ async fn a_clean_shutdown_leaves_nothing_on_the_volume() {
     log.close().expect("closed");
     log_dir.write_clean_shutdown_marker(BrokerEpoch(1)).expect("written");
     assert_eq!([list(&disks.journals), journal_files(&disks.data)], [[""; 0]; 2]);
+}
+
+#[tokio::test]
+async fn a_start_that_ends_before_the_replay_keeps_the_check_of_the_volume() {
+    for setting in [Some("other"), None] {
+        let disks = Disks::crashed().await;
+        let journal_dir = setting.map(|name| disks.root.path().join(name));
+        LogDir::open(&disks.data).expect("opened").place_journal(journal_dir.as_deref()).expect("placed");
+        fs::remove_dir_all(&disks.journals).expect("removed");
+        let last = LastJournalDir::of(&disks.data, journal_dir.as_deref()).expect("recorded");
+        assert_eq!((last.path, last.lacks_journal), (disks.journals, true));
+    }
+}
+
+#[tokio::test]
+async fn no_journal_is_created_on_a_volume_before_its_place_is_recorded() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let (data, journals) = (root.path().join("data"), root.path().join("journals"));
+    let (log_dir, _) = load(&data, Some(&journals)).await;
+    // As after a start on a full disk.
+    fs::remove_file(data.join("vltava-mount-point")).expect("removed");
+    log_dir.journal().enable(0);
+    log_dir.journal().maintain().await.expect("there is space");
+    assert!(LastJournalDir::of(&data, Some(&journals)).is_some());
 }

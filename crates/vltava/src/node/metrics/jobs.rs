@@ -1,4 +1,4 @@
-//! A broker's periodic jobs.
+//! A node's periodic jobs.
 
 use std::fmt;
 
