@@ -13,6 +13,7 @@ from harness.clocks import FAKE_CLOCK
 from harness.history import EAGER, read_all
 from harness.log_files import partition_directory
 from harness.processes import REPLICATED, Broker, Cluster, Home, wait_for
+from harness.skipping_clock import since_success
 from harness.topics import create_topic, produce
 
 DAY = 86_400
@@ -144,9 +145,13 @@ def test_a_sole_voter_expires_records_by_its_last_readings(sole_voter):
 def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_voter):
     cluster, offset = sole_voter
     voter, other = cluster.brokers
+    offsets = NewTopic("__consumer_offsets", 1, replica_assignment=[[1]], config={"cleanup.policy": "compact"})
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap, **EAGER})
+    admin.create_topics([offsets])[offsets.topic].result(30)
     other.stop()
     voter.stop()
 
+    voter.settings["offsets.retention.check.interval.ms"] = "100"
     offset.write_text("-8d")
     voter.start()
     stamp(cluster, "CreateTime", age=8 * DAY)
@@ -154,6 +159,8 @@ def test_a_sole_voter_that_starts_first_sets_no_timestamp_by_its_own_clock(sole_
         error, _ = wire.produce(connection, "LogAppendTime", 0, wire.record_batch([b"early"]))
     assert error == "NOT_LEADER_OR_FOLLOWER"
     doctor.wait_named(cluster, "node 1 cannot read another node's clock", "8 days behind this machine's")
+    wait_for("a stalled expiry", lambda: since_success(voter)["offset-expiry"] >= 2)
     other.start()
     assert all(time.time() - DAY < timestamp for timestamp in stamp(cluster, "LogAppendTime"))
     doctor.wait_cleared(cluster, "cannot read another")
+    wait_for("an expiry", lambda: since_success(voter)["offset-expiry"] == 0)

@@ -5,8 +5,6 @@
 
 mod counters;
 
-use std::time::Duration;
-
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -73,7 +71,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn on_answered(&self, api: &'static str, duration: Duration) {
-        self.request_duration.get_or_create(&ApiLabel { api }).observe(duration.as_secs_f64());
+    pub(crate) fn durations(&self, api: &'static str) -> Histogram {
+        self.request_duration.get_or_create(&ApiLabel { api }).clone()
     }
 }

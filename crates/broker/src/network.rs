@@ -15,3 +15,8 @@ async fn stopped(stopping: &mut watch::Receiver<bool>) {
     // An error means that the server was dropped.
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }
+
+/// Whether [`stopped`] would complete at once.
+fn is_stopped(stopping: &watch::Receiver<bool>) -> bool {
+    *stopping.borrow() || stopping.has_changed().is_err()
+}

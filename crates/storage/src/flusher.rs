@@ -389,7 +389,9 @@ impl Dirty {
     }
 
     fn insert(&mut self, log: Arc<dyn Flushable>) {
-        let is_new = self.addresses.insert(address_of(&log));
+        // A producer's requests for one log often follow each other.
+        let is_last = self.logs.last().is_some_and(|last| address_of(last) == address_of(&log));
+        let is_new = !is_last && self.addresses.insert(address_of(&log));
         self.logs.extend(is_new.then_some(log));
     }
 }

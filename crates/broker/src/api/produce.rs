@@ -6,6 +6,7 @@ mod join;
 mod schemas;
 mod transactional;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -347,9 +348,17 @@ impl PendingProduce {
     /// Waits for all partitions concurrently. A partition that is not acknowledged by the deadline fails with
     /// REQUEST_TIMED_OUT, although its records may still be committed.
     async fn wait(&mut self, acks: Acks) {
-        if tokio::time::timeout_at(self.deadline, self.settle_all(acks, Phase::BeforeDeadline)).await.is_err() {
-            self.settle_all(acks, Phase::PastDeadline).await;
+        let deadline = self.deadline;
+        {
+            let settled = pin!(self.settle_all(acks, Phase::BeforeDeadline));
+            tokio::select! {
+                biased;
+                () = settled => return,
+                // Most requests of a busy connection are acknowledged before their turn, and need no timer.
+                () = async { tokio::time::sleep_until(deadline).await } => {}
+            }
         }
+        self.settle_all(acks, Phase::PastDeadline).await;
     }
 
     fn settle_all(&mut self, acks: Acks, phase: Phase) -> impl Future<Output = ()> + Send {

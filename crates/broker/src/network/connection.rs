@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
+use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::{AsyncRead, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -46,8 +47,8 @@ use crate::network::connection::encrypted::EncryptedSink;
 use crate::network::connection::login::{Channel, Session};
 use crate::network::connection::reader::{Frame, FrameReader, ReadError};
 use crate::network::connection::writer::{ResponseQueue, WriteError, response_queue};
-use crate::network::stopped;
 use crate::network::stream::Stream;
+use crate::network::{is_stopped, stopped};
 use crate::quotas::Meter;
 use crate::shares::sessions::ConnectionGuard;
 
@@ -212,14 +213,17 @@ async fn handle_requests<R: AsyncRead + Unpin>(
     }
     let mut discovery = Discovery::new(broker);
     let share_sessions = ConnectionGuard::new(broker);
+    // Of the last request's API, which a busy connection repeats.
+    let mut durations: Option<(ApiKey, Histogram)> = None;
     loop {
         responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
+        // The frame comes first, because waiting for the stop takes a lock that all connections share.
         let frame = tokio::select! {
             biased;
-            () = stopped(stopping) => return Ok(()),
             frame = next_frame(frames, responses, idle) => frame?,
+            () = stopped(stopping) => None,
         };
-        let Some(frame) = frame else { return Ok(()) };
+        let Some(frame) = frame.filter(|_| !is_stopped(stopping)) else { return Ok(()) };
 
         let Frame { bytes, mut share } = frame;
         let incoming = frame::read_header(bytes);
@@ -268,11 +272,18 @@ async fn handle_requests<R: AsyncRead + Unpin>(
                     budget: &budget,
                     share_connection: &share_sessions.connection,
                 };
-                let answer = tokio::select! {
-                    biased;
-                    never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
-                    answer = begin(&caller, &context, &header, body) => answer,
-                    never = release_while_waiting(&mut share, header.api) => match never {},
+                durations.take_if(|(api, _)| *api != header.api);
+                let (_, durations) =
+                    durations.get_or_insert_with(|| (header.api, broker.metrics.durations(header.api.name())));
+                let answer = {
+                    // `select!` would move this large future several times.
+                    let begun = pin!(begin(&caller, &context, &header, body, durations));
+                    tokio::select! {
+                        biased;
+                        never = report_disconnect(frames, &caller), if header.api == ApiKey::ShareFetch => match never {},
+                        answer = begun => answer,
+                        never = release_while_waiting(&mut share, header.api) => match never {},
+                    }
                 };
                 let answer = answer.map_err(|refusal| Ended::Refused { refusal, client_id: client_name(&header) })?;
                 let (answer, lease) = budget.attach(answer.ok_or(Ended::OverBudget)?);
@@ -307,10 +318,14 @@ async fn next_frame<R: AsyncRead + Unpin>(
     let Some(idle) = idle else { return Ok(frames.next().await?) };
     loop {
         let received = frames.received_bytes();
-        match tokio::time::timeout(idle, frames.next()).await {
-            Ok(frame) => return Ok(frame?),
-            Err(_) if responses.has_unwritten() || frames.is_pushed_back() || frames.received_bytes() != received => {}
-            Err(_) => return Err(Ended::Idle),
+        tokio::select! {
+            biased;
+            frame = frames.next() => return Ok(frame?),
+            // A frame that has already arrived needs no timer.
+            () = async { tokio::time::sleep(idle).await } => {}
+        }
+        if !responses.has_unwritten() && !frames.is_pushed_back() && frames.received_bytes() == received {
+            return Err(Ended::Idle);
         }
     }
 }
@@ -338,18 +353,19 @@ async fn begin(
     context: &RequestContext<'_>,
     header: &Header,
     body: Bytes,
+    durations: &Histogram,
 ) -> Result<Option<Answer>, Refusal> {
     let begun = Instant::now();
-    let (broker, api) = (context.broker, header.api.name());
     let answer = caller.meter.timed(pin!(admission::serve(caller, context, header, body))).await?;
+    let observe = move |durations: &Histogram| durations.observe(begun.elapsed().as_secs_f64());
     let Some(Answer::Later(later)) = answer else {
-        broker.metrics.on_answered(api, begun.elapsed());
+        observe(durations);
         return Ok(answer);
     };
-    let metrics = broker.metrics.clone();
+    let durations = durations.clone();
     Ok(Some(Answer::Later(Box::pin(async move {
         let answer = later.await;
-        metrics.on_answered(api, begun.elapsed());
+        observe(&durations);
         answer
     }))))
 }

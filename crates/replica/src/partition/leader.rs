@@ -1,7 +1,6 @@
 //! The leader's write path: appends client batches, waits for acknowledgements, and serves followers' subscriptions.
 
 use std::ops::ControlFlow;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -225,9 +224,8 @@ impl Partition {
         heeds_plans: bool,
     ) -> Result<(), ErrorCode> {
         loop {
-            let mut changed = pin!(self.acknowledged.notified());
-            // Register before the check, so that no change is missed.
-            changed.as_mut().enable();
+            // It sees every `notify_waiters` from here on, so no change is missed.
+            let changed = self.acknowledged.notified();
             if let ControlFlow::Break(outcome) = self.check_acks(acks, appended, heeds_plans) {
                 return outcome;
             }

@@ -133,7 +133,8 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                         budget: &budget,
                         share_connection: &Default::default(),
                     };
-                    let answer = begin(&caller, &context, &header, body).await;
+                    let durations = broker.metrics.durations(header.api.name());
+                    let answer = begin(&caller, &context, &header, body, &durations).await;
                     let answer =
                         answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;
                     // The error code follows the length and the correlation id in every version.
