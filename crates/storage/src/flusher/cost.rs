@@ -38,7 +38,9 @@ const SLOWDOWN: f64 = 2.0 / 3.0;
 pub(super) struct Costs {
     /// The choice outside a trial.
     prefers_syncs: bool,
-    /// The mean rate of that choice since the last trial, with more weight on later periods.
+    /// Whether syncs won the last trial. They must win two in a row, because a period's rate varies by more than the margin.
+    have_syncs_won: bool,
+    /// The mean rate of the choice since the last trial, with more weight on later periods.
     rate: Option<f64>,
     /// Its rate at that trial.
     expected_rate: f64,
@@ -79,9 +81,11 @@ impl Costs {
         let is_journal_fast = self.prefers_syncs == self.is_trial && total < MIN_SLOW_COMMIT * commits;
         if std::mem::take(&mut self.is_trial) {
             let (syncs, journal) = if self.prefers_syncs { (usual, rate) } else { (rate, usual) };
-            let prefers_syncs = !is_journal_fast && syncs > journal * REQUIRED_GAIN;
+            let have_syncs_won = !is_journal_fast && syncs > journal * REQUIRED_GAIN;
+            let prefers_syncs = std::mem::replace(&mut self.have_syncs_won, have_syncs_won) && have_syncs_won;
             let stood_for = if prefers_syncs == self.prefers_syncs { self.periods } else { 1 };
-            self.periods_between_trials = (stood_for * BACKOFF).min(MAX_PERIODS_BETWEEN_TRIALS);
+            self.periods_between_trials =
+                if have_syncs_won == prefers_syncs { (stood_for * BACKOFF).min(MAX_PERIODS_BETWEEN_TRIALS) } else { 0 };
             self.expected_rate = if prefers_syncs { syncs } else { journal };
             (self.prefers_syncs, self.periods) = (prefers_syncs, 0);
         } else if rate.midpoint(usual) < BUSY_RATE {
@@ -151,9 +155,16 @@ mod tests {
     }
 
     #[test]
+    fn one_lucky_trial_does_not_choose_syncs() {
+        let mut volume = Volume::new();
+        assert_eq!(volume.run(1, 200, 300), 20);
+        assert!(volume.run(4, 200, 200) <= 10, "only trials follow");
+    }
+
+    #[test]
     fn the_choice_follows_the_load() {
         let mut volume = Volume::new();
-        volume.run(1, 62, 110);
+        volume.run(3, 62, 110);
         assert_eq!([1 << 10, BATCH_BYTES].map(|bytes| volume.costs.bypasses_journal(bytes)), [false, true]);
         volume.run(120, 62, 110);
         volume.run(2, 50, 50);
