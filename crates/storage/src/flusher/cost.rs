@@ -92,7 +92,8 @@ impl Costs {
             *self = Self { period: self.period, ..Self::default() };
         } else {
             let has_slowed = rate.max(usual) < self.expected_rate * SLOWDOWN;
-            self.rate = Some(rate.midpoint(usual));
+            // A trial must not be compared with the rates from before a slowdown.
+            self.rate = Some(if has_slowed { rate } else { rate.midpoint(usual) });
             self.periods += 1;
             // The load may have begun in the first period.
             let is_due = self.periods >= 2 && (has_slowed || self.periods >= self.periods_between_trials);
