@@ -164,7 +164,8 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     shared = [register(cluster, f"{it}-value", "Shared", kind)
               for it, kind in (("shared", "int"), ("shared", "long"), ("other", "long"))]
     register(cluster, "money", "Money")
-    register(cluster, "half-value", "Half", "Money", references=[{"name": "Money", "subject": "money", "version": 1}])
+    references = [{"name": "Money", "subject": "money", "version": 1}]
+    half = register(cluster, "half-value", "Half", "Money", references=references)
     wait_point(files)
     delete_subject(cluster, "early-value")
     for _ in range(17):
@@ -190,14 +191,15 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     for subject in ("half-value", "money"):
         delete_subject(cluster, subject)
         register(cluster, subject, "Other", "string")
-    for more in (["--dry-run"], []):
-        assert "refers to the former one" in restore(cluster, "--deleted", "--topics", "half", *more, code=1)[1]
-    assert ask(cluster, "GET", "/subjects/half-value/versions?deleted=true") == [1]
+    restore(cluster, "--deleted", "--topics", "half")
+    assert [ask(cluster, "GET", f"/subjects/{it}/versions") for it in ("half-value", "money")] == [[1], [1]]
+    assert '"long"' in ask(cluster, "GET", f"/schemas/ids/{half}?format=resolved")["schema"]
 
 
 def test_a_deleted_topic_returns_into_another_cluster_with_its_deleted_subject(start, files):
     old = start(files, **BACKUP, **registry())
     ids = [register(old, "orders-value", "Order", kind) for kind in ("int", "long")]
+    register(old, "orders-key", "Key")
     vltava(old, "topics", "create", "orders")
     vltava(old, "produce", "orders", '{"field":2}', "--schema")
     wait_point(files)
@@ -213,6 +215,7 @@ def test_a_deleted_topic_returns_into_another_cluster_with_its_deleted_subject(s
     assert [ask(new, "GET", f"/subjects/orders-value/versions/{it}")["id"] for it in (1, 2)] == ids
 
 
+@pytest.mark.long
 def test_versions_whose_numbers_are_taken_return_in_their_order(start, files):
     cluster = start(files, **BACKUP, **registry())
     ids = [register(cluster, "orders-value", "Order", kind) for kind in ("int", "long")]

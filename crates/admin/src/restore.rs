@@ -16,7 +16,7 @@ use crate::failures::some_of;
 use crate::inventory::{Kind, SCHEMAS_TOPIC};
 use crate::tiering::Failure;
 use crate::tiering::restore::{GroupsReport, Options, PartitionReport, Point, PointList, RestoreAdmin, State};
-use schemas::Lost;
+use schemas::Saved;
 use scope::Scope;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -136,8 +136,7 @@ pub async fn run_with(
 }
 
 impl Run<'_> {
-    /// For the topics whose restores have begun. A registry that cannot be asked is only a warning, because they may have no
-    /// schemas.
+    /// For the topics whose restores have begun.
     async fn import_schemas(
         &mut self,
         registry: &vltava_schema_client::Client,
@@ -150,52 +149,49 @@ impl Run<'_> {
             }
         }
         for (time, topics) in by_point.into_iter().filter(|(time, _)| *time > 0) {
-            self.import_from(time, topics, registry).await?;
+            self.import_from(time, &topics, registry).await?;
         }
         Ok(())
     }
 
-    /// A subject is often deleted before its topic, so earlier points are searched for those of deleted topics.
     async fn import_from(
         &mut self,
-        mut point: i64,
-        mut topics: BTreeSet<String>,
+        point: i64,
+        topics: &BTreeSet<String>,
         registry: &vltava_schema_client::Client,
     ) -> anyhow::Result<()> {
-        for step in 0..SEARCHED_STATES {
-            let saved = (&mut self.admin, &self.scope.source, point);
-            let lost = match Lost::find(saved, registry, &mut topics, step == 0).await {
-                Ok(lost) => lost,
-                Err(error) => {
-                    return Ok(self.monitor.notice(format!("warning: cannot check for deleted schemas: {error:#}"))?);
-                }
-            };
-            let earlier = lost.earlier.filter(|_| !topics.is_empty() && !self.scope.deleted.is_empty());
-            self.import(lost, registry).await?;
-            let Some(earlier) = earlier else { return Ok(()) };
-            point = earlier;
+        // A subject is often deleted before its topic.
+        let (is_deleted, is_dry_run) = (!self.scope.deleted.is_empty(), self.options.is_dry_run);
+        let max_points = if is_deleted { SEARCHED_STATES } else { 1 };
+        let saved = match Saved::read((&mut self.admin, &self.scope.source, point), topics, max_points).await {
+            Ok(saved) => saved,
+            Err(error) => {
+                self.on_schemas_failed(topics.iter().map(String::as_str).collect(), &error);
+                return Ok(());
+            }
+        };
+        if let Some(unread) = saved.unread.filter(|_| is_deleted).and_then(time) {
+            self.monitor.notice(format!(
+                "schemas that were deleted before {unread} are not imported; if a consumer misses one, restore its topic with \
+                 an earlier --at and another name"
+            ))?;
         }
-        let (topics, until) = (some_of(&topics), time(point).unwrap_or_default());
-        self.monitor.notice(format!(
-            "warning: the backup points after {until} have no subject of {topics}, and earlier ones were not searched"
-        ))?;
+        match saved.restore(registry, is_dry_run).await {
+            Ok(subjects) if subjects.is_empty() => {}
+            Ok(subjects) => {
+                let (verb, subjects) = (if is_dry_run { "to import" } else { "imported" }, some_of(&subjects));
+                self.monitor.notice(format!("deleted schemas {verb} under their ids: {}", subjects.escape_debug()))?;
+            }
+            Err(error) => self.on_schemas_failed(saved.subjects(), &error),
+        }
         Ok(())
     }
 
-    async fn import(&mut self, lost: Lost, registry: &vltava_schema_client::Client) -> anyhow::Result<()> {
-        if lost.subjects().is_empty() {
-            return Ok(());
-        }
-        let (subjects, is_dry_run) = (some_of(lost.subjects()).escape_debug().to_string(), self.options.is_dry_run);
-        let verb = if is_dry_run { "to import" } else { "imported" };
-        match lost.import(registry, is_dry_run).await {
-            Ok(()) => self.monitor.notice(format!("deleted schemas {verb} under their ids: {subjects}"))?,
-            Err(error) => self.restored.problems.push(format!(
-                "cannot import the deleted schemas of {subjects}: {error:#}; correct that and run the command again, or add \
-                 --leave-behind schemas"
-            )),
-        }
-        Ok(())
+    fn on_schemas_failed(&mut self, names: BTreeSet<&str>, error: &anyhow::Error) {
+        self.restored.problems.push(format!(
+            "cannot restore the schemas of {}: {error:#}; correct that and run the command again, or add --leave-behind schemas",
+            some_of(names).escape_debug()
+        ));
     }
 
     /// Says how much of each topic returns.

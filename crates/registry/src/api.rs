@@ -33,6 +33,7 @@ pub fn routes() -> Router {
         .route(CLUSTER_ID_PATH, get(cluster_id))
         .route("/v1/metadata/version", get(async || reply(&json!({ "version": VERSION, "commitId": "unknown" }))))
         .route("/v1/operations/{subject}", get(subjects::operations))
+        .route("/v1/undelete", post(subjects::undelete))
         .route("/v1/restore/{subject}", post(subjects::restore))
         .route("/schemas", get(schemas::list))
         .route("/schemas/types", get(async || reply(&Format::ALL)))

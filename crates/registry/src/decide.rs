@@ -6,7 +6,7 @@ mod registration;
 mod settings;
 
 pub use candidate::{Candidate, Found, Submission, look_up, look_up_verbatim};
-pub use deletion::{delete_subject, delete_version};
+pub use deletion::{delete_subject, delete_version, undelete};
 pub use registration::{Registered, register, restore};
 pub use settings::{delete_config, delete_mode, set_config, set_mode};
 

@@ -153,11 +153,15 @@ impl Client {
         Ok(vec![self.transport().send(Method::DELETE, &path, Bytes::new()).await?])
     }
 
-    /// Adds a version under its former id, live or soft-deleted. `body` is the request's JSON, with `id` and `version`. Only
-    /// Vltava's registry answers.
-    pub async fn restore(&self, subject: &str, body: serde_json::Value, is_deleted: bool) -> Result<(), Error> {
-        let path = format!("/v1/restore/{}?deleted={is_deleted}", segment(subject)?);
-        self.send(Method::POST, &path, body).await.map(drop)
+    /// Adds a soft-deleted version under its former id. `body` is the request's JSON, with `id` and `version`. Only Vltava's
+    /// registry answers.
+    pub async fn restore(&self, subject: &str, body: serde_json::Value) -> Result<(), Error> {
+        self.send(Method::POST, &format!("/v1/restore/{}", segment(subject)?), body).await.map(drop)
+    }
+
+    /// Makes these versions of subjects live, all or none. Only Vltava's registry answers.
+    pub async fn undelete(&self, versions: &[(String, i32)]) -> Result<(), Error> {
+        self.send(Method::POST, "/v1/undelete", serde_json::json!(versions)).await.map(drop)
     }
 
     /// Sets the subject's settings that `body`, the request's JSON, names.

@@ -161,15 +161,23 @@ pub async fn register(call: Call, Path(subject): Path<String>) -> Reply {
 pub async fn restore(call: Call, Path(subject): Path<String>) -> Reply {
     call.subject(&subject, Operation::Write)?;
     call.authorize(Operation::AlterConfigs, None)?;
-    let (submission, is_deleted) = (call.submission(&subject)?, call.query.flag("deleted")?);
-    let user = call.without_body();
+    let (submission, user) = (call.submission(&subject)?, call.without_body());
     let decide = move |state: &State| {
         let submission = user.complete(state, &submission, Operation::Write)?;
         user.authorize_references(state, [&submission.definition])?;
-        let Decision { records, response } = decide::restore(state, &submission, is_deleted)?;
+        let Decision { records, response } = decide::restore(state, &submission)?;
         Ok(Decision { records, response: serde_json::json!({ "id": response.id, "version": response.version }) })
     };
     reply(&call.change(decide).await?)
+}
+
+pub async fn undelete(call: Call) -> Reply {
+    call.authorize(Operation::AlterConfigs, None)?;
+    let named: BTreeSet<(String, i32)> = input::json(&call.body, Code::Unprocessable)?;
+    let versions = named.iter().map(|(subject, number)| Ok((call.subject(subject, Operation::Write)?, *number)));
+    let versions = versions.collect::<Result<Vec<_>>>()?;
+    call.change(move |state: &State| decide::undelete(state, &versions)).await?;
+    reply(&named)
 }
 
 pub async fn delete(call: Call, Path(subject): Path<String>) -> Reply {

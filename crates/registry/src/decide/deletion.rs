@@ -17,14 +17,7 @@ pub fn delete_version(state: &State, subject: &str, which: Which, is_permanent: 
     let mut records = if is_permanent {
         vec![Record::HighestId(state.highest_id()), tombstone(version)]
     } else {
-        let schema = &version.schema;
-        let value = VersionValue {
-            id: schema.id,
-            guid: Some(schema.guid.to_string()),
-            definition: schema.definition.clone(),
-            deleted: true,
-        };
-        vec![Record::Version { subject: subject.to_owned(), version: number, value: Some(value) }]
+        vec![marked(version, true)]
     };
     if state.versions(subject, Visible::Live).all(|other| other.number == number) {
         let is_last = state.versions(subject, Visible::All).all(|other| other.number == number);
@@ -54,6 +47,28 @@ pub fn delete_subject(state: &State, subject: &str, is_permanent: bool) -> Resul
     });
     records.extend(end_settings(state, subject, is_permanent));
     Ok(Decision { records, response: affected().map(|version| version.number).collect() })
+}
+
+/// Makes soft-deleted versions live, all or none.
+pub fn undelete(state: &State, versions: &[(String, i32)]) -> Result<Decision<()>> {
+    let mut records = Vec::new();
+    for (subject, number) in versions {
+        check_writable(state, Some(subject))?;
+        let version = state.version(subject, Which::Number(*number), Visible::All)?;
+        records.extend(version.is_deleted.then(|| marked(version, false)));
+    }
+    Ok(Decision { records, response: () })
+}
+
+fn marked(version: &Version, deleted: bool) -> Record {
+    let schema = &version.schema;
+    let value = VersionValue {
+        id: schema.id,
+        guid: Some(schema.guid.to_string()),
+        definition: schema.definition.clone(),
+        deleted,
+    };
+    Record::Version { subject: version.subject.to_string(), version: version.number, value: Some(value) }
 }
 
 fn check_order(what: &str, is_deleted: bool, is_permanent: bool, [repeated, early]: [Code; 2]) -> Result<()> {

@@ -55,9 +55,8 @@ pub fn register(state: &State, submission: &Submission) -> Result<Decision<Regis
     add(state, subject, new, false)
 }
 
-/// Imports a version without the mode `IMPORT`, live or soft-deleted. It is one change, so an interrupted restore leaves no
-/// subject in that mode, or with an old version as its latest.
-pub fn restore(state: &State, submission: &Submission, is_deleted: bool) -> Result<Decision<Registered>> {
+/// Imports a version as soft-deleted. That changes nothing for the subject's users, so it needs no mode `IMPORT`.
+pub fn restore(state: &State, submission: &Submission) -> Result<Decision<Registered>> {
     let subject = submission.subject.as_str();
     let (Some(id), Some(number)) = (submission.id, submission.version) else {
         return Err(Code::Unprocessable.error("A restored schema needs its id and its version."));
@@ -67,7 +66,7 @@ pub fn restore(state: &State, submission: &Submission, is_deleted: bool) -> Resu
     if state.version(subject, Which::Number(number), Visible::All).is_ok() {
         return Ok(Decision { records: vec![], response: new });
     }
-    add(state, subject, new, is_deleted)
+    add(state, subject, new, true)
 }
 
 fn add(state: &State, subject: &str, new: Registered, deleted: bool) -> Result<Decision<Registered>> {
