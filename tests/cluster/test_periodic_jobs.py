@@ -54,6 +54,29 @@ def test_corruption_that_is_not_repaired_is_found_again_after_a_restart(make_clu
         broker.stop()
 
 
+@pytest.mark.long
+def test_a_follower_that_waits_hours_for_its_repair_is_still_repaired_after_a_restart(make_cluster, clock):
+    cluster = make_cluster(2, separate_controller=True)
+    archive(cluster, 2)
+    leader = cluster.leader("archive")
+    (follower,) = cluster.others(leader)
+    follower.stop()
+    wait_for("the smaller ISR", lambda: len(cluster.topic("archive")[0]["isr"]) == 1)
+    leader.stop()
+    segment = min(partition_directory(follower, "archive", 0).glob("*.log"))
+    intact = segment.read_bytes()
+    damage.corrupt(segment)
+    (follower.data / "vltava-job-progress").unlink(missing_ok=True)
+    follower.start()
+    wait_for("the scrub", lambda: "corrupt=1" in follower.log_text())
+    clock.skip_jobs(HOUR + 60)
+    wait_for("its next turn", lambda: since_success(follower)["scrub"] < 60)
+    follower.stop()
+
+    cluster.start()
+    wait_for("the repair", lambda: segment.exists() and segment.read_bytes() == intact)
+
+
 def test_the_scrub_continues_after_a_restart_and_then_waits_for_its_interval(make_cluster, clock):
     cluster = make_cluster(1, vltava_scrub_bytes_per_second="2000000")
     (broker,) = cluster.brokers

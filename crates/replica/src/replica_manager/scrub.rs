@@ -96,7 +96,9 @@ impl Scrubber {
         due
     }
 
-    /// Continues the partition's round. Returns whether it has ended or found corruption, or else must be tried again.
+    /// Continues the partition's round. Returns false if that has failed.
+    ///
+    /// A corrupt or offline partition stays due, because a restart before its repair forgets the corruption.
     async fn scrub(&self, partition: &Arc<Partition>, round: &mut Round) -> bool {
         let Some(mut scrubbed) = self.progress.get(partition.id()).scrubbed else { return true };
         // The end is fixed now. Otherwise a log that grows faster than it is scrubbed would starve the others.
@@ -105,17 +107,19 @@ impl Scrubber {
             scrubbed.next_offset = segment.end_offset();
             round.segments += 1;
             match self.scrub_segment(partition, segment, round).await {
+                Ok(()) if !partition.is_online() => return true,
                 Ok(()) => self.progress.update(partition.id(), |entry| entry.scrubbed = Some(scrubbed)),
                 Err(error) if error.is_full() => return false,
-                // The partition stays due, because a restart before its repair forgets the corruption.
                 Err(_) => {
                     round.corrupt += 1;
                     return true;
                 }
             }
         }
-        let ended = Scrubbed { time: clock::now(), next_offset: Offset(0) };
-        self.progress.update(partition.id(), |entry| entry.scrubbed = Some(ended));
+        if partition.is_online() {
+            let ended = Scrubbed { time: clock::now(), next_offset: Offset(0) };
+            self.progress.update(partition.id(), |entry| entry.scrubbed = Some(ended));
+        }
         true
     }
 
