@@ -1,10 +1,11 @@
 """`vltava.journal.dir` on real processes and mounts."""
 
 import re
+import resource
 import shutil
 import subprocess
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from harness import doctor, wire
 from harness.commands import run_vltava
 from harness.log_files import assert_replicas_identical
+from harness.loop_disk import file_system, shut_down
 from harness.processes import REPLICATED, wait_for
 from harness.topics import consume, create_topic
 from upgrade.power_loss import drop_unsynced_tails
@@ -107,6 +109,58 @@ def test_a_broker_waits_until_the_mounts_are_as_before(new_cluster, tmp_path):
         cluster.stop()
     assert not excludes_older_releases(broker)
     assert "or change the setting" in refusal(broker)
+
+
+def test_a_missing_volume_below_another_mount_is_refused(new_cluster, tmp_path):
+    cluster = new_cluster(1)
+    broker, journals = cluster.broker(1), tmp_path / "var" / "journals"
+    broker.settings[SETTING] = str(journals)
+    with mounted(tmp_path / "var", tmp_path / "var"):
+        with mounted(journals, journals):
+            cluster.start().stop()
+        assert f"is not mounted at {journals}" in refusal(broker)
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_a_volume_fails(new_cluster, tmp_path, is_noticed):
+    cluster, written = new_cluster(1), []
+    broker = cluster.broker(1)
+    with file_system(tmp_path / "journals.img", 200, []) as journals:
+        broker.settings[SETTING] = str(journals)
+        create_topic(cluster.start(), TOPIC, replicas=1)
+        write_until_journaled(cluster, written)
+        if not is_noticed:
+            broker.kill()
+        shut_down(journals)
+        if is_noticed:
+            with suppress(OSError), broker.connect() as connection:
+                wire.produce(connection, TOPIC, 0, wire.record_batch([b"late"]))
+            broker.process.wait(30)
+            broker.kill()
+        del broker.settings[SETTING]
+        if not is_noticed:
+            Path(re.search(r"remove (\S+) to start", refusal(broker))[1]).unlink()
+        cluster.start()
+    if is_noticed:
+        assert values(cluster) in (written, [*written, b"late"])
+    else:
+        doctor.wait_named(cluster, "may have lost their last records")
+
+
+@pytest.mark.long
+def test_a_volume_is_accepted_after_a_kill_at_the_limit_of_open_files(new_cluster, tmp_path, clock):
+    cluster, written = new_cluster(1), []
+    broker = cluster.broker(1)
+    broker.settings[SETTING] = str(tmp_path / "journals")
+    create_topic(cluster.start(), TOPIC, replicas=1)
+    write_until_journaled(cluster, written)
+    time.sleep(1.5)
+    resource.prlimit(broker.pid, resource.RLIMIT_NOFILE, (3, 3))
+    clock.skip_jobs(70)
+    # The checkpoint is tried again every second.
+    time.sleep(4)
+    broker.kill()
+    assert values(cluster.start()) == written
 
 
 def test_a_journal_in_memory_is_refused(new_cluster, tmp_path):

@@ -1,9 +1,15 @@
-"""ext4 file systems on loop devices, which a test can freeze. Needs root."""
+"""ext4 file systems on loop devices, which a test can freeze or shut down. Needs root."""
 
+import fcntl
+import os
+import struct
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+FS_IOC_SHUTDOWN, WITHOUT_LOG_FLUSH = 0x8004587D, 2
+LOOP_MAJOR = 7
 
 
 @contextmanager
@@ -27,3 +33,15 @@ def frozen(mount_point: Path) -> Iterator[None]:
         yield
     finally:
         subprocess.run(["fsfreeze", "--unfreeze", mount_point], check=True)
+
+
+def shut_down(mount_point: Path) -> None:
+    """Nothing more reaches the device, and reads and writes fail with EIO."""
+    descriptor = os.open(mount_point, os.O_RDONLY)
+    try:
+        # On an ordinary directory, this would shut down the machine's own file system.
+        if not mount_point.is_mount() or os.major(os.fstat(descriptor).st_dev) != LOOP_MAJOR:
+            raise RuntimeError(f"{mount_point} is not the mount point of a loop device")
+        fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", WITHOUT_LOG_FLUSH))
+    finally:
+        os.close(descriptor)

@@ -4,17 +4,13 @@ The disk is a loop device whose image is on a second loop file system. That file
 write cache: shutting it down drops every write that the disk was not told to flush.
 """
 
-import fcntl
-import os
 import shutil
-import struct
 import subprocess
 from pathlib import Path
 
+from harness.loop_disk import shut_down
 from harness.processes import wait_for
 
-FS_IOC_SHUTDOWN, WITHOUT_LOG_FLUSH = 0x8004587D, 2
-LOOP_MAJOR = 7
 #: The images are sparse. A smaller disk would have no write reserve, and so no buffered appends.
 DISK_BYTES = 3 << 30
 MKFS_OPTIONS = {"ext4": ["-e", "remount-ro", "-E", "lazy_journal_init=1"], "xfs": [], "btrfs": []}
@@ -49,14 +45,7 @@ class Volume:
         wait_for(f"{self.mount_point} to be unused", is_unmounted)
 
     def shut_down(self) -> None:
-        descriptor = os.open(self.mount_point, os.O_RDONLY)
-        try:
-            # On an ordinary directory, this would shut down the machine's own file system.
-            if not self.mount_point.is_mount() or os.major(os.fstat(descriptor).st_dev) != LOOP_MAJOR:
-                raise RuntimeError(f"{self.mount_point} is not the mount point of a loop device")
-            fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", WITHOUT_LOG_FLUSH))
-        finally:
-            os.close(descriptor)
+        shut_down(self.mount_point)
 
 
 class Disk:

@@ -424,6 +424,19 @@ impl Journal {
         self.files.iter().try_for_each(JournalFile::remove)
     }
 
+    /// Call it before `error` fails the log directory. If only the journal's volume has failed, the records that it holds are
+    /// still in memory, and this syncs them in their segments.
+    pub(crate) fn save_if_volume_failed(&self, error: &StorageError) {
+        let (StorageError::Io { path, .. }, Some(volume)) = (error, self.volume.get()) else { return };
+        if !path.starts_with(&volume.directory) {
+            return;
+        }
+        match task::block_in_place(|| self.close()) {
+            Ok(()) => tracing::warn!("the journal's volume has failed; its records are now in their segments"),
+            Err(error) => tracing::warn!(%error, "the journal's volume has failed, and its records cannot be saved"),
+        }
+    }
+
     /// Stops the journal from creating files and writing segments, because the directory is about to be unlocked.
     /// Waits for a file that is being created.
     pub(crate) fn abandon(&self) {

@@ -10,7 +10,7 @@ use vltava_host::fs::{self, FileExt};
 use vltava_types::Offset;
 
 use super::format::{self, Entry};
-use super::{FILE_NAMES, live_files, volume};
+use super::{FILE_NAMES, live_files, mount, volume};
 use crate::error::{AtPath, none_if_corrupt};
 use crate::segment::{LOG_SUFFIX, file_path};
 use crate::{StorageError, partition_metadata};
@@ -44,6 +44,7 @@ impl JournalContents {
             let path = volume::locate(log_dir, name, recorded.salt, journal_dir);
             let bytes = match fs::read(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+                Err(_) if !path.starts_with(log_dir) && mount::is_declared_lost(log_dir) => Vec::new(),
                 read => read.at(&path)?,
             };
             let is_missing = recorded.salt.is_some() && bytes.is_empty();

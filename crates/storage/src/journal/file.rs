@@ -57,6 +57,8 @@ struct OpenFile {
     /// Space for a cancel entry of each log, so that a full file or disk never prevents a deletion.
     reserved_bytes: u64,
     max_size: u64,
+    /// Whether [`live_files`] has the salt. It may lag by only one recycling.
+    is_recorded: bool,
     /// Set while a [`RingWrite`] has the file, although the lock is free.
     ring: Option<RingObserver>,
 }
@@ -256,7 +258,7 @@ impl JournalFile {
         let factor = if volume.is_some() { OWN_VOLUME_FREE_SPACE_FACTOR } else { FREE_SPACE_FACTOR };
         let max_size = MAX_BYTES.min(usable_bytes / factor / MIN_BYTES * MIN_BYTES);
         let mut open = self.lock();
-        if let Some(open) = open.as_mut() {
+        if let Some(open) = open.as_mut().filter(|open| open.is_recorded) {
             open.writer.write_new_header()?;
             self.logs.lock().clear();
         }
@@ -270,9 +272,10 @@ impl JournalFile {
                 let _ = fs::remove_file(&self.path);
             })?,
         };
-        let salt = writer.salt;
-        *open = Some(OpenFile { max_size: max_size.max(writer.size), writer, reserved_bytes: 0, ring: None });
-        live_files::record(log_dir, index, salt)?;
+        let max_size = max_size.max(writer.size);
+        let open = open.insert(OpenFile { max_size, writer, reserved_bytes: 0, is_recorded: false, ring: None });
+        live_files::record(log_dir, index, open.writer.salt)?;
+        open.is_recorded = true;
         self.used_percent.store(0, Ordering::Relaxed);
         self.is_sealed.store(false, Ordering::Release);
         Ok(())

@@ -3,6 +3,7 @@
 //! A volume that is not mounted looks like a lost one. While this record exists, a start refuses a lost journal, and
 //! can say what to mount. It changes only after the replay of the journal that it names, and is durable before a new one exists.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
@@ -21,7 +22,7 @@ pub struct LastJournalDir {
     pub mount_point: PathBuf,
     /// Where the volume that has `path` now is mounted.
     pub current_mount_point: Option<PathBuf>,
-    /// The last run has left a journal that is missing or outdated now.
+    /// The last run has left a journal that is missing, unreadable or outdated now.
     pub lacks_journal: bool,
     /// Without this file, a start does not examine the last one.
     pub record: PathBuf,
@@ -34,14 +35,25 @@ impl LastJournalDir {
         let record = log_dir.join(FILE_NAME);
         let text = checked_file::read(&record)?;
         let (path, mount_point) = text.split_once('\n')?;
+        let lacks_journal = match JournalContents::read_with(log_dir, journal_dir) {
+            Ok(contents) => !contents.lost_files.is_empty(),
+            // A failed log directory has its own rules.
+            Err(error) => matches!(error, StorageError::Io { path, .. } if !path.starts_with(log_dir)),
+        };
         Some(Self {
             path: path.into(),
             mount_point: mount_point.into(),
             current_mount_point: fs::mount_point(Path::new(path)),
-            lacks_journal: !JournalContents::read_with(log_dir, journal_dir).ok()?.lost_files.is_empty(),
+            lacks_journal,
             record,
         })
     }
+}
+
+/// Whether the operator has removed the record.
+pub(super) fn is_declared_lost(log_dir: &Path) -> bool {
+    let is_absent = fs::metadata(log_dir.join(FILE_NAME)).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    is_absent && fs::mount_point(log_dir).is_some()
 }
 
 pub(super) fn warn_if_shared(log_dir: &Path, journal_dir: &Path) {

@@ -18,7 +18,9 @@ pub struct Layout {
 
 /// Refuses directories of Apache Kafka or of a newer release, and finds the metadata log.
 pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
-    check_journal_dir(config)?;
+    if config.roles.broker {
+        check_journal_dir(config)?;
+    }
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
     for path in paths {
@@ -68,7 +70,7 @@ fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
         let (path, before, record) = (last.path.display(), last.mount_point.display(), last.record.display());
         let now = last.current_mount_point.as_ref().unwrap_or(&last.mount_point);
         let remedy = if *now == last.mount_point {
-            "Put back the volume of the last run".to_owned()
+            "Repair or put back the volume of the last run".to_owned()
         } else if now.starts_with(&last.mount_point) {
             format!("A volume is now mounted over it, at {}; unmount that for one start", now.display())
         } else {
@@ -76,11 +78,10 @@ fn check_journal_dir(config: &BrokerConfig) -> anyhow::Result<()> {
         };
         ensure!(
             !last.lacks_journal,
-            "the journal in {path} is missing or outdated, and may hold acknowledged records; nothing was changed. \
+            "the journal in {path} is missing, unreadable or outdated, and may hold acknowledged records; nothing was changed. \
              {remedy}. If it is lost, remove {record} to start without it, and other replicas repair the logs"
         );
-        let has_no_volume =
-            *now != last.mount_point && (now == Path::new("/") || fs::mount_point(log_dir).as_ref() == Some(now));
+        let has_no_volume = *now != last.mount_point && last.mount_point.starts_with(now);
         ensure!(
             !(has_no_volume && journal_dir.as_ref() == Some(&last.path)),
             "vltava.journal.dir cannot be used; nothing was changed. {remedy}, or change the setting"
