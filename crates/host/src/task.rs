@@ -118,21 +118,6 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if has_workers { tokio::task::block_in_place(work) } else { work() }
 }
 
-/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it makes no system call to find more.
-///
-/// A woken task otherwise runs straight after the task that woke it, before others can add to its work.
-pub async fn let_ready_tasks_run() {
-    let mut has_yielded = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return std::task::Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        std::task::Poll::Pending
-    })
-    .await;
-}
-
 /// Runs blocking work for each of `items`, on `threads` threads. Results are returned in any order.
 pub async fn blocking_each<T, R>(threads: usize, items: Vec<T>, work: impl Fn(T) -> R + Send + Sync + 'static) -> Vec<R>
 where

@@ -164,7 +164,6 @@ async fn exchange(
                 None => stream.dirty.wait().await,
                 Some(pause) => _ = timeout(pause, stream.dirty.wait()).await,
             }
-            task::let_ready_tasks_run().await;
         }
     };
     tokio::select! {

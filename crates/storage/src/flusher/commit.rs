@@ -39,10 +39,8 @@ pub(super) async fn run(shared: Arc<Shared>, thread: usize) {
     while !shared.has_failed() {
         // The simulator has no ring, but other tasks must run during its commits.
         if ring.is_some() || cfg!(vltava_sim) {
-            task::let_ready_tasks_run().await;
             while group.begin_main(&shared) {
                 group = commit_on(ring.as_mut(), &shared, group).await;
-                task::let_ready_tasks_run().await;
             }
         } else {
             // Under load, the thread commits group after group without returning to the runtime.
@@ -98,6 +96,8 @@ fn open_ring(shared: &Shared) -> Option<Ring> {
 }
 
 async fn commit_on(ring: Option<&mut Ring>, shared: &Arc<Shared>, mut group: Group) -> Group {
+    // A commit that completes at once does not yield.
+    tokio::task::consume_budget().await;
     if group.flushes.is_empty() {
         return group;
     }
