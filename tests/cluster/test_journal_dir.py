@@ -15,7 +15,7 @@ from harness.commands import run_vltava
 from harness.log_files import assert_replicas_identical
 from harness.loop_disk import file_system, shut_down
 from harness.processes import REPLICATED, wait_for
-from harness.topics import consume, create_topic
+from harness.topics import consume, create_topic, produce
 from upgrade.power_loss import drop_unsynced_tails
 
 TOPIC, SETTING = "orders", "vltava.journal.dir"
@@ -121,20 +121,25 @@ def test_a_missing_volume_below_another_mount_is_refused(new_cluster, tmp_path):
         assert f"is not mounted at {journals}" in refusal(broker)
 
 
-@pytest.mark.parametrize("is_noticed", [True, False])
-def test_a_volume_fails(new_cluster, tmp_path, is_noticed):
-    cluster, written = new_cluster(1), []
+@pytest.mark.parametrize("noticed_by", ["append", pytest.param("deletion", marks=pytest.mark.long), None])
+def test_a_volume_fails(new_cluster, tmp_path, noticed_by):
+    cluster, written, is_noticed = new_cluster(1), [], noticed_by is not None
     broker = cluster.broker(1)
     with file_system(tmp_path / "journals.img", 200, []) as journals:
         broker.settings[SETTING] = str(journals)
         create_topic(cluster.start(), TOPIC, replicas=1)
+        create_topic(cluster, "other", replicas=1)
         write_until_journaled(cluster, written)
+        produce(cluster, "other", [{"value": b"x"}] * 3, batch_num_messages=1, max_in_flight=1)
         if not is_noticed:
             broker.kill()
         shut_down(journals)
-        if is_noticed:
+        if noticed_by == "append":
             with suppress(OSError), broker.connect() as connection:
                 wire.produce(connection, TOPIC, 0, wire.record_batch([b"late"]))
+        elif noticed_by == "deletion":
+            run_vltava("topics", "delete", "other", "--bootstrap-server", cluster.bootstrap, "--timeout=2", code=None)
+        if is_noticed:
             broker.process.wait(30)
             broker.kill()
         del broker.settings[SETTING]

@@ -60,6 +60,7 @@ impl Disk {
                 name: "has-own-check",
                 log_dir = %self.log_dir.path().display(), %error, "log directory failed"
             );
+            self.log_dir.journal().save_if_volume_failed(error);
             self.log_dir.mark_failed();
             self.failure.notify_one();
         }

@@ -373,7 +373,6 @@ impl Shared {
         let retries = std::mem::take(&mut *self.retries.lock());
         let syncs = [&self.syncs, &self.epoch_checkpoints].map(|lane| std::mem::take(&mut *lane.queue.lock()));
         drop((dirty, retries, syncs));
-        self.journal.iter().for_each(|journal| journal.save_if_volume_failed(&error));
         let on_failure = self.on_failure.lock().take();
         if let Some(on_failure) = on_failure {
             tracing::error!(name: "has-own-check", %error, "flush failed; taking the log directory offline");

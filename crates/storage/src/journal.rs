@@ -426,7 +426,7 @@ impl Journal {
 
     /// Call it before `error` fails the log directory. If only the journal's volume has failed, the records that it holds are
     /// still in memory, and this syncs them in their segments.
-    pub(crate) fn save_if_volume_failed(&self, error: &StorageError) {
+    pub fn save_if_volume_failed(&self, error: &StorageError) {
         let (StorageError::Io { path, .. }, Some(volume)) = (error, self.volume.get()) else { return };
         if !path.starts_with(&volume.directory) {
             return;
