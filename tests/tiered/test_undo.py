@@ -156,18 +156,23 @@ def freeze(cluster, files):
 @pytest.mark.long
 def test_subjects_return_as_they_were_or_not_at_all(start, files):
     cluster = start(files, **BACKUP, **registry())
-    topics = ("early", "shared", "named", "half")
+    topics = ("early", "shared", "named", "half", "soft")
     for topic in topics:
         create_topic(cluster, topic)
     early, named = register(cluster, "early-value", "Early"), register(cluster, "com.acme.Order", "Order")
-    ask(cluster, "PUT", "/config/early-value", {"compatibility": "FULL_TRANSITIVE"})
+    retired = register(cluster, "com.acme.Retired", "Retired")
+    register(cluster, "soft-value", "Soft", "string")
+    ask(cluster, "DELETE", "/subjects/soft-value")
+    register(cluster, "soft-value", "Soft")
+    ask(cluster, "PUT", "/config/soft-value", {"compatibility": "FULL_TRANSITIVE"})
     shared = [register(cluster, f"{it}-value", "Shared", kind)
               for it, kind in (("shared", "int"), ("shared", "long"), ("other", "long"))]
     register(cluster, "money", "Money")
     references = [{"name": "Money", "subject": "money", "version": 1}]
     half = register(cluster, "half-value", "Half", "Money", references=references)
     wait_point(files)
-    delete_subject(cluster, "early-value")
+    for subject in ("early-value", "com.acme.Retired"):
+        delete_subject(cluster, subject)
     for _ in range(17):
         produce(cluster, "early", [{"value": b"x"}])
         wait_point(files)
@@ -176,6 +181,7 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     for subject in ("shared-value", "com.acme.Order"):
         delete_subject(cluster, subject)
     newer = register(cluster, "com.acme.Order", "Order", "string")
+    ask(cluster, "DELETE", "/subjects/soft-value")
 
     def latest(subject):
         return ask(cluster, "GET", f"/subjects/{subject}/versions/latest")["id"]
@@ -183,10 +189,12 @@ def test_subjects_return_as_they_were_or_not_at_all(start, files):
     ask(cluster, "PUT", "/mode", {"mode": "READONLY"})
     assert "mode READONLY" in restore(cluster, "--deleted", "--topics", "early", code=1)[1]
     ask(cluster, "PUT", "/mode", {"mode": "READWRITE"})
-    restore(cluster, "--deleted", "--topics", "early,shared,named")
-    assert [latest(it) for it in ("early-value", "shared-value", "com.acme.Order")] == [early, shared[1], newer]
-    assert "long" in ask(cluster, "GET", f"/schemas/ids/{named}")["schema"]
-    assert ask(cluster, "GET", "/config/early-value")["compatibilityLevel"] == "FULL_TRANSITIVE"
+    restore(cluster, "--deleted", "--topics", "early,shared,named,soft")
+    assert [latest(it) for it in ("shared-value", "com.acme.Order")] == [shared[1], newer]
+    assert all("long" in ask(cluster, "GET", f"/schemas/ids/{it}")["schema"] for it in (early, named, retired))
+    assert not {"early-value", "com.acme.Retired"} & set(ask(cluster, "GET", "/subjects"))
+    assert ask(cluster, "GET", "/subjects/soft-value/versions") == [2]
+    assert ask(cluster, "GET", "/config/soft-value")["compatibilityLevel"] == "FULL_TRANSITIVE"
 
     for subject in ("half-value", "money"):
         delete_subject(cluster, subject)
@@ -212,7 +220,7 @@ def test_a_deleted_topic_returns_into_another_cluster_with_its_deleted_subject(s
     new = start(files, **registry())
     restore(new, "--deleted")
     assert values(new, "orders") == [{"field": 2}]
-    assert [ask(new, "GET", f"/subjects/orders-value/versions/{it}")["id"] for it in (1, 2)] == ids
+    assert [ask(new, "GET", f"/subjects/orders-value/versions/{it}?deleted=true")["id"] for it in (1, 2)] == ids
 
 
 @pytest.mark.long
@@ -229,6 +237,29 @@ def test_versions_whose_numbers_are_taken_return_in_their_order(start, files):
     restore(cluster, "--deleted")
     versions = ask(cluster, "GET", "/subjects/orders-value/versions")
     assert [ask(cluster, "GET", f"/subjects/orders-value/versions/{it}")["id"] for it in versions] == ids
+
+
+@pytest.mark.long
+def test_a_subject_returns_from_the_newest_point_of_the_topics_that_use_it(start, files):
+    cluster = start(files, **BACKUP, **registry())
+    register(cluster, "customer-value", "Customer", "int")
+    references = [{"name": "Customer", "subject": "customer-value", "version": 1}]
+    register(cluster, "orders-value", "Order", "Customer", references=references)
+    for topic in ("orders", "customer"):
+        create_topic(cluster, topic)
+    wait_point(files)
+    before = now()
+    vltava(cluster, "topics", "delete", "orders")
+    register(cluster, "customer-value", "Customer", "long")
+    freeze(cluster, files)
+    vltava(cluster, "topics", "delete", "customer")
+    for subject in ("orders-value", "customer-value"):
+        delete_subject(cluster, subject)
+
+    restore(cluster, "--topics", "customer", "--at", before, "--as", "earlier")
+    assert ask(cluster, "GET", "/subjects") == []
+    restore(cluster, "--deleted")
+    assert [ask(cluster, "GET", f"/subjects/{it}-value/versions") for it in ("orders", "customer")] == [[1], [1, 2]]
 
 
 @pytest.mark.long

@@ -16,14 +16,11 @@ use crate::failures::some_of;
 use crate::inventory::{Kind, SCHEMAS_TOPIC};
 use crate::tiering::Failure;
 use crate::tiering::restore::{GroupsReport, Options, PartitionReport, Point, PointList, RestoreAdmin, State};
-use schemas::Saved;
+use schemas::{Outcome, Saved};
 use scope::Scope;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = "the restore is not finished; run the command again to continue";
-
-/// A deleted topic's subjects are looked for in so many states of the registry, beginning with that of its last point.
-const SEARCHED_STATES: usize = 50;
 
 /// ACLs are last, because they may take the operator's rights away.
 const LATE_SETTINGS: [Kind; 4] = [Kind::GroupConfigs, Kind::Quotas, Kind::Users, Kind::Acls];
@@ -148,50 +145,43 @@ impl Run<'_> {
                 by_point.entry(self.scope.point_of(topic).time).or_default().insert(topic.clone());
             }
         }
-        for (time, topics) in by_point.into_iter().filter(|(time, _)| *time > 0) {
-            self.import_from(time, &topics, registry).await?;
-        }
-        Ok(())
-    }
-
-    async fn import_from(
-        &mut self,
-        point: i64,
-        topics: &BTreeSet<String>,
-        registry: &vltava_schema_client::Client,
-    ) -> anyhow::Result<()> {
-        // A subject is often deleted before its topic.
-        let (is_deleted, is_dry_run) = (!self.scope.deleted.is_empty(), self.options.is_dry_run);
-        let max_points = if is_deleted { SEARCHED_STATES } else { 1 };
-        let saved = match Saved::read((&mut self.admin, &self.scope.source, point), topics, max_points).await {
-            Ok(saved) => saved,
+        by_point.retain(|time, _| *time > 0);
+        let is_dry_run = self.options.is_dry_run;
+        let restored = async {
+            let saved =
+                Saved::read((&mut self.admin, &self.scope.source), &by_point, !self.scope.deleted.is_empty()).await?;
+            anyhow::Ok((saved.unread, saved.restore(registry, is_dry_run).await?))
+        };
+        let (unread, Outcome { imported, undeleted, skipped }) = match restored.await {
+            Ok(restored) => restored,
             Err(error) => {
-                self.on_schemas_failed(topics.iter().map(String::as_str).collect(), &error);
+                self.restored.problems.push(format!(
+                    "cannot restore deleted schemas: {error:#}; correct that and run the command again, or add \
+                     --leave-behind schemas"
+                ));
                 return Ok(());
             }
         };
-        if let Some(unread) = saved.unread.filter(|_| is_deleted).and_then(time) {
+        let [import, undelete] = if is_dry_run { ["to import", "to make"] } else { ["imported", "made"] };
+        for (what, subjects) in [
+            (format!("deleted schemas {import} under their ids"), imported),
+            (format!("subjects {undelete} live again"), undeleted),
+        ] {
+            if !subjects.is_empty() {
+                self.monitor.notice(format!("{what}: {}", some_of(&subjects).escape_debug()))?;
+            }
+        }
+        if let Some(error) = skipped.values().next() {
+            let subjects = some_of(skipped.keys()).escape_debug().to_string();
+            self.monitor.notice(format!("warning: deleted schemas of {subjects} are not restored: {error:#}"))?;
+        }
+        if let Some(unread) = unread.and_then(time) {
             self.monitor.notice(format!(
                 "schemas that were deleted before {unread} are not imported; if a consumer misses one, restore its topic with \
                  an earlier --at and another name"
             ))?;
         }
-        match saved.restore(registry, is_dry_run).await {
-            Ok(subjects) if subjects.is_empty() => {}
-            Ok(subjects) => {
-                let (verb, subjects) = (if is_dry_run { "to import" } else { "imported" }, some_of(&subjects));
-                self.monitor.notice(format!("deleted schemas {verb} under their ids: {}", subjects.escape_debug()))?;
-            }
-            Err(error) => self.on_schemas_failed(saved.subjects(), &error),
-        }
         Ok(())
-    }
-
-    fn on_schemas_failed(&mut self, names: BTreeSet<&str>, error: &anyhow::Error) {
-        self.restored.problems.push(format!(
-            "cannot restore the schemas of {}: {error:#}; correct that and run the command again, or add --leave-behind schemas",
-            some_of(names).escape_debug()
-        ));
     }
 
     /// Says how much of each topic returns.

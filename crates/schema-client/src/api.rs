@@ -164,6 +164,14 @@ impl Client {
         self.send(Method::POST, "/v1/undelete", serde_json::json!(versions)).await.map(drop)
     }
 
+    /// The subject's own settings, as the response's JSON. Null if it has none.
+    pub async fn config(&self, subject: &str) -> Result<serde_json::Value, Error> {
+        match self.get(format!("/config/{}", segment(subject)?)).await {
+            Err(error) if error.status() == Some(404) => Ok(serde_json::Value::Null),
+            config => config,
+        }
+    }
+
     /// Sets the subject's settings that `body`, the request's JSON, names.
     pub async fn set_config(&self, subject: &str, body: serde_json::Value) -> Result<(), Error> {
         self.send(Method::PUT, &format!("/config/{}", segment(subject)?), body).await.map(drop)

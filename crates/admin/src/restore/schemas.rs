@@ -22,77 +22,123 @@ const CONFIGS: [(&str, &str); 4] = [
     ("normalize", "normalize"),
 ];
 
-/// The subjects of some topics in backup points.
+/// Records are misread without this setting, so it precedes the imports.
+const MESSAGE_INDEXES: &str = "messageIndexes";
+
+/// A deleted topic's subjects are looked for in so many states of the registry before its last point.
+const SEARCHED_STATES: usize = 50;
+
+/// The subjects that some topics may use, in backup points.
 #[derive(Default)]
 pub struct Saved {
+    topics: BTreeSet<String>,
     /// Newest first.
     snapshots: Vec<Snapshot>,
-    /// As the bodies of requests.
     configs: BTreeMap<String, Value>,
-    /// The newest point of those that were not read.
+    /// The newest point that a search has left out.
     pub unread: Option<i64>,
 }
 
+/// The subjects that a restore changes, or cannot.
+#[derive(Default)]
+pub struct Outcome {
+    pub imported: BTreeSet<String>,
+    pub undeleted: BTreeSet<String>,
+    /// Those that are not named after a restored topic, and may be another user's.
+    pub skipped: BTreeMap<String, anyhow::Error>,
+}
+
 impl Saved {
-    /// Reads the point at `time`, and earlier ones in which the registry differs, `max_points` in all. Of the first it also takes
-    /// the subjects that are named after a record, which any topic may use.
+    /// `points` has the topics of each point. For deleted topics it also reads the earlier points in which the registry differs.
     pub async fn read(
-        (admin, source, time): (&mut RestoreAdmin, &Source, i64),
-        topics: &BTreeSet<String>,
-        max_points: usize,
+        (admin, source): (&mut RestoreAdmin, &Source),
+        points: &BTreeMap<i64, BTreeSet<String>>,
+        are_deleted: bool,
     ) -> anyhow::Result<Self> {
-        let mut saved = Self { unread: Some(time), ..Self::default() };
-        for index in 0..max_points {
-            let Some(time) = saved.unread else { break };
+        let mut saved = Self { topics: points.values().flatten().cloned().collect(), ..Self::default() };
+        let (mut next, mut searched, mut seen) = (points.keys().next_back().copied(), 0, BTreeSet::new());
+        while let Some(time) = next {
             let SavedSchemas { subjects, earlier, .. } = admin.saved_schemas(source, time, BTreeSet::new()).await?;
-            let is_own = |subject: &&String| topic_of(subject).is_some_and(|topic| topics.contains(topic));
-            let is_of_record = |subject: &&String| !subject.ends_with("-value") && !subject.ends_with("-key");
-            let mut snapshot =
-                Snapshot { own: subjects.iter().filter(is_own).cloned().collect(), ..Snapshot::default() };
-            let wanted = subjects.iter().filter(|it| is_own(it) || (index == 0 && is_of_record(it)));
-            let (mut wanted, mut requested) = (BTreeSet::from_iter(wanted.cloned()), BTreeSet::new());
+            let mut snapshot = Snapshot::default();
+            if let Some(topics) = points.get(&time).filter(|_| are_deleted) {
+                snapshot.own = subjects.iter().filter(|subject| is_of(subject, topics)).cloned().collect();
+            }
+            // A subject that is named after a record may serve any topic.
+            let is_wanted = |it: &String| is_of(it, &saved.topics) || !(it.ends_with("-value") || it.ends_with("-key"));
+            let (mut wanted, mut requested) =
+                (BTreeSet::from_iter(subjects.into_iter().filter(is_wanted)), BTreeSet::new());
             while !wanted.is_empty() {
                 requested.extend(wanted.clone());
                 saved.add(admin.saved_schemas(source, time, wanted).await?, &mut snapshot)?;
                 let referenced = snapshot.versions.values().flat_map(|it| &it.references).map(|(subject, _)| subject);
                 wanted = referenced.filter(|subject| !requested.contains(*subject)).cloned().collect();
             }
+            snapshot.keep_new(&mut seen);
             saved.snapshots.push(snapshot);
-            saved.unread = earlier;
+            searched += usize::from(!points.contains_key(&time));
+            let (earlier, has_budget) = (earlier.filter(|_| are_deleted), searched < SEARCHED_STATES);
+            saved.unread = saved.unread.or(earlier.filter(|_| !has_budget));
+            next = points.range(..time).next_back().map(|(time, _)| *time).max(earlier.filter(|_| has_budget));
         }
         Ok(saved)
     }
 
-    pub fn subjects(&self) -> BTreeSet<&str> {
-        self.snapshots.iter().flat_map(|it| it.versions.keys()).map(|(subject, _)| subject.as_str()).collect()
-    }
-
-    /// Returns the subjects that change. Changes nothing if it can tell that a request would fail.
-    pub async fn restore(&self, registry: &Client, is_dry_run: bool) -> anyhow::Result<BTreeSet<String>> {
-        let mut present = Present::new();
-        for subject in self.subjects() {
-            read_versions(registry, subject, &mut present).await.with_context(|| format!("subject {subject}"))?;
+    pub async fn restore(&self, registry: &Client, is_dry_run: bool) -> anyhow::Result<Outcome> {
+        let (mut present, mut outcome) = (Present::new(), Outcome::default());
+        for subject in BTreeSet::from_iter(self.snapshots.iter().flat_map(|it| it.versions.keys()).map(|it| &it.0)) {
+            self.check(subject, read_versions(registry, subject, &mut present).await, &mut outcome)?;
         }
         let known = BTreeSet::from_iter(present.keys().map(|(subject, _)| subject.clone()));
-        let Plan { imports, undeleted } = Plan::new(&self.snapshots, present);
-        let changed = imports.iter().map(|(subject, _)| subject).chain(undeleted.iter().map(|(subject, _)| subject));
-        let changed = BTreeSet::from_iter(changed.cloned());
-        for subject in &changed {
-            check_writable(registry, subject).await?;
-        }
-        if is_dry_run {
-            return Ok(changed);
-        }
-        for (subject, config) in self.configs.iter().filter(|(it, _)| changed.contains(*it) && !known.contains(*it)) {
-            registry.set_config(subject, config.clone()).await.with_context(|| format!("subject {subject}"))?;
+        let Plan { imports, mut undeleted } = Plan::new(&self.snapshots, present);
+        for subject in BTreeSet::from_iter(imports.iter().map(|it| &it.0).chain(undeleted.iter().map(|it| &it.0))) {
+            self.check(subject, check_writable(registry, subject).await, &mut outcome)?;
         }
         for (subject, body) in imports {
-            registry.restore(&subject, body).await.with_context(|| format!("subject {subject}"))?;
+            if !is_dry_run && !outcome.skipped.contains_key(&subject) {
+                let imported = async {
+                    if !known.contains(&subject) && !outcome.imported.contains(&subject) {
+                        self.configure(registry, &subject, |name| name == MESSAGE_INDEXES).await?;
+                    }
+                    Ok(registry.restore(&subject, body).await?)
+                };
+                self.check(&subject, imported.await, &mut outcome)?;
+            }
+            outcome.imported.extend((!outcome.skipped.contains_key(&subject)).then_some(subject));
         }
-        if !undeleted.is_empty() {
+        undeleted.retain(|(subject, _)| !outcome.skipped.contains_key(subject));
+        outcome.undeleted = undeleted.iter().map(|(subject, _)| subject.clone()).collect();
+        if !is_dry_run && !undeleted.is_empty() {
+            for subject in &outcome.undeleted {
+                let configured = self.configure(registry, subject, |name| name != MESSAGE_INDEXES).await;
+                configured.with_context(|| format!("subject {subject}"))?;
+            }
             registry.undelete(&undeleted).await?;
         }
-        Ok(changed)
+        Ok(outcome)
+    }
+
+    /// Only an error for a topic's own subject ends the restore of the schemas.
+    fn check(&self, subject: &str, result: anyhow::Result<()>, outcome: &mut Outcome) -> anyhow::Result<()> {
+        match result.with_context(|| format!("subject {subject}")) {
+            Err(error) if !is_of(subject, &self.topics) => {
+                outcome.skipped.entry(subject.to_owned()).or_insert(error);
+            }
+            result => result?,
+        }
+        Ok(())
+    }
+
+    /// Sets the chosen saved settings that the subject lacks.
+    async fn configure(&self, registry: &Client, subject: &str, is_chosen: fn(&str) -> bool) -> anyhow::Result<()> {
+        let Some(saved) = self.configs.get(subject) else { return Ok(()) };
+        let own = registry.config(subject).await?;
+        let lacking = CONFIGS.iter().filter(|(stored, _)| is_chosen(stored) && own[stored].is_null());
+        let settings = lacking.filter_map(|(stored, name)| Some(((*name).to_owned(), saved.get(stored)?.clone())));
+        let settings = serde_json::Map::from_iter(settings);
+        if !settings.is_empty() {
+            registry.set_config(subject, Value::Object(settings)).await?;
+        }
+        Ok(())
     }
 
     fn add(&mut self, SavedSchemas { versions, configs, .. }: SavedSchemas, to: &mut Snapshot) -> anyhow::Result<()> {
@@ -103,13 +149,7 @@ impl Saved {
             }
         }
         for (subject, text) in configs {
-            let config: Value = vltava_json::from_slice(text.as_bytes())?;
-            let settings =
-                CONFIGS.iter().filter_map(|(stored, name)| Some(((*name).to_owned(), config.get(stored)?.clone())));
-            let settings = serde_json::Map::from_iter(settings);
-            if !settings.is_empty() {
-                self.configs.entry(subject).or_insert(Value::Object(settings));
-            }
+            self.configs.entry(subject).or_insert(vltava_json::from_slice(text.as_bytes())?);
         }
         Ok(())
     }
@@ -130,16 +170,17 @@ async fn read_versions(registry: &Client, subject: &str, present: &mut Present) 
 
 async fn check_writable(registry: &Client, subject: &str) -> anyhow::Result<()> {
     let mode = registry.mode(subject).await?;
-    ensure!(!mode.starts_with("READONLY"), "subject {subject} is in the mode {mode}");
+    ensure!(!mode.starts_with("READONLY"), "it is in the mode {mode}");
     let allowed = match registry.operations(subject).await {
         Err(error) if error.status() == Some(404) => bail!("only Vltava's registry can restore schemas"),
         allowed => allowed?,
     };
-    ensure!(allowed.iter().any(|operation| operation == "WRITE"), "this user may not write to subject {subject}");
+    ensure!(allowed.iter().any(|operation| operation == "WRITE"), "this user may not write to it");
     Ok(())
 }
 
-/// The topic that a subject is named after, in any context. `key`, `value` or a record's name follows, and has no hyphen.
-fn topic_of(subject: &str) -> Option<&str> {
-    Some(subject.rsplit(':').next()?.rsplit_once('-')?.0)
+/// Whether a subject is named after one of the topics, in any context. `key`, `value` or a record's name follows, and has no hyphen.
+fn is_of(subject: &str, topics: &BTreeSet<String>) -> bool {
+    let topic = subject.rsplit(':').next().and_then(|name| name.rsplit_once('-'));
+    topic.is_some_and(|(topic, _)| topics.contains(topic))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::Deserialize;
+use serde_json::Value;
 use vltava_admin_messages::inventory::SCHEMAS_TOPIC;
 use vltava_admin_messages::tiering::Failure;
 use vltava_admin_messages::tiering::restore::SavedSchemas;
@@ -23,6 +24,11 @@ struct Key {
     keytype: String,
     subject: String,
     version: Option<i32>,
+}
+
+#[derive(Deserialize)]
+struct Deletion {
+    version: i32,
 }
 
 /// The last value of each version and of each config, which has no version. It is empty unless the subject is wanted.
@@ -96,7 +102,14 @@ fn replay(block: &Bytes, wanted: &BTreeSet<String>, values: &mut Values) -> Resu
         for record in batch::records(&block.slice(view.position..), MAX_UNCOMPRESSED_BYTES)? {
             let Record { key, value, .. } = record?;
             let key = key.and_then(|key| vltava_json::from_slice::<Key>(&key).ok());
-            let Some(key) = key.filter(|key| ["SCHEMA", "CONFIG"].contains(&&*key.keytype)) else { continue };
+            let Some(key) = key else { continue };
+            if key.keytype == "DELETE_SUBJECT" {
+                let last = value.as_ref().and_then(|value| vltava_json::from_slice::<Deletion>(value).ok());
+                last.into_iter().for_each(|last| delete_softly(&key.subject, last.version, values));
+            }
+            if !["SCHEMA", "CONFIG"].contains(&&*key.keytype) {
+                continue;
+            }
             let text = |value: Bytes| {
                 if wanted.contains(&key.subject) { String::from_utf8_lossy(&value).into() } else { String::new() }
             };
@@ -107,4 +120,13 @@ fn replay(block: &Bytes, wanted: &BTreeSet<String>, values: &mut Values) -> Resu
         }
     }
     Ok(())
+}
+
+fn delete_softly(subject: &str, last_version: i32, values: &mut Values) {
+    for (_, text) in values.range_mut((subject.to_owned(), Some(i32::MIN))..=(subject.to_owned(), Some(last_version))) {
+        if let Ok(Value::Object(mut fields)) = vltava_json::from_slice(text.as_bytes()) {
+            fields.insert("deleted".to_owned(), true.into());
+            *text = Value::Object(fields).to_string();
+        }
+    }
 }

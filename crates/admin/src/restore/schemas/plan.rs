@@ -1,7 +1,7 @@
 //! Decides which saved versions are imported under which numbers, and which become live.
 //!
-//! Every saved id is to resolve. A topic's subject that has no live version returns as it last was, and so do the subjects that
-//! it refers to. A subject that is in use keeps its latest version.
+//! Every saved id is to resolve. A deleted topic's subject that has no live version returns as it was in the topic's last point,
+//! and so do the subjects that it refers to. A subject that is in use keeps its latest version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub type Present = BTreeMap<Name, (i32, bool)>;
 /// Some subjects in one backup point, with all that they refer to.
 #[derive(Default)]
 pub struct Snapshot {
-    /// The subjects that are named after a restored topic.
+    /// The subjects of the deleted topics whose last point this is.
     pub own: BTreeSet<String>,
     pub versions: BTreeMap<Name, SavedVersion>,
 }
@@ -40,6 +40,21 @@ impl SavedVersion {
     pub fn new(value: Value) -> Option<Self> {
         let references = value["references"].as_array().into_iter().flatten().filter_map(referenced).collect();
         Some(Self { references, id: integer(&value["id"])?, is_live: value["deleted"] != true, value })
+    }
+}
+
+impl Snapshot {
+    /// Keeps the versions that no newer snapshot has and what they refer to, or all if subjects may return from this one.
+    pub fn keep_new(&mut self, seen: &mut BTreeSet<(Name, i32)>) {
+        let new =
+            self.versions.iter().filter(|(name, it)| seen.insert(((*name).clone(), it.id)) || !self.own.is_empty());
+        let (mut pending, mut kept) = (Vec::from_iter(new.map(|(name, _)| name)), BTreeSet::new());
+        while let Some(name) = pending.pop() {
+            if kept.insert(name.clone()) {
+                pending.extend(self.versions.get(name).into_iter().flat_map(|it| &it.references));
+            }
+        }
+        self.versions.retain(|name, _| kept.contains(name));
     }
 }
 
@@ -144,10 +159,13 @@ mod tests {
         text.split_whitespace().map(version).collect()
     }
 
-    /// The topics' subjects are `a` and `b`. Every interrupted run must lead to the same registry.
+    /// The topics' subjects are `a` and `b`, and their last point is the first. Every interrupted run must lead to the same registry.
     fn check(points: &[&str], registry: &str, expected: &str) {
-        let own = BTreeSet::from(["a", "b"].map(str::to_owned));
-        let snapshots = Vec::from_iter(points.iter().map(|it| Snapshot { own: own.clone(), versions: parse(it) }));
+        let mut snapshots =
+            Vec::from_iter(points.iter().map(|it| Snapshot { versions: parse(it), ..Snapshot::default() }));
+        snapshots[0].own = ["a", "b"].map(str::to_owned).into();
+        let mut seen = BTreeSet::new();
+        snapshots.iter_mut().for_each(|snapshot| snapshot.keep_new(&mut seen));
         for imported in 0..6 {
             let mut registry = parse(registry);
             for is_interrupted in [true, false, false] {
@@ -173,10 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_subject_returns_as_it_last_was() {
+    fn an_unused_subject_returns_as_it_was_in_the_last_point() {
         check(&["a1=1 A2=2 a3=3"], "", "a1=1 A2=2 a3=3");
         check(&["a1=1 a2=2"], "A1=1 A2=2", "a1=1 a2=2");
-        check(&["b1=3", "A1=1 A2=2 b1=3", "a1=1 a2=2"], "b1=3", "a1=1 a2=2 b1=3");
+        check(&["b1=3", "A1=1 A2=2 b1=3", "a1=1 a2=2"], "b1=3", "A1=1 A2=2 b1=3");
         check(&["a1=1 a2=2"], "A1=9", "A1=9 a2=1 a3=2");
     }
 
@@ -193,6 +211,7 @@ mod tests {
     fn referenced_subjects_return_and_others_only_resolve() {
         check(&["a1=4>b1 b1=1 b2=2 b3=3"], "", "a1=4>b1 b1=1 b2=2 b3=3");
         check(&["a1=3>m1 m1=1 m2=2 r1=4"], "M1=1 M2=2", "a1=3>m1 m1=1 m2=2 R1=4");
+        check(&["m1=1", "m1=1 r1=2>m1"], "m1=9", "m1=9 M2=1 R1=2>m2");
         check(&["a1=3>m1 m1=1 m2=2"], "M1=1 m2=2", "a1=3>m1 m1=1 m2=2");
     }
 }
