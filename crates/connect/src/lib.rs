@@ -27,32 +27,16 @@
 //! let plugins = Plugins::built_in().with_sink::<Print>("com.example.PrintSinkConnector");
 //! ```
 
-mod cdc;
-mod change_event;
-mod config;
-mod connector;
-mod converter;
-mod data;
-mod file;
-mod file_access;
-mod mask;
-mod number;
-mod offsets;
 mod plugins;
-mod postgres;
-mod redelivery;
 pub mod rest;
 mod secrets;
-mod spelling;
-mod time;
 mod transform;
 mod worker;
 
-pub use config::{Config, ConfigError, JAVA_WORKERS, Kind, Properties, Setting};
-pub use connector::{InvalidRecord, Position, Sink, SinkError, Source, SourceBatch};
-pub use data::{Data, Field, Fields, Record, Schema, Type, Value};
-pub use file_access::FileAccess;
-pub use offsets::Offsets;
 pub use plugins::Plugins;
 pub use secrets::{Origin, ReadProperties};
+pub use vltava_connect_api::{
+    Config, ConfigError, Data, Field, Fields, FileAccess, InvalidRecord, JAVA_WORKERS, Kind, Offsets, Position,
+    Properties, Record, Schema, Setting, Sink, SinkError, Source, SourceBatch, Type, Value,
+};
 pub use worker::{NewConnector, TargetState, Worker, WorkerConfig, WorkerError};

@@ -2,12 +2,11 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-
-use crate::redelivery::Recoverable;
-use crate::{
-    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch, cdc, file,
-    postgres,
+use vltava_connect_api::redelivery::Recoverable;
+use vltava_connect_api::{
+    Config, ConfigError, JAVA_WORKERS, Offsets, Record, Setting, Sink, SinkError, Source, SourceBatch,
 };
+use vltava_connectors::{ChangeSource, DebeziumSink, FileSink, FileSource, PostgresSink, PostgresSource};
 
 /// Connector classes by name. As in Kafka, `a.b.XConnector` is also found as `XConnector` and as `X`.
 #[derive(Default)]
@@ -34,12 +33,12 @@ impl Plugins {
     #[must_use]
     pub fn built_in() -> Self {
         Self::default()
-            .with_source::<file::FileSource>("org.apache.kafka.connect.file.FileStreamSourceConnector")
-            .with_sink::<file::FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
-            .with_source::<postgres::PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
-            .with_sink::<postgres::PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
-            .with_source::<cdc::ChangeSource>("io.debezium.connector.postgresql.PostgresConnector")
-            .with_sink::<postgres::DebeziumSink>("io.debezium.connector.jdbc.JdbcSinkConnector")
+            .with_source::<FileSource>("org.apache.kafka.connect.file.FileStreamSourceConnector")
+            .with_sink::<FileSink>("org.apache.kafka.connect.file.FileStreamSinkConnector")
+            .with_source::<PostgresSource>("io.confluent.connect.jdbc.JdbcSourceConnector")
+            .with_sink::<PostgresSink>("io.confluent.connect.jdbc.JdbcSinkConnector")
+            .with_source::<ChangeSource>("io.debezium.connector.postgresql.PostgresConnector")
+            .with_sink::<DebeziumSink>("io.debezium.connector.jdbc.JdbcSinkConnector")
     }
 
     #[must_use]
@@ -75,9 +74,11 @@ impl Plugins {
         let is_match = |plugin: &&Plugin| {
             plugin.class == class || short_name(plugin.class) == class.strip_suffix("Connector").unwrap_or(class)
         };
-        self.iter().find(is_match).ok_or_else(|| ConfigError {
-            name: "connector.class".to_owned(),
-            message: format!("Unknown connector.class {class}. {} {JAVA_WORKERS}", self.describe()),
+        self.iter().find(is_match).ok_or_else(|| {
+            ConfigError::new(
+                "connector.class",
+                format!("Unknown connector.class {class}. {} {JAVA_WORKERS}", self.describe()),
+            )
         })
     }
 }

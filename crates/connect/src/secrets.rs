@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-
-use crate::mask::{HIDDEN, REFERENCE};
-use crate::{Config, ConfigError, FileAccess, Properties};
+use vltava_connect_api::mask::{HIDDEN, REFERENCE};
+use vltava_connect_api::{Config, ConfigError, FileAccess, Properties};
 
 /// Reads a properties file for `${file:…}`.
 pub type ReadProperties = fn(&Path) -> anyhow::Result<Properties>;
@@ -63,11 +62,9 @@ impl Providers {
             let (mut text, mut copied) = (String::new(), 0);
             for reference in REFERENCE.captures_iter(value) {
                 let Some(provider) = self.providers.get(&reference[1]) else { continue };
-                let secret =
-                    self.look_up(provider, &reference[1], &reference[2], origin).map_err(|error| ConfigError {
-                        name: name.clone(),
-                        message: format!("cannot resolve {} in {name}: {error:#}", &reference[0]),
-                    })?;
+                let secret = self.look_up(provider, &reference[1], &reference[2], origin).map_err(|error| {
+                    ConfigError::new(name, format!("cannot resolve {} in {name}: {error:#}", &reference[0]))
+                })?;
                 let range = reference.get_match().range();
                 text.extend([&value[copied..range.start], &secret]);
                 copied = range.end;

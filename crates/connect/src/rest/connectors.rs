@@ -6,11 +6,12 @@ use axum::response::{IntoResponse as _, Response};
 use http::{StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use vltava_connect_api::{Offsets, Properties};
 
 use super::{Api, ApiError, App, Reply, VERSION, flag};
 use crate::worker::description::Description;
 use crate::worker::properties_from_json;
-use crate::{NewConnector, Offsets, Origin, Properties, TargetState, WorkerError};
+use crate::{NewConnector, Origin, TargetState, WorkerError};
 
 type Name = Path<String>;
 

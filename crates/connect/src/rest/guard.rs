@@ -14,10 +14,10 @@ use base64::prelude::BASE64_STANDARD;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use subtle::ConstantTimeEq as _;
+use vltava_connect_api::Properties;
 use vltava_host::task;
 
 use super::{ApiError, App, READ_TIMEOUT, Reply, address};
-use crate::Properties;
 use crate::worker::rest_config::{ALLOWED_HOSTS, RestConfig};
 
 const MAX_BODY_BYTES: usize = 1024 * 1024;

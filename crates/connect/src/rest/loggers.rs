@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tracing::level_filters::LevelFilter;
+use vltava_connect_api::Properties;
 
 use super::{ApiError, App, Reply};
-use crate::{Properties, WorkerError};
+use crate::WorkerError;
 
 /// Replaces the process's log filter by directives such as `info,vltava_connect=debug`.
 pub type SetLogFilter = Box<dyn Fn(&str) -> anyhow::Result<()> + Send + Sync>;

@@ -27,8 +27,9 @@ use vltava_host::{net, task};
 
 use crate::worker::distributed::{NotLeader, Route};
 use crate::worker::rest_config::{CREDENTIALS, RestConfig};
-use crate::{Properties, TargetState, Worker, WorkerError};
+use crate::{TargetState, Worker, WorkerError};
 use loggers::Loggers;
+use vltava_connect_api::Properties;
 
 pub use loggers::SetLogFilter;
 

@@ -4,12 +4,13 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use http::StatusCode;
 use serde_json::{Value, json};
+use vltava_connect_api::{Config, Presence, Properties, Setting};
+use vltava_connect_converters::{self as converter};
 
 use super::{ApiError, App, Reply, VERSION, flag};
-use crate::config::Presence;
 use crate::worker::pipeline::{self, Definition};
 use crate::worker::properties_from_json;
-use crate::{Config, Origin, Properties, Setting, WorkerError, converter, transform};
+use crate::{Origin, WorkerError, transform};
 
 const GROUP: &str = "Common";
 

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
+use vltava_connect_converters::{header, json};
 
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::converter::{header, json};
-use crate::data::SchemaCache;
-use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 const TYPES: [(&str, Type); 8] = [
     ("int8", Type::Int8),
@@ -86,7 +85,7 @@ impl Spec {
             // The name of a logical type would no longer be true.
             Self::Whole(kind) if from.is_logical() => cast_schema(from, kind),
             Self::Whole(kind) => {
-                Ok(Schema { kind: kind.clone(), default: cast_schema(from, kind)?.default, ..from.clone() })
+                Ok(from.clone().with_kind(kind.clone()).with_default(cast_schema(from, kind)?.default))
             }
             Self::Fields(casts) => {
                 let field = |field: &Field| match casts.get(&field.name) {
@@ -104,7 +103,7 @@ impl Spec {
 
 fn cast_schema(from: &Schema, kind: &Type) -> anyhow::Result<Schema> {
     let default = from.default.as_ref().map(|default| cast(default, Some(from), kind)).transpose()?;
-    Ok(Schema { optional: from.optional, default, ..Schema::new(kind.clone()) })
+    Ok(Schema::new(kind.clone()).with_optional(from.optional).with_default(default))
 }
 
 /// A cast to an integer drops the fraction, and one to a floating-point number rounds.

@@ -1,5 +1,7 @@
 //! Kafka's bundled transforms and Debezium's, by name.
 
+use vltava_connect_api::Setting;
+
 use super::cast::Cast;
 use super::debezium::{EventRouter, ExtractNewRecordState, LogicalTopicRouter};
 use super::fields::{ExtractField, HoistField, ReplaceField, ValueToKey};
@@ -12,7 +14,6 @@ use super::schema_metadata::SetSchemaMetadata;
 use super::timestamp_converter::TimestampConverter;
 use super::timestamp_router::TimestampRouter;
 use super::{Arguments, Built, Filter, PACKAGE, Part};
-use crate::Setting;
 
 /// A name, the settings, and the constructor.
 type Entry = (&'static str, &'static [Setting], fn(&Arguments<'_>) -> Built);

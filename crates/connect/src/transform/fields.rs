@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::data::SchemaCache;
-use crate::{Data, Field, Fields, Kind, Record, Schema, Setting, Type, Value};
 
 /// Replaces an object by one of its fields.
 pub(super) struct ExtractField {
@@ -211,7 +210,7 @@ pub(super) fn fields<'a>(value: &'a mut Value, schema: Option<&Schema>) -> anyho
 
 /// As in Kafka, the new struct is not optional.
 pub(super) fn with_fields(schema: &Schema, fields: Vec<Field>) -> Schema {
-    Schema { kind: Type::Struct(fields), optional: false, default: None, ..schema.clone() }
+    schema.clone().with_kind(Type::Struct(fields)).with_optional(false).with_default(None)
 }
 
 pub(super) fn member(schema: &Schema, name: &str) -> anyhow::Result<Arc<Schema>> {

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
+use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, Target, Transform};
-use crate::data::SchemaCache;
-use crate::{Field, Fields, Kind, Record, Schema, Setting, Type, Value};
 
 pub(super) struct Flatten {
     target: Target,

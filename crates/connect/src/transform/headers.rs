@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use vltava_connect_api::{Data, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
+use vltava_connect_converters::Converter;
 use vltava_protocol::batch::RecordHeader;
 
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::converter::Converter;
-use crate::data::SchemaCache;
-use crate::{Data, Kind, Record, Schema, Setting, Type, Value};
 
 pub(super) struct InsertHeader(RecordHeader);
 

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::data::SchemaCache;
-use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 pub(super) struct InsertField {
     target: Target,

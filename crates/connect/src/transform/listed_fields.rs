@@ -1,6 +1,6 @@
 //! Warns of misspelt names in a transform's lists of fields. As in Kafka, a transform ignores a name that no field has.
 
-use crate::{Config, Value, spelling};
+use vltava_connect_api::{Config, Value, spelling};
 
 /// The settings that list fields, alone or before a colon.
 const SETTINGS: [&str; 7] = ["fields", "include", "exclude", "whitelist", "blacklist", "renames", "spec"];

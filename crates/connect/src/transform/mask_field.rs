@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use vltava_connect_api::time::Temporal;
+use vltava_connect_api::{Kind, Record, Schema, Setting, Type, Value};
 
 use super::cast::cast;
 use super::fields::fields;
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::time::Temporal;
-use crate::{Kind, Record, Schema, Setting, Type, Value};
 
 pub(super) struct MaskField {
     target: Target,

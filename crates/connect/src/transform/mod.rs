@@ -16,9 +16,9 @@ mod timestamp_converter;
 mod timestamp_router;
 
 use anyhow::Context as _;
+use vltava_connect_api::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value, change_event};
+use vltava_connect_converters::{self as converter, Converter};
 
-use crate::converter::{self, Converter};
-use crate::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value, change_event};
 use listed_fields::ListedFields;
 use predicate::Predicate;
 

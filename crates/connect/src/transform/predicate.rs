@@ -1,8 +1,7 @@
 //! Kafka's three predicates.
 
+use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Value};
 use vltava_pattern::Pattern;
-
-use crate::{Config, ConfigError, Kind, Record, Setting, Value};
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms.predicates.";
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting};
 use vltava_pattern::{Pattern, Replacement};
 
 use super::{Arguments, Built, Transform};
-use crate::{Config, ConfigError, Kind, Record, Setting};
 
 pub(super) struct RegexRouter(Renaming);
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use vltava_connect_api::{Kind, Record, Schema, SchemaCache, Setting, Value};
 
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::data::SchemaCache;
-use crate::{Kind, Record, Schema, Setting, Value};
 
 pub(super) struct SetSchemaMetadata {
     target: Target,
@@ -38,7 +37,7 @@ impl Transform for SetSchemaMetadata {
         ensure!(data.schema.is_some() || data.value == Value::Null, "the record has no schema");
         self.schemas.replace(&mut data.schema, |schema| {
             let name = self.name.clone().or_else(|| schema.name.clone());
-            Ok(Arc::new(Schema { name, version: self.version.or(schema.version), ..schema.clone() }))
+            Ok(Arc::new(schema.clone().with_name(name).with_version(self.version.or(schema.version))))
         })
     }
 }

@@ -5,13 +5,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use vltava_connect_api::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
+use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 use vltava_host::clock;
 
 use super::fields::{fields, with_fields};
 use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::data::SchemaCache;
-use crate::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
-use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
 
 const FORMS: &[(&str, Form)] = &[
     ("string", Form::String),

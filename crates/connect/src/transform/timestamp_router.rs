@@ -1,10 +1,10 @@
 //! The transform that adds a record's time to its topic.
 
 use anyhow::Context as _;
+use vltava_connect_api::time::DateFormat;
+use vltava_connect_api::{Kind, Record, Setting};
 
 use super::{Arguments, Built, Transform};
-use crate::time::DateFormat;
-use crate::{Kind, Record, Setting};
 
 pub(super) struct TimestampRouter {
     topic_format: String,

@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use vltava_client::{Admin, AdminError};
+use vltava_connect_api::Offsets;
 use vltava_types::ErrorCode;
 
 use super::clients::Clients;
@@ -15,7 +16,6 @@ use super::pipeline::{Definition, End, Pipeline};
 use super::source_output::{Output, committed_offsets};
 use super::status::Status;
 use super::{Shared, TargetState, WorkerError};
-use crate::Offsets;
 
 /// If a task stops during a rebalance, its group takes no offsets from outside until that rebalance ends.
 const EMPTY_GROUP_TIMEOUT: Duration = Duration::from_secs(15);

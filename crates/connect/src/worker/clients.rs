@@ -9,13 +9,14 @@ use vltava_client::{
     Admin, AdminError, Consumer, ConsumerConfig, GroupProtocol, ProduceError, Producer, ProducerConfig, ProducerRecord,
     RecordMetadata, Security, SettingError, Settings, TransactionConfig, TransactionalProducer,
 };
+use vltava_connect_api::{Config, ConfigError, Properties};
 use vltava_protocol::make;
 use vltava_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use vltava_types::ErrorCode;
 
 use super::accepted;
 use super::distributed::epochs::{Epoch, Guard};
-use crate::{Config, ConfigError, Origin, Properties};
+use crate::Origin;
 
 pub(super) const OVERRIDE_PREFIXES: [&str; 3] = ["producer.override.", "consumer.override.", "admin.override."];
 
@@ -88,10 +89,7 @@ impl Clients {
             values.into_iter().collect::<Settings>()
         };
         let invalid = |role: &'static str| {
-            move |error: SettingError| ConfigError {
-                name: format!("{role}.override"),
-                message: format!("{role}: {error}"),
-            }
+            move |error: SettingError| ConfigError::new(format!("{role}.override"), format!("{role}: {error}"))
         };
         let mut producer = settings("producer", PRODUCER_DEFAULTS);
         let mut consumer = settings("consumer", CONSUMER_DEFAULTS);

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use vltava_connect_api::{Config, ConfigError, FileAccess, Kind, Properties, Setting};
+use vltava_connect_converters::{self as converter, Converter};
+
 use super::clients::{self, Clients};
 use super::distributed::settings::{self as group_settings, GroupConfig};
 use super::rest_config::{self, RestConfig};
-use crate::converter::Converter;
 use crate::secrets::Providers;
-use crate::{Config, ConfigError, FileAccess, Kind, Origin, Properties, ReadProperties, Setting, converter};
+use crate::{Origin, ReadProperties};
 
 const FILE_DIRECTORY: &str = "vltava.rest.file.directory";
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use vltava_connect_api::InvalidRecord;
 
 use super::Shared;
 use super::clients::Clients;
 use super::pipeline::Definition;
 use super::status::Status;
-use crate::InvalidRecord;
 use crate::secrets::Secrets;
 
 /// What one run of a task works with.

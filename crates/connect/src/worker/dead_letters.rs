@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use vltava_client::{ConsumerRecord, ProduceError, ProducerRecord};
+use vltava_connect_api::{Config, ConfigError, Properties};
 use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 
 use super::accepted::Accepted;
 use super::clients::{CheckedProducer, Clients};
 use super::context::Context;
-use crate::{Config, ConfigError, Properties};
 
 pub(super) struct DeadLetters {
     options: DeadLetterOptions,

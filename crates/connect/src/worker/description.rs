@@ -1,9 +1,10 @@
 //! A connector as the REST API shows it.
 
+use vltava_connect_api::Properties;
+
 use super::pipeline::Definition;
 use super::status::Report;
 use super::{Shared, TargetState};
-use crate::Properties;
 
 /// A connector at one moment, with its secrets masked.
 pub(crate) struct Description {

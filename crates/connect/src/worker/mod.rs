@@ -32,7 +32,7 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
-use crate::{Config, ConfigError, Offsets, Origin, Plugins, Properties};
+use crate::{Origin, Plugins};
 use clients::Clients;
 use description::Description;
 use distributed::{Distributed, Topics};
@@ -40,6 +40,7 @@ use offset_file::OffsetFile;
 use pipeline::Definition;
 use standalone::Standalone;
 use store::Store;
+use vltava_connect_api::{Config, ConfigError, Offsets, Properties};
 
 pub use config::WorkerConfig;
 

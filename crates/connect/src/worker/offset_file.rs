@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
+use vltava_connect_api::Offsets;
 use vltava_host::{fs, task};
-
-use crate::Offsets;
 
 const JAVA_SERIALIZATION_MAGIC: [u8; 2] = [0xac, 0xed];
 

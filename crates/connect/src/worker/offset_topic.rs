@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use vltava_client::{ConsumerRecord, ProducerRecord};
+use vltava_connect_api::Offsets;
 
 use super::follower::Image;
-use crate::Offsets;
 
 /// A Java worker ignores an offset that has an object or an array. Such a field is stored as text, under this prefix.
 const NESTED_PREFIX: &str = "vltava.json.";

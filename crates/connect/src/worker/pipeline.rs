@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use vltava_connect_api::{Config, ConfigError, Kind, Properties, Setting, mask};
+use vltava_connect_converters::{self as converter, Converter};
 
 use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
@@ -11,11 +13,10 @@ use super::sink_options::SinkOptions;
 use super::source_options::SourceOptions;
 use super::store::Store;
 use super::topic_creation::TopicCreation;
-use crate::converter::{self, Converter};
+use crate::Origin;
 use crate::plugins::{AnySink, AnySource, Factory, Plugin};
 use crate::secrets::Secrets;
 use crate::transform::Transforms;
-use crate::{Config, ConfigError, Kind, Origin, Properties, Setting, mask};
 
 const MAX_NAME_BYTES: usize = 200;
 
@@ -103,7 +104,7 @@ impl Definition {
             config = config.with_task_id(topics.task_id(self.name()));
         }
         self.assemble(worker, plugin, config, Arc::clone(&secrets))
-            .map_err(|error| ConfigError { message: secrets.scrub(error.message), ..error })
+            .map_err(|error| ConfigError::new(error.name, secrets.scrub(error.message)))
     }
 
     /// Validates the settings, and describes those that have no effect, or another than in Kafka.

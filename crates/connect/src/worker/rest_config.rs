@@ -1,8 +1,9 @@
 //! The settings of the REST listener.
 
+use vltava_connect_api::{Config, ConfigError, Kind, Properties, Setting};
 use vltava_types::HostPort;
 
-use crate::{Config, ConfigError, Kind, Properties, ReadProperties, Setting};
+use crate::ReadProperties;
 
 pub(crate) const CREDENTIALS: &str = "vltava.rest.credentials.file";
 pub(crate) const ALLOWED_HOSTS: &str = "vltava.rest.allowed.hosts";

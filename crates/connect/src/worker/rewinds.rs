@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_client::TopicPartition;
 use vltava_client::consumer::OffsetAndMetadata;
+use vltava_connect_api::redelivery::{PartitionOffsets, Recoverable};
 use vltava_types::{Offset, TopicId};
 
 use super::context::Context;
-use crate::redelivery::{PartitionOffsets, Recoverable};
 
 /// How long a member of the group waits for a partition. Its earlier session may hold it for a while.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(600);

@@ -1,7 +1,8 @@
 //! The settings that the worker reads from a sink connector's config.
 
+use vltava_connect_api::{Config, ConfigError, Kind, Setting};
+
 use super::dead_letters::DeadLetterOptions;
-use crate::{Config, ConfigError, Kind, Setting};
 
 pub(super) struct SinkOptions {
     pub(super) subscription: Subscription,

@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use vltava_client::consumer::{ConsumeError, OffsetAndMetadata, OffsetReset, PositionReset, ResetCause};
 use vltava_client::{Consumer, ConsumerEvent, ConsumerRecord, Start, TopicPartition};
+use vltava_connect_api::{Record, SinkError, SourceBatch};
+use vltava_connect_converters::RegistryFailure;
 use vltava_types::{Offset, TopicId};
 
 use super::context::Context;
@@ -15,9 +17,7 @@ use super::pipeline::Stages;
 use super::rewinds::Rewinds;
 use super::sink_options::{SinkOptions, Subscription};
 use super::source_task::IDLE_COMMIT_INTERVAL;
-use crate::converter::RegistryFailure;
 use crate::plugins::AnySink;
-use crate::{Record, SinkError, SourceBatch};
 
 /// The timestamp for which ListOffsets returns a log's start.
 const EARLIEST: i64 = -2;
@@ -176,21 +176,16 @@ impl SinkTask<'_> {
 
     async fn decode(&mut self, consumed: &ConsumerRecord) -> Result<Option<Record>, (Stage, anyhow::Error)> {
         let Stages { key_converter, value_converter, transforms, .. } = &mut self.stages;
-        let mut record = Record {
-            topic: Arc::clone(&consumed.topic),
-            partition: Some(consumed.partition),
-            offset: Some(consumed.offset),
-            timestamp: Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0),
-            key: key_converter
-                .decode_part(&consumed.topic, consumed.key.as_ref(), &consumed.headers)
-                .await
-                .map_err(|error| (Stage::KeyConverter, error))?,
-            value: value_converter
-                .decode_part(&consumed.topic, consumed.value.as_ref(), &consumed.headers)
-                .await
-                .map_err(|error| (Stage::ValueConverter, error))?,
-            headers: consumed.headers.clone(),
-        };
+        let key = key_converter.decode_part(&consumed.topic, consumed.key.as_ref(), &consumed.headers).await;
+        let key = key.map_err(|error| (Stage::KeyConverter, error))?;
+        let value = value_converter.decode_part(&consumed.topic, consumed.value.as_ref(), &consumed.headers).await;
+        let value = value.map_err(|error| (Stage::ValueConverter, error))?;
+        let mut record = Record::new(Arc::clone(&consumed.topic), value)
+            .with_key(key)
+            .with_headers(consumed.headers.clone())
+            .with_partition(consumed.partition);
+        record.offset = Some(consumed.offset);
+        record.timestamp = Some(consumed.timestamp).filter(|timestamp| timestamp.0 >= 0);
         let is_kept = transforms.apply(&mut record).map_err(|error| (Stage::Transformation, error))?;
         Ok(is_kept.then_some(record))
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use vltava_connect_api::{Config, ConfigError, Kind, Setting};
+
 use super::WorkerConfig;
 use super::clients::Clients;
 use super::topic_creation::TopicCreation;
-use crate::{Config, ConfigError, Kind, Setting};
 
 const OFFSET_TOPIC: &str = "offsets.storage.topic";
 

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use tokio::time::Instant;
 use vltava_client::producer::{TransactionError, TransactionFailure};
 use vltava_client::{ProduceError, ProducerRecord, TransactionalProducer};
+use vltava_connect_api::Offsets;
 
 use super::clients::{CheckedProducer, Clients, FirstFailure, LateRefusal, is_refusal};
 use super::context::Context;
@@ -18,7 +19,6 @@ use super::source_options::SourceOptions;
 use super::status::Status;
 use super::store::Store;
 use super::{Shared, distributed, follower};
-use crate::Offsets;
 
 pub(super) struct Output<'a> {
     worker: &'a Shared,

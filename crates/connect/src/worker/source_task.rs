@@ -10,6 +10,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::Instant;
 use vltava_client::ProducerRecord;
+use vltava_connect_api::{InvalidRecord, Offsets, Position, Positions, Record, Rejection, SourceBatch};
+use vltava_connect_converters::RegistryFailure;
 use vltava_host::clock;
 
 use super::accepted::{self, Accepted};
@@ -19,10 +21,7 @@ use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};
 use super::source_options::SourceOptions;
 use super::source_output::Output;
-use crate::connector::{Positions, Rejection};
-use crate::converter::RegistryFailure;
 use crate::plugins::AnySource;
-use crate::{InvalidRecord, Offsets, Position, Record, SourceBatch};
 
 /// An idle task commits after this time, however long the commit interval is.
 pub(super) const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -275,7 +274,7 @@ impl SourceTask<'_> {
 
     /// Skips a record, or fails after it has delivered the records before it.
     async fn reject(&mut self, delivery: &mut Delivery, rejection: Rejection) -> anyhow::Result<()> {
-        let Rejection { index, position: Position { description, resume }, cause } = rejection;
+        let Rejection { index, position: Position { description, resume, .. }, cause } = rejection;
         let Err(error) = self.context.skip(self.stages.tolerates_errors, format!("{description}: {cause}")) else {
             return Ok(());
         };

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use vltava_connect_api::Offsets;
 
 use super::distributed::Topics;
 use super::offset_file::OffsetFile;
 use super::offset_topic::OffsetEncoder;
 use super::pipeline::Definition;
-use crate::Offsets;
 
 pub(super) enum Store {
     File(OffsetFile),
@@ -48,7 +48,7 @@ impl Store {
         }
     }
 
-    /// What a [`Recoverable`](crate::redelivery::Recoverable) sink has stored, or null.
+    /// What a [`Recoverable`](vltava_connect_api::redelivery::Recoverable) sink has stored, or null.
     pub(super) async fn sink_state(&self, connector: &str) -> anyhow::Result<Value> {
         Ok(self.read(&sink_key(connector)).await?.0.get(&json!({})).cloned().unwrap_or_default())
     }

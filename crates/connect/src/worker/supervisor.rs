@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
+use vltava_connect_api::InvalidRecord;
 use vltava_host::task::{self, JoinHandle};
 use vltava_types::Backoff;
 
@@ -16,7 +17,6 @@ use super::pipeline::{Definition, End, Pipeline};
 use super::refusals::{Refusals, Replay};
 use super::status::Status;
 use super::{Shared, sink_task, source_task};
-use crate::InvalidRecord;
 
 /// Dropping it also asks the task to stop.
 pub(super) struct Supervisor {

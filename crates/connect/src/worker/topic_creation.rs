@@ -1,9 +1,9 @@
 //! The topics that a source creates (KIP-158).
 
+use vltava_connect_api::{Config, ConfigError, Properties};
 use vltava_pattern::Pattern;
 
 use super::clients::Clients;
-use crate::{Config, ConfigError, Properties};
 
 const PREFIX: &str = "topic.creation.";
 const DEFAULT: &str = "default";

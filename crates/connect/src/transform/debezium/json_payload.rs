@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-
-use crate::converter::json;
-use crate::number::Number;
-use crate::{Config, ConfigError, Data, Field, Kind, Schema, Setting, Type, Value};
+use vltava_connect_api::number::Number;
+use vltava_connect_api::{Config, ConfigError, Data, Field, Kind, Schema, Setting, Type, Value};
+use vltava_connect_converters::json;
 
 pub(super) struct Expansion {
     keeps_nulls: bool,
@@ -70,7 +69,7 @@ impl Expansion {
                     let path = if name.is_empty() { member.to_string() } else { format!("{name}.{member}") };
                     fields.extend(self.infer(value, &path)?.map(|schema| Field { name: Arc::clone(member), schema }));
                 }
-                Schema { name: (!name.is_empty()).then(|| name.to_owned()), ..optional(Type::Struct(fields)) }
+                optional(Type::Struct(fields)).with_name((!name.is_empty()).then(|| name.to_owned()))
             }
             Value::Bytes(_) | Value::Map(_) => unreachable!("JSON without a schema has no bytes and no maps"),
         };
@@ -107,5 +106,5 @@ fn merge(left: &Arc<Schema>, right: &Arc<Schema>) -> anyhow::Result<Arc<Schema>>
         }
         _ => bail!("the items of an array have different types"),
     };
-    Ok(Schema { name: left.name.clone(), ..Schema::new(kind).with_optional(true) }.into())
+    Ok(Schema::new(kind).with_optional(true).with_name(left.name.clone()).into())
 }

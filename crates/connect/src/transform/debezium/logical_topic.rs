@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::ensure;
+use vltava_connect_api::{Data, Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
 use super::is_envelope;
-use crate::data::SchemaCache;
 use crate::transform::fields::fields;
 use crate::transform::regex_router::Renaming;
 use crate::transform::{Arguments, Built, Transform};
-use crate::{Data, Field, Kind, Record, Schema, Setting, Type, Value};
 
 const CACHE: &str = "the cache has a fixed size";
 
@@ -105,5 +104,5 @@ impl Transform for LogicalTopicRouter {
 
 fn renamed(schema: &Schema, topic: &str, suffix: &str, fields: Vec<Field>) -> Arc<Schema> {
     let name = Some(format!("{topic}.{suffix}"));
-    Schema { kind: Type::Struct(fields), name, default: None, ..schema.clone() }.into()
+    schema.clone().with_kind(Type::Struct(fields)).with_name(name).with_default(None).into()
 }

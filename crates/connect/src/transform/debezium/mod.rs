@@ -6,8 +6,8 @@ mod new_record_state;
 mod outbox;
 
 use anyhow::{Context as _, bail};
+use vltava_connect_api::{Data, Value, change_event};
 
-use crate::{Data, Value, change_event};
 pub(super) use logical_topic::LogicalTopicRouter;
 pub(super) use new_record_state::ExtractNewRecordState;
 pub(super) use outbox::EventRouter;

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use vltava_connect_api::{
+    Config, ConfigError, Data, Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value, change_event,
+};
+use vltava_connect_converters::{Converter, header};
 use vltava_protocol::batch::RecordHeader;
 
 use super::{field, is_envelope, route, take_field};
-use crate::converter::Converter;
-use crate::data::SchemaCache;
 use crate::transform::fields::{fields, member, with_fields};
 use crate::transform::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::{Config, ConfigError, Data, Field, Kind, Record, Schema, Setting, Type, Value, change_event};
 
 const MODE: &str = "delete.tombstone.handling.mode";
 const OLD_DELETE_MODE: &str = "delete.handling.mode";
@@ -256,7 +257,7 @@ impl Reference {
     fn schema(&self, envelope: &Schema) -> anyhow::Result<Option<Arc<Schema>>> {
         let parent = self.parent.as_ref().map(|parent| member(envelope, parent)).transpose()?;
         let found = parent.as_ref().and_then(|parent| parent.field(&self.field)).or(envelope.field(&self.field));
-        Ok(found.map(|schema| Schema { optional: true, default: None, ..Schema::clone(schema) }.into()))
+        Ok(found.map(|schema| Schema::clone(schema).with_optional(true).with_default(None).into()))
     }
 
     fn value<'a>(&self, envelope: &'a Value) -> &'a Value {
@@ -270,7 +271,7 @@ impl Reference {
 impl DroppedFields {
     fn apply(&self, record: &mut Record) -> anyhow::Result<()> {
         let problem = || format!("the header {:?} is not a list of names", self.header);
-        let names = match change_event::header(record, &self.header).with_context(problem)? {
+        let names = match header::read(record, &self.header).with_context(problem)? {
             Value::Null => return Ok(()),
             Value::Array(names) => names,
             _ => bail!(problem()),

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use vltava_connect_api::{Config, ConfigError, Data, Field, Kind, Record, Schema, Setting, Type, Value};
+use vltava_connect_converters::Converter;
 use vltava_protocol::batch::RecordHeader;
 use vltava_types::TimestampMs;
 
 use super::json_payload::Expansion;
 use super::{field, is_envelope, route, take_field};
-use crate::converter::Converter;
 use crate::transform::fields::member;
 use crate::transform::regex_router::Renaming;
 use crate::transform::{Arguments, Built, Transform};
-use crate::{Config, ConfigError, Data, Field, Kind, Record, Schema, Setting, Type, Value};
 
 const ID: &str = "table.field.event.id";
 const KEY: &str = "table.field.event.key";
@@ -175,7 +175,7 @@ impl EventRouter {
             schema: data.schema.clone().expect("a column has a schema"),
         };
         let kind = Type::Struct(members.iter().map(declare).collect());
-        let schema = Schema { name: Some(name), version: version.transpose()?.flatten(), ..Schema::new(kind) };
+        let schema = Schema::new(kind).with_name(name).with_version(version.transpose()?.flatten());
         Ok(Data::new(&schema.into(), Value::object(members.into_iter().map(|(name, data)| (name, data.value)))))
     }
 }

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use vltava_client::ConsumerRecord;
+use vltava_connect_api::Properties;
 
 use crate::worker::follower::Image;
 use crate::worker::pipeline::Definition;
-use crate::{Origin, Properties, TargetState};
+use crate::{Origin, TargetState};
 
 /// A key and its value. Null is a tombstone.
 pub(super) type Entry = (String, Value);

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use vltava_connect_api::{Config, ConfigError, Kind, Setting};
+
 use crate::worker::config::StorageTopic;
-use crate::{Config, ConfigError, Kind, Setting};
 
 const NO_WORKER_REQUESTS: &str = "workers send each other only their clients' requests";
 

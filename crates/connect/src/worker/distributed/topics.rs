@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_client::admin::ConfigResourceType;
 use vltava_client::{Admin, AdminError, ClientError, Producer, ProducerRecord};
+use vltava_connect_api::{Config, Properties};
 use vltava_protocol::messages::WireId as _;
 use vltava_types::{ErrorCode, TopicId};
 
@@ -23,7 +24,7 @@ use crate::worker::config::StorageTopic;
 use crate::worker::follower::{self, Follower};
 use crate::worker::offset_topic::OffsetImage;
 use crate::worker::pipeline::Definition;
-use crate::{Config, Origin, Properties, TargetState, WorkerConfig};
+use crate::{Origin, TargetState, WorkerConfig};
 
 /// How long a new topic waits for enough brokers, which may start together with the worker.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,0 +1,22 @@
+//! Connect's data model, its settings, and the [`Source`] and [`Sink`] traits. The worker and the connectors share only this crate
+//! and the converters.
+//!
+//! Programs use `vltava-connect`, which re-exports the stable items. Other items, and hidden ones, can change in any release.
+
+pub mod change_event;
+mod config;
+mod connector;
+mod data;
+mod file_access;
+pub mod mask;
+pub mod number;
+mod offsets;
+pub mod redelivery;
+pub mod spelling;
+pub mod time;
+
+pub use config::{Config, ConfigError, JAVA_WORKERS, Kind, Presence, Properties, Setting};
+pub use connector::{InvalidRecord, Position, Positions, Rejection, Sink, SinkError, Source, SourceBatch};
+pub use data::{Data, Field, Fields, JavaFloat, Record, Schema, SchemaCache, Text, Type, Value};
+pub use file_access::FileAccess;
+pub use offsets::Offsets;

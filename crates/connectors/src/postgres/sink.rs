@@ -1,0 +1,629 @@
+//! Writes records to tables, in order, with one pipelined transaction for each batch.
+//!
+//! Values are checked against cached descriptions of the tables, and a prepared statement keeps the parameter types
+//! that it began with. So each transaction describes its tables again, after its writes have locked them, and starts
+//! over if one has changed. A rejection, too, counts only if the description was current.
+
+use std::collections::{HashMap, HashSet};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use futures::future::{MaybeDone, maybe_done};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Statement};
+use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
+use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
+
+use super::calendar::Moment;
+use super::connection::Database;
+use super::destination::{Catalog, Column, Destination};
+use super::flavor::{CONFLUENT, Flavor};
+use super::losses::{Loss, Losses};
+use super::moved_rows::{self, MovedRows, OldRow};
+use super::parameters::{self, Parameter, Rules};
+use super::predecessor::{self, Predecessor};
+use super::statement::{self, Action, Cell, Plan, Planner};
+use super::{driver, placeholder, settings, zones};
+
+pub(super) const HIDE_MESSAGES: Setting = Setting::with_default(
+    "trim.sensitive.log",
+    Kind::Boolean,
+    "false",
+    "Whether errors leave out the database's message, which can quote a value.",
+);
+
+const MAX_PREPARED_STATEMENTS: usize = 256;
+const MAX_DESCRIBED_TABLES: usize = 1024;
+
+/// A transaction ends once its parameters reach this size.
+const MAX_TRANSACTION_BYTES: usize = 2 << 20;
+
+pub struct PostgresSink {
+    database: Database,
+    predecessor: Option<Predecessor>,
+    options: Options,
+    session: Option<Session>,
+    max_batch_size: usize,
+    /// Shrinks at a rejected record and doubles after each success, so that many rejections do not resend many batches.
+    batch_size: usize,
+    /// How many records followed the one that the last put rejected. The worker puts these next.
+    remaining: usize,
+    losses: Losses,
+}
+
+struct Options {
+    planner: Planner,
+    rules: Rules,
+    creates_tables: bool,
+    adds_columns: bool,
+    /// The database's messages can quote values.
+    hides_messages: bool,
+    moved_rows_retention: Duration,
+}
+
+struct Session {
+    client: Client,
+    catalog: Catalog,
+    /// By quoted name.
+    tables: HashMap<String, Destination>,
+    /// The routes of the current batch, which are usually topics, and their tables.
+    used: HashMap<Arc<str>, Arc<str>>,
+    /// The routes whose tables were described after the current records arrived. Their rejections need no check.
+    verified: HashSet<Arc<str>>,
+    /// By their SQL.
+    statements: HashMap<String, Statement>,
+    /// The last change to a table, until a transaction commits.
+    last_change: Option<String>,
+    /// The names in `fields.whitelist` that were not reported as misspelt.
+    unreported_fields: Vec<String>,
+    /// The unchecked types that a warning has named.
+    reported_types: HashSet<String>,
+    gaps: Vec<String>,
+    moved_rows: MovedRows,
+}
+
+struct Write {
+    /// The record's index in the batch.
+    index: usize,
+    statement: Statement,
+    parameters: Vec<Parameter>,
+    /// What it means if the statement finds no row.
+    if_missed: Option<Loss>,
+    /// The times that the server converts by `db.timezone`, with their columns.
+    converted_times: Vec<(String, Moment)>,
+}
+
+enum Step {
+    /// A skipped record has no writes.
+    Write(Vec<Write>, Option<Loss>),
+    /// The table must change first, which may leave a gap.
+    Alter(String, Option<String>),
+    /// The record reads what the earlier ones write, so they must be committed first.
+    Wait,
+}
+
+/// A statement that is not prepared yet, with the fields of [`Write`].
+type Draft = (String, Vec<Parameter>, Option<Loss>);
+
+/// The result of a transaction. After a change to a table it has done nothing, and the same records are tried again.
+#[derive(Default)]
+struct Done {
+    count: usize,
+    /// With the indexes of their records.
+    losses: Vec<(usize, Loss)>,
+}
+
+impl PostgresSink {
+    pub(super) fn with_flavor(config: &Config, flavor: &'static Flavor) -> Result<Self, ConfigError> {
+        let batch_size = config.number("batch.size", 1)?;
+        Ok(Self {
+            database: Database::new(config)?,
+            predecessor: Predecessor::new(config)?,
+            options: Options {
+                planner: Planner::new(config, flavor)?,
+                rules: Rules::new(config)?,
+                creates_tables: config.flag("auto.create")?,
+                adds_columns: config.flag("auto.evolve")?,
+                hides_messages: config.flag(HIDE_MESSAGES.name)?,
+                moved_rows_retention: config.millis(moved_rows::RETENTION.name, 0)?,
+            },
+            session: None,
+            max_batch_size: batch_size,
+            batch_size,
+            remaining: 0,
+            losses: Losses::default(),
+        })
+    }
+}
+
+impl Sink for PostgresSink {
+    const SETTINGS: &[Setting] = &[
+        settings::URL,
+        settings::USER,
+        settings::PASSWORD,
+        Setting::with_default(
+            "table.name.format",
+            Kind::String,
+            "${topic}",
+            "The table, as name, schema.name or database.schema.name. Dots in double quotes are part of a name.",
+        ),
+        statement::INSERT_MODE,
+        Setting::with_default("pk.mode", Kind::String, "none", "none, kafka, record_key or record_value."),
+        Setting::optional("pk.fields", Kind::List, "The columns of the primary key."),
+        Setting::optional("fields.whitelist", Kind::List, "The fields of the value to write. By default, all."),
+        Setting::optional("string.output.value.column.name", Kind::String, "The column for values that are strings."),
+        Setting::with_default("delete.enabled", Kind::Boolean, "false", "Whether a null value deletes its key's row."),
+        statement::TRUNCATE,
+        statement::UNWRAP,
+        placeholder::SETTING,
+        moved_rows::RETENTION,
+        Setting::with_default("auto.create", Kind::Boolean, "false", "Whether to create missing tables."),
+        Setting::with_default("auto.evolve", Kind::Boolean, "false", "Whether to add missing columns."),
+        Setting::with_default("batch.size", Kind::Long, "3000", "The most records in one transaction."),
+        Setting::optional("timestamp.fields.list", Kind::List, "The fields whose numbers are times since 1970."),
+        parameters::EPOCH_UNIT,
+        parameters::COERCION,
+        parameters::BYTEA_ENCODING,
+        HIDE_MESSAGES,
+        predecessor::SETTING,
+        settings::DIALECT,
+        settings::TIME_ZONE,
+        settings::QUOTING,
+        settings::ATTEMPTS,
+        settings::BACKOFF,
+        driver::PROPERTIES,
+        driver::CREDENTIALS_PROVIDER,
+        driver::CALENDAR,
+        Setting::superseded("max.retries", settings::BACKOFF.documentation),
+        Setting::superseded("retry.backoff.ms", settings::BACKOFF.documentation),
+        Setting::superseded("table.types", "any table or updatable view can be written"),
+        Setting::superseded("date.timezone", "a date is the same in every zone"),
+        Setting::superseded("replace.null.with.default", "the converter's setting of this name decides"),
+    ];
+
+    fn new(config: &Config) -> Result<Self, ConfigError> {
+        Self::with_flavor(config, &CONFLUENT)
+    }
+
+    async fn start(&mut self) -> anyhow::Result<()> {
+        let client = self.database.connect().await?;
+        if let Some(predecessor) = &self.predecessor {
+            predecessor.fence(&client).await?;
+        }
+        let catalog = Catalog::new(&client).await.context("cannot read the database's catalog")?;
+        let (tables, used, verified, statements, gaps) = Default::default();
+        let unreported_fields = self.options.planner.included_fields().to_vec();
+        self.session = Some(Session {
+            client,
+            catalog,
+            tables,
+            used,
+            verified,
+            statements,
+            last_change: None,
+            unreported_fields,
+            reported_types: HashSet::new(),
+            gaps,
+            moved_rows: MovedRows::new(self.options.moved_rows_retention),
+        });
+        Ok(())
+    }
+
+    async fn put(&mut self, records: &[Record]) -> Result<(), SinkError> {
+        let session = self.session.as_mut().context("the sink has not started")?;
+        if std::mem::take(&mut self.remaining) != records.len() {
+            session.verified.clear();
+        }
+        session.moved_rows.expire(&session.client).await;
+        let mut written = 0;
+        while written < records.len() {
+            let batch = &records[written..][..self.batch_size.min(records.len() - written)];
+            match session.write(&self.options, batch).await {
+                Ok(Done { count, losses }) => {
+                    for (index, loss) in losses {
+                        self.losses.add(loss, &batch[index]);
+                    }
+                    if self.options.planner.truncates {
+                        batch[..count].iter().for_each(|record| self.losses.check_truncation(record));
+                    }
+                    written += count;
+                    self.batch_size = self.max_batch_size.min(self.batch_size.saturating_mul(2));
+                }
+                Err(SinkError::Rejected { index: 0, cause }) => {
+                    (self.batch_size, self.remaining) = (1, records.len() - written - 1);
+                    return Err(SinkError::Rejected { index: written, cause });
+                }
+                // The records before it were rolled back with it.
+                Err(SinkError::Rejected { index, .. }) => self.batch_size = index,
+                Err(failed) => return Err(failed),
+            }
+        }
+        Ok(())
+    }
+
+    fn take_gaps(&mut self) -> Vec<String> {
+        let others = self.session.iter_mut().flat_map(|session| session.gaps.drain(..));
+        self.losses.take().chain(others).collect()
+    }
+}
+
+impl Session {
+    /// Writes some of the first records in one transaction.
+    async fn write(&mut self, options: &Options, records: &[Record]) -> Result<Done, SinkError> {
+        self.used.clear();
+        if self.tables.len() >= MAX_DESCRIBED_TABLES {
+            self.forget();
+        }
+        let error = match self.try_write(options, records).await {
+            Ok(done) => return Ok(done),
+            Err(error @ SinkError::Rejected { .. }) if self.used.keys().all(|topic| self.verified.contains(topic)) => {
+                return Err(error);
+            }
+            Err(error) => error,
+        };
+        match is_current(&self.client, &self.catalog, &self.used, &self.tables).await {
+            Ok(true) => {
+                self.verified.extend(self.used.keys().cloned());
+                Err(error)
+            }
+            Ok(false) => {
+                self.forget();
+                Ok(Done::default())
+            }
+            Err(_) if matches!(error, SinkError::Failed(_)) => Err(error),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    async fn try_write(&mut self, options: &Options, records: &[Record]) -> Result<Done, SinkError> {
+        let (mut writes, mut count, mut bytes) = (Vec::with_capacity(records.len()), 0, 0);
+        let mut losses = Vec::new();
+        while count < records.len() && bytes < MAX_TRANSACTION_BYTES {
+            match self.step(options, records, count).await {
+                Ok(Step::Write(more, loss)) => {
+                    bytes += more.iter().flat_map(|write| &write.parameters).map(Parameter::len).sum::<usize>();
+                    writes.extend(more);
+                    losses.extend(loss.map(|loss| (count, loss)));
+                }
+                // This record begins the next transaction.
+                Ok(Step::Wait) => break,
+                Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
+                Ok(Step::Alter(change, gap)) => {
+                    tracing::info!(statement = ?change, "changing the database's schema");
+                    self.client.execute_typed(&change, &[]).await.map_err(|error| options.classify(error, 0))?;
+                    self.gaps.extend(gap);
+                    if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
+                        return Err(anyhow!("this statement had no effect: {change}").into());
+                    }
+                    self.forget();
+                    return Ok(Done::default());
+                }
+                Err(error) => return Err(error),
+            }
+            count += 1;
+        }
+        losses.extend(self.check_times(&writes).await?);
+        let Some(missed) = self.execute(options, &writes).await? else {
+            self.forget();
+            return Ok(Done::default());
+        };
+        self.last_change = None;
+        losses.extend(missed);
+        Ok(Done { count, losses })
+    }
+
+    /// Rejects a local time that does not exist. An instant keeps its right local time, even if that is ambiguous.
+    async fn check_times(&self, writes: &[Write]) -> Result<Vec<(usize, Loss)>, SinkError> {
+        let mut times = Vec::new();
+        for write in writes {
+            times.extend(write.converted_times.iter().map(|(column, time)| (write.index, column, *time)));
+        }
+        let moments: Vec<_> = times.iter().map(|(_, _, time)| *time).collect();
+        let mut losses = Vec::new();
+        for moved in zones::moved(&self.client, &moments).await? {
+            let (index, column, time) = times[moved];
+            if !time.is_instant() {
+                let (problem, setting) = (zones::SKIPPED_TIME, parameters::COERCION.name);
+                let cause = anyhow!("column {column}: {problem}; change the column, or set {setting}=true");
+                return Err(SinkError::Rejected { index, cause });
+            }
+            losses.push((index, Loss::AmbiguousTime));
+        }
+        losses.dedup();
+        Ok(losses)
+    }
+
+    async fn step(&mut self, options: &Options, records: &[Record], index: usize) -> Result<Step, SinkError> {
+        let (record, planner) = (&records[index], &options.planner);
+        let rejected = |cause| SinkError::Rejected { index, cause };
+        let Some(route) = planner.route(record).map_err(rejected)? else { return Ok(Step::Write(Vec::new(), None)) };
+        let table = self.table(options, &route).await?;
+        let columns = self.tables.get(&*table).map(|destination| &destination.columns);
+        let has_column = |name: &str| columns.is_some_and(|columns| columns.contains_key(name));
+        let mut plan = planner.plan(record, &table, has_column).map_err(rejected)?;
+        if plan.is_skipped {
+            return Ok(Step::Write(Vec::new(), (plan.action == Action::Truncate).then_some(Loss::SkippedTruncation)));
+        }
+        let Some(columns) = columns else {
+            return match (options.creates_tables, plan.has_row()) {
+                (true, false) => Ok(Step::Write(Vec::new(), None)),
+                (true, true) => Ok(Step::Alter(plan.create_table(), None)),
+                (false, _) => {
+                    let (setting, advice) = (planner.flavor.to_create, options.advice(&route));
+                    Err(anyhow!("table {table} does not exist; create it, or set {setting}{advice}").into())
+                }
+            };
+        };
+        self.unreported_fields.retain(|name| {
+            let gap = planner.misspelling(name, &record.topic, &plan, has_column);
+            gap.map(|gap| self.gaps.push(gap)).is_none()
+        });
+        if let Some(Cell { column, .. }) = plan.cells.iter().find(|cell| !has_column(&cell.column)) {
+            if options.adds_columns && plan.has_row() {
+                let mut gap = plan.missed_defaults(|name| !has_column(name));
+                // A user who may not read the table gets the gap.
+                if gap.is_some()
+                    && matches!(
+                        self.client.query_typed(&format!("SELECT FROM {table} LIMIT 1"), &[]).await.as_deref(),
+                        Ok([])
+                    )
+                {
+                    gap = None;
+                }
+                return Ok(Step::Alter(plan.add_columns(|name| !has_column(name)), gap));
+            }
+            let setting = planner.flavor.to_evolve;
+            return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));
+        }
+        let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
+        let mut converted_times = Vec::new();
+        for (Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
+            let times = options.rules.converted_times(parameter, &columns[column]).map_err(rejected)?;
+            converted_times.extend(times.into_iter().map(|time| (column.clone(), time)));
+        }
+
+        let (mut drafts, mut loss) = (Vec::new(), None);
+        if plan.action == Action::Delete && self.moved_rows.is_enabled() && change_event::has_header(record, NEW_KEY) {
+            if let Some(row) = options.row_to_save(&plan, &parameters, columns, &records[index..]) {
+                let (sql, parameters) = self.moved_rows.save(&self.client, row, record).await?;
+                drafts.push((sql, parameters, None));
+            }
+        } else if plan.cells.iter().any(|cell| cell.is_unchanged) && change_event::has_header(record, OLD_KEY) {
+            if index > 0 {
+                return Ok(Step::Wait);
+            }
+            let found = match options.old_row(record, &plan, columns) {
+                Some(row) => {
+                    self.moved_rows.find(&self.client, &row, record).await.context("cannot read a moved row")?
+                }
+                None => None,
+            };
+            loss = found.as_ref().is_none_or(|found| !found.is_certain).then_some(Loss::UncertainValue);
+            let unchanged = plan.cells.iter_mut().zip(&mut parameters).filter(|(cell, _)| cell.is_unchanged);
+            for ((cell, parameter), value) in unchanged.zip(found.into_iter().flat_map(|found| found.values)) {
+                (cell.is_unchanged, *parameter) = (false, value.map(Parameter::from).unwrap_or_default());
+            }
+        }
+        drafts.extend(draft(plan, parameters, columns));
+
+        let mut writes = Vec::with_capacity(drafts.len());
+        for (sql, parameters, if_missed) in drafts {
+            let statement = self.statement(sql).await.map_err(|error| options.classify(error, index))?;
+            let converted_times = std::mem::take(&mut converted_times);
+            writes.push(Write { index, statement, parameters, if_missed, converted_times });
+        }
+        Ok(Step::Write(writes, loss))
+    }
+
+    /// Names the table of a topic or another route, and describes it if it is not known.
+    async fn table(&mut self, options: &Options, topic: &Arc<str>) -> anyhow::Result<Arc<str>> {
+        if let Some(table) = self.used.get(topic) {
+            return Ok(Arc::clone(table));
+        }
+        let divided = options.planner.table(topic);
+        let table = match options.planner.undivided_table(topic) {
+            Some(undivided) if self.is_only_table(&undivided, divided.as_deref().ok()).await => undivided,
+            _ => divided?,
+        };
+        if !self.tables.contains_key(&table) {
+            let described = self.catalog.describe(&self.client, &table).await;
+            let described = described.with_context(|| format!("cannot find table {table}{}", options.advice(topic)))?;
+            for name in described.iter().flat_map(|destination| &destination.unchecked_types) {
+                if self.reported_types.insert(name.clone()) {
+                    tracing::warn!("the sink cannot check whether the type {name:?} in table {table} rounds a value");
+                }
+            }
+            self.tables.extend(described.map(|destination| (table.clone(), destination)));
+        }
+        Ok(Arc::clone(self.used.entry(Arc::clone(topic)).or_insert(table.into())))
+    }
+
+    /// Whether `table` exists and `other` does not. The server refuses to look up a name in another database.
+    async fn is_only_table(&self, table: &str, other: Option<&str>) -> bool {
+        if other.is_some_and(|other| self.tables.contains_key(other)) {
+            return false;
+        }
+        if self.tables.contains_key(table) {
+            return true;
+        }
+        if let Some(other) = other
+            && let Ok(Some(_)) = self.catalog.describe(&self.client, other).await
+        {
+            return false;
+        }
+        matches!(self.catalog.describe(&self.client, table).await, Ok(Some(_)))
+    }
+
+    async fn statement(&mut self, sql: String) -> Result<Statement, tokio_postgres::Error> {
+        if let Some(statement) = self.statements.get(&sql) {
+            return Ok(statement.clone());
+        }
+        let statement = self.client.prepare(&sql).await?;
+        if self.statements.len() >= MAX_PREPARED_STATEMENTS {
+            self.statements.clear();
+        }
+        self.statements.insert(sql, statement.clone());
+        Ok(statement)
+    }
+
+    /// Commits the writes and returns the losses of those that found no row, or rolls back because a table has changed.
+    async fn execute(&mut self, options: &Options, writes: &[Write]) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
+        let transaction = self.client.transaction().await.context("cannot begin a transaction")?;
+        // A violation at the commit could not be traced to its record.
+        let constraints = send(transaction.batch_execute("SET CONSTRAINTS ALL IMMEDIATE")).await;
+        let mut executions = Vec::with_capacity(writes.len());
+        for write in writes {
+            executions.push(send(transaction.execute_raw(&write.statement, &write.parameters)).await);
+        }
+        let check = send(is_current(transaction.client(), &self.catalog, &self.used, &self.tables)).await;
+        receive(constraints).await.context("cannot begin a transaction")?;
+        let mut missed = Vec::new();
+        for (write, execution) in writes.iter().zip(executions) {
+            let rows = receive(execution).await;
+            if rows.map_err(|error| options.classify(error, write.index))? == 0 {
+                missed.extend(write.if_missed.map(|loss| (write.index, loss)));
+            }
+        }
+        if !receive(check).await? {
+            return Ok(None);
+        }
+        transaction.commit().await.context("cannot commit a transaction")?;
+        Ok(Some(missed))
+    }
+
+    fn forget(&mut self) {
+        self.tables.clear();
+        self.statements.clear();
+    }
+}
+
+impl Options {
+    /// A placeholder gives null, which is not written.
+    fn parameters(&self, cells: &[Cell<'_>], columns: &HashMap<String, Column>) -> anyhow::Result<Vec<Parameter>> {
+        let parameter = |cell: &Cell<'_>| match columns.get(&cell.column).context("the table lacks it")? {
+            _ if cell.is_unchanged => Ok(Parameter::default()),
+            column => self.rules.parameter(cell, column),
+        };
+        cells.iter().map(|cell| parameter(cell).with_context(|| format!("column {}", cell.column))).collect()
+    }
+
+    /// The row that the first of `records` deletes because its key has changed, unless no create can need its values.
+    fn row_to_save<'a>(
+        &self,
+        delete: &Plan<'a>,
+        key: &[Parameter],
+        columns: &'a HashMap<String, Column>,
+        records: &[Record],
+    ) -> Option<OldRow<'a>> {
+        let is_complete_create = |next: &Record| {
+            let Ok(plan) = self.planner.plan(next, delete.table, |name| columns.contains_key(name)) else {
+                return false;
+            };
+            let has_key = |row: OldRow<'_>| row.key.iter().map(Parameter::text).eq(key.iter().map(Parameter::text));
+            !plan.cells.iter().any(|cell| cell.is_unchanged) && self.old_row(next, &plan, columns).is_some_and(has_key)
+        };
+        // A tombstone may come between the two.
+        if records.iter().skip(1).take(2).filter(|next| next.topic == records[0].topic).any(is_complete_create) {
+            return None;
+        }
+        let is_key = |name: &str| delete.keys().iter().any(|cell| cell.column == name);
+        let large = columns.iter().filter(|(name, column)| column.may_be_large() && !is_key(name));
+        let mut columns: Vec<_> = large.map(|(name, _)| name.as_str()).collect();
+        columns.sort_unstable();
+        let condition = delete.condition(|index| key[index].needs_zone);
+        (!columns.is_empty()).then(|| OldRow { table: delete.table, condition, key: key.to_vec(), columns })
+    }
+
+    /// Where the values are for the placeholders of a record that creates a row because its key has changed.
+    fn old_row<'a>(
+        &self,
+        record: &Record,
+        plan: &'a Plan<'_>,
+        columns: &HashMap<String, Column>,
+    ) -> Option<OldRow<'a>> {
+        let key = self.parameters(&self.planner.old_key(record, plan)?, columns).ok()?;
+        let columns = plan.cells.iter().filter(|cell| cell.is_unchanged).map(|cell| cell.column.as_str()).collect();
+        Some(OldRow { table: plan.table, condition: plan.condition(|index| key[index].needs_zone), key, columns })
+    }
+
+    fn advice(&self, topic: &str) -> &'static str {
+        if topic.contains('.') { self.planner.flavor.dots_advice() } else { "" }
+    }
+
+    /// Distinguishes errors that the record caused from failures of the database.
+    fn classify(&self, error: tokio_postgres::Error, index: usize) -> SinkError {
+        // Data exceptions, integrity violations, a view's check option, limits such as the size of an index entry, and
+        // exceptions that a trigger raises.
+        const RECORD_CLASSES: [&str; 5] = ["22", "23", "44", "54", "P0"];
+        // The connection, conflicts, resources, locks, cancellations and the operating system.
+        const SERVER_CLASSES: [&str; 6] = ["08", "40", "53", "55", "57", "58"];
+        let Some(refusal) = error.as_db_error() else {
+            return anyhow::Error::from(error).context("cannot write to the database").into();
+        };
+        let code = refusal.code().code();
+        let message = if self.hides_messages { "an error" } else { refusal.message() };
+        let cause = |advice: &str| anyhow!("the database answered: {message} (SQLSTATE {code}){advice}");
+        // A type's parser and a trigger's `RAISE` may use any code.
+        let is_from_value = refusal.where_().is_some_and(|context| context.contains("portal parameter $"))
+            || refusal.routine() == Some("exec_stmt_raise");
+        let is_record_error = match *refusal.code() {
+            _ if is_from_value && !SERVER_CLASSES.iter().any(|class| code.starts_with(class)) => true,
+            SqlState::INVALID_SCHEMA_NAME => {
+                return cause(&format!("; create the schema{}", self.planner.flavor.dots_advice())).into();
+            }
+            SqlState::UNDEFINED_COLUMN | SqlState::DUPLICATE_COLUMN | SqlState::GENERATED_ALWAYS => true,
+            // A row security policy refuses one row; a missing grant refuses all.
+            SqlState::INSUFFICIENT_PRIVILEGE => refusal.routine() == Some("ExecWithCheckOptions"),
+            // The parsers of some types, such as `tsquery`, report this for a parameter. Then it has no position.
+            SqlState::SYNTAX_ERROR => refusal.position().is_none(),
+            _ => RECORD_CLASSES.iter().any(|class| code.starts_with(class)),
+        };
+        if is_record_error { SinkError::Rejected { index, cause: cause("") } } else { cause("").into() }
+    }
+}
+
+/// The statements of a plan, without the columns that keep their values.
+fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>, columns: &HashMap<String, Column>) -> Vec<Draft> {
+    let if_missed = (plan.action == Action::Update).then_some(Loss::MissedUpdate);
+    if !plan.cells.iter().any(|cell| cell.is_unchanged) {
+        return vec![(plan.sql(plan.action, |index| parameters[index].needs_zone), parameters, if_missed)];
+    }
+    // An upsert checks `NOT NULL` even if the row exists. Without the row, an insert keeps the other values if it can.
+    let may_insert = plan.action == Action::Upsert
+        && plan.cells.iter().all(|cell| !cell.is_unchanged || !columns[&cell.column].is_required);
+    let written = std::mem::take(&mut plan.cells).into_iter().zip(parameters).filter(|(cell, _)| !cell.is_unchanged);
+    let parameters: Vec<Parameter>;
+    (plan.cells, parameters) = written.unzip();
+    let sql = |action| plan.sql(action, |index| parameters[index].needs_zone);
+    let insert = may_insert.then(|| (sql(Action::InsertIfAbsent), parameters.clone(), None));
+    [(sql(Action::Update), parameters, if_missed.or(Some(Loss::MissingValue)))].into_iter().chain(insert).collect()
+}
+
+/// The first poll of a request sends it, so the server receives requests in the order of these calls.
+async fn send<F: Future>(request: F) -> Pin<Box<MaybeDone<F>>> {
+    let mut sent = Box::pin(maybe_done(request));
+    let _is_done = futures::poll!(&mut sent);
+    sent
+}
+
+async fn receive<F: Future>(mut sent: Pin<Box<MaybeDone<F>>>) -> F::Output {
+    sent.as_mut().await;
+    sent.as_mut().take_output().expect("it was awaited")
+}
+
+/// Whether the tables of the current batch are as they were described.
+async fn is_current(
+    client: &Client,
+    catalog: &Catalog,
+    used: &HashMap<Arc<str>, Arc<str>>,
+    tables: &HashMap<String, Destination>,
+) -> anyhow::Result<bool> {
+    let mut names: Vec<&str> = used.values().map(|table| &**table).collect();
+    names.sort_unstable();
+    names.dedup();
+    let described = futures::future::try_join_all(names.iter().map(|table| catalog.describe(client, table))).await;
+    let described = described.context("cannot read the database's catalog")?;
+    Ok(names.iter().zip(&described).all(|(table, described)| tables.get(*table) == described.as_ref()))
+}
