@@ -90,16 +90,19 @@ pub struct Field {
 impl Record {
     /// A record without a key.
     #[must_use]
+    #[inline]
     pub fn new(topic: Arc<str>, value: Data) -> Self {
         Self { topic, partition: None, offset: None, timestamp: None, key: Data::default(), value, headers: Vec::new() }
     }
 
     #[must_use]
+    #[inline]
     pub fn with_key(self, key: Data) -> Self {
         Self { key, ..self }
     }
 
     #[must_use]
+    #[inline]
     pub fn with_headers(self, headers: Vec<RecordHeader>) -> Self {
         Self { headers, ..self }
     }
@@ -112,6 +115,7 @@ impl Record {
 
 impl Data {
     #[must_use]
+    #[inline]
     pub fn new(schema: &Arc<Schema>, value: Value) -> Self {
         Self { schema: Some(Arc::clone(schema)), value }
     }
@@ -124,6 +128,7 @@ impl Value {
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn or_default_of<'a>(&'a self, schema: Option<&'a Schema>) -> &'a Self {
         schema.and_then(|schema| schema.default.as_ref()).filter(|_| matches!(self, Self::Null)).unwrap_or(self)
     }
@@ -234,6 +239,7 @@ impl Schema {
 
     /// The fields of a struct; none for other types.
     #[must_use]
+    #[inline]
     pub fn fields(&self) -> &[Field] {
         match &self.kind {
             Type::Struct(fields) => fields,
@@ -247,6 +253,7 @@ impl Schema {
     }
 
     /// The schema of a field of a struct, or of an entry of a map.
+    #[inline]
     pub fn member(&self, name: &str) -> Option<&Arc<Self>> {
         match &self.kind {
             Type::Map { values, .. } => Some(values),
@@ -254,6 +261,7 @@ impl Schema {
         }
     }
 
+    #[inline]
     pub fn is_struct(&self) -> bool {
         matches!(self.kind, Type::Struct(_))
     }
@@ -281,6 +289,7 @@ impl Schema {
         unit(Self::TIMESTAMP_UNIT, false).or_else(|| unit(Self::LOCAL_TIMESTAMP_UNIT, true))
     }
 
+    #[inline]
     pub fn is_named(&self, name: &str) -> bool {
         self.name.as_deref() == Some(name)
     }

@@ -3,6 +3,7 @@
 mod charset;
 pub mod header;
 pub mod json;
+mod names;
 mod number;
 pub mod overrides;
 mod registry;
@@ -18,16 +19,10 @@ use vltava_schema::wire::Part;
 
 use charset::Charset;
 use json::JsonConverter;
+use names::STRING;
+pub use names::{HEADER, JSON, KEY, SIMPLE_HEADER, VALUE};
 use registry::RegistryConverter;
 pub use registry::RegistryFailure;
-
-pub const KEY: &str = "key.converter";
-pub const VALUE: &str = "value.converter";
-pub const HEADER: &str = "header.converter";
-
-pub const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
-pub const SIMPLE_HEADER: &str = "org.apache.kafka.connect.storage.SimpleHeaderConverter";
-const STRING: &str = "org.apache.kafka.connect.storage.StringConverter";
 
 const STRING_SETTINGS: &[Setting] = &[
     Setting::with_default("converter.encoding", Kind::String, "UTF-8", "The character set."),

@@ -1,6 +1,7 @@
 //! Kafka's JSON converter. Records share few schemas, so a schema's text is written and parsed once.
 
 mod decimal;
+mod options;
 mod read;
 mod write;
 
@@ -15,6 +16,7 @@ use serde_json::value::RawValue;
 use vltava_connect_api::{Config, ConfigError, Data, Kind, Schema, SchemaCache, Setting, Value};
 
 pub use decimal::unscaled_bytes;
+use options::Options;
 pub use write::{holds, type_name};
 
 pub(crate) const SETTINGS: &[Setting] = &[
@@ -53,24 +55,6 @@ pub(crate) struct JsonConverter {
     decoded: Option<(String, Option<Arc<Schema>>)>,
     /// The undeclared fields that were dropped with a warning.
     reported_fields: Mutex<BTreeSet<String>>,
-}
-
-#[derive(Clone, Copy)]
-struct Options {
-    numeric_decimals: bool,
-    replace_null_with_default: bool,
-    /// In a captured row, a null is replaced only on request.
-    keeps_captured_nulls: bool,
-}
-
-impl Options {
-    /// The options for each field of a struct.
-    fn for_fields_of(self, parent: Option<&Schema>) -> impl Fn(&Schema) -> Self {
-        let keeps_nulls = self.keeps_captured_nulls && parent.is_some_and(vltava_connect_api::change_event::is_row);
-        move |field| {
-            if keeps_nulls && field.optional { Self { replace_null_with_default: false, ..self } } else { self }
-        }
-    }
 }
 
 #[derive(Deserialize)]
@@ -138,7 +122,7 @@ impl JsonConverter {
             [0, _, _, _, _, ..] => format!(
                 "not JSON; if it starts with a schema id, set {setting} to AvroConverter, ProtobufConverter or JsonSchemaConverter"
             ),
-            _ => format!("not JSON; for plain text, set {setting}={}", super::STRING),
+            _ => format!("not JSON; for plain text, set {setting}={}", crate::names::STRING),
         };
         let text = str::from_utf8(bytes).with_context(not_json)?;
         if let Some((prefix, schema)) = &self.decoded

@@ -9,8 +9,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{BufMut as _, BytesMut};
 use vltava_connect_api::{JavaFloat, Schema, Type, Value};
 
-use super::Options;
 use super::decimal::{Decimal, exact_bytes};
+use super::options::Options;
 
 pub(super) fn envelope_prefix(of: &Schema, options: Options) -> anyhow::Result<BytesMut> {
     let mut out = BytesMut::from(r#"{"schema":"#);

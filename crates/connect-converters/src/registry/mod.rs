@@ -5,6 +5,7 @@
 
 mod avro_in;
 mod avro_out;
+mod failure;
 mod given;
 mod json_in;
 mod json_merge;
@@ -32,6 +33,7 @@ use vltava_schema::wire::{self, Part, SchemaId};
 use vltava_schema::{Format, Level, Model};
 use vltava_schema_client::{Ambiguity, Client, Error, Serializer, Version};
 
+pub use failure::RegistryFailure;
 use given::Given;
 use options::{Mapping, Selection, Strategy};
 pub(crate) use options::{PREFIXES, SETTINGS};
@@ -39,12 +41,6 @@ use subject::Subject;
 
 /// Each cache is emptied at this size.
 const MAX_CACHED: usize = 1000;
-
-/// Marks an error that valid records would meet too, such as an unreachable registry or a refused schema.
-/// It restarts the task, whatever `errors.tolerance` says.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct RegistryFailure(String);
 
 type TopicAndDerivedSchema = (Arc<str>, Option<Arc<str>>);
 

@@ -8,8 +8,9 @@ use vltava_connect_api::time::{Meaning, NANOS_PER_DAY, NANOS_PER_SECOND, Tempora
 use vltava_connect_api::{Fields, Schema, Type, Value};
 use vltava_schema::{Decimal, Format, Json, Members};
 
+use super::failure::RegistryFailure;
 use super::given::{Slot, Target};
-use super::{Mapping, RegistryFailure, metadata, names};
+use super::{Mapping, metadata, names};
 
 pub(super) fn record(
     value: &Value,

@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use vltava_connect_api::{Offsets, Properties};
 
-use super::{Api, ApiError, App, Reply, VERSION, flag};
+use super::api::{Api, App, VERSION, flag};
+use super::error::{ApiError, Reply};
 use crate::worker::description::Description;
 use crate::worker::properties_from_json;
 use crate::{NewConnector, Origin, TargetState, WorkerError};

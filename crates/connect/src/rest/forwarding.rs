@@ -15,7 +15,8 @@ use vltava_host::net;
 use vltava_security::http_client::HttpClient;
 use vltava_types::HostPort;
 
-use super::{ApiError, App, Reply};
+use super::api::App;
+use super::error::{ApiError, Reply};
 use crate::worker::distributed::{Distributed, Route};
 
 /// Long enough for a dead leader's session to expire, with the default settings.

@@ -17,7 +17,9 @@ use subtle::ConstantTimeEq as _;
 use vltava_connect_api::Properties;
 use vltava_host::task;
 
-use super::{ApiError, App, READ_TIMEOUT, Reply, address};
+use super::address;
+use super::api::{App, READ_TIMEOUT};
+use super::error::{ApiError, Reply};
 use crate::worker::rest_config::{ALLOWED_HOSTS, RestConfig};
 
 const MAX_BODY_BYTES: usize = 1024 * 1024;

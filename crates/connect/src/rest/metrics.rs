@@ -12,7 +12,8 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use vltava_host::output::DROPPED_LOG_LINES;
 
-use super::{ApiError, App, Reply};
+use super::api::App;
+use super::error::{ApiError, Reply};
 use crate::worker::description::Description;
 use crate::worker::status::Report;
 

@@ -1,9 +1,12 @@
 //! Connect's REST API, and Prometheus metrics at `/metrics`.
 
 mod address;
+mod api;
 mod connectors;
+mod error;
 mod forwarding;
 mod guard;
+mod log_levels;
 mod loggers;
 mod metrics;
 mod plugins;
@@ -14,7 +17,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router, middleware};
 use http::{StatusCode, Uri};
@@ -25,21 +27,16 @@ use serde_json::{Value, json};
 use vltava_host::net::slots::Slots;
 use vltava_host::{net, task};
 
-use crate::worker::distributed::{NotLeader, Route};
+use crate::worker::distributed::Route;
 use crate::worker::rest_config::{CREDENTIALS, RestConfig};
-use crate::{TargetState, Worker, WorkerError};
-use loggers::Loggers;
-use vltava_connect_api::Properties;
+use crate::{TargetState, Worker};
+use api::{Api, App, READ_TIMEOUT, VERSION};
+use log_levels::Loggers;
 
-pub use loggers::SetLogFilter;
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub use log_levels::SetLogFilter;
 
 /// A further connection replaces the oldest one that has no request in progress.
 const MAX_CONNECTIONS: usize = 128;
-
-/// How long a client may take for the headers of a request, and again for its body.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -49,19 +46,6 @@ pub struct Server {
     listener: net::TcpListener,
     set_log_filter: Option<SetLogFilter>,
 }
-
-struct Api {
-    worker: Arc<Worker>,
-    worker_id: String,
-    cluster_id: Option<String>,
-    loggers: Loggers,
-}
-
-/// An error in Kafka's form.
-struct ApiError(StatusCode, String);
-
-type App = State<Arc<Api>>;
-type Reply<T = Json<Value>> = Result<T, ApiError>;
 
 impl Server {
     /// Binds the address in the worker's `listeners`.
@@ -183,28 +167,4 @@ async fn health(State(api): App) -> (StatusCode, Json<Value>) {
         _ => (StatusCode::OK, "healthy", "Worker has completed startup and is ready to handle requests."),
     };
     (code, Json(json!({"status": status, "message": message})))
-}
-
-/// As Java reads a query parameter: `true` in any case, and false for all else.
-fn flag(query: &Properties, name: &str) -> Option<bool> {
-    query.get(name).map(|value| value.eq_ignore_ascii_case("true"))
-}
-
-impl From<WorkerError> for ApiError {
-    fn from(error: WorkerError) -> Self {
-        let status = match &error {
-            WorkerError::NotFound(_) => StatusCode::NOT_FOUND,
-            WorkerError::AlreadyExists(_) => StatusCode::CONFLICT,
-            WorkerError::Config(_) | WorkerError::Invalid(_) => StatusCode::BAD_REQUEST,
-            WorkerError::Failed(error) if error.is::<NotLeader>() => StatusCode::CONFLICT,
-            WorkerError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Self(status, format!("{error:#}"))
-    }
-}
-
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        (self.0, Json(json!({"error_code": self.0.as_u16(), "message": self.1}))).into_response()
-    }
 }

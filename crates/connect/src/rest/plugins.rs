@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use vltava_connect_api::{Config, Presence, Properties, Setting};
 use vltava_connect_converters::{self as converter};
 
-use super::{ApiError, App, Reply, VERSION, flag};
-use crate::worker::pipeline::{self, Definition};
+use super::api::{App, VERSION, flag};
+use super::error::{ApiError, Reply};
+use crate::worker::definition::Definition;
+use crate::worker::pipeline::{self};
 use crate::worker::properties_from_json;
 use crate::{Origin, WorkerError, transform};
 

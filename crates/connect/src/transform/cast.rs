@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 use vltava_connect_converters::{header, json};
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 const TYPES: [(&str, Type); 8] = [
     ("int8", Type::Int8),

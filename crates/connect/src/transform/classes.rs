@@ -1,6 +1,6 @@
 //! Kafka's bundled transforms and Debezium's, by name.
 
-use vltava_connect_api::Setting;
+use vltava_connect_api::{Record, Setting};
 
 use super::cast::Cast;
 use super::debezium::{EventRouter, ExtractNewRecordState, LogicalTopicRouter};
@@ -8,12 +8,14 @@ use super::fields::{ExtractField, HoistField, ReplaceField, ValueToKey};
 use super::flatten::Flatten;
 use super::headers::{DropHeaders, HeaderFrom, InsertHeader};
 use super::insert_field::InsertField;
+use super::interface::{Arguments, Built, Part, Transform};
 use super::mask_field::MaskField;
 use super::regex_router::RegexRouter;
 use super::schema_metadata::SetSchemaMetadata;
 use super::timestamp_converter::TimestampConverter;
 use super::timestamp_router::TimestampRouter;
-use super::{Arguments, Built, Filter, PACKAGE, Part};
+
+const PACKAGE: &str = "org.apache.kafka.connect.transforms.";
 
 /// A name, the settings, and the constructor.
 type Entry = (&'static str, &'static [Setting], fn(&Arguments<'_>) -> Built);
@@ -81,4 +83,17 @@ pub(super) fn describe() -> String {
     let (parts, records) = (FOR_A_PART.map(|entry| entry.0), FOR_THE_RECORD.map(|entry| entry.0));
     let debezium = OF_DEBEZIUM.map(|entry| entry.0).join(", ");
     format!("{} (each with $Key or $Value), {}, and Debezium's {debezium}", parts.join(", "), records.join(", "))
+}
+
+/// Drops the records that its predicate selects.
+struct Filter;
+
+impl Transform for Filter {
+    fn apply(&mut self, _: &mut Record) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
+        Ok(false)
+    }
 }

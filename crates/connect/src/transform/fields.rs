@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::ensure;
 use vltava_connect_api::{Data, Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, member, with_fields};
 
 /// Replaces an object by one of its fields.
 pub(super) struct ExtractField {
@@ -197,22 +198,4 @@ impl Transform for ValueToKey {
             Ok(Schema::new(Type::Struct(self.fields.iter().map(field).collect::<Result<_, _>>()?)).into())
         })
     }
-}
-
-/// The fields of an object. A schema, if one is given, must be that of a struct.
-pub(super) fn fields<'a>(value: &'a mut Value, schema: Option<&Schema>) -> anyhow::Result<&'a mut Fields> {
-    match value {
-        Value::Object(_) if schema.is_some_and(|schema| !schema.is_struct()) => bail!("expected a struct, not a map"),
-        Value::Object(fields) => Ok(fields),
-        other => bail!("expected a struct or a JSON object, not {}", other.type_name()),
-    }
-}
-
-/// As in Kafka, the new struct is not optional.
-pub(super) fn with_fields(schema: &Schema, fields: Vec<Field>) -> Schema {
-    schema.clone().with_kind(Type::Struct(fields)).with_optional(false).with_default(None)
-}
-
-pub(super) fn member(schema: &Schema, name: &str) -> anyhow::Result<Arc<Schema>> {
-    schema.member(name).cloned().with_context(|| format!("the schema has no field {name:?}"))
 }

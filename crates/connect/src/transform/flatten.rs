@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use vltava_connect_api::{Field, Fields, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, Target, Transform};
+use super::interface::{Arguments, Built, Target, Transform};
+use super::structs::{fields, with_fields};
 
 pub(super) struct Flatten {
     target: Target,

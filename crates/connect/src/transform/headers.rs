@@ -7,8 +7,8 @@ use vltava_connect_api::{Data, Kind, Record, Schema, SchemaCache, Setting, Type,
 use vltava_connect_converters::Converter;
 use vltava_protocol::batch::RecordHeader;
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 pub(super) struct InsertHeader(RecordHeader);
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use anyhow::ensure;
 use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 pub(super) struct InsertField {
     target: Target,

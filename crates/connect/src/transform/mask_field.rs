@@ -7,8 +7,8 @@ use vltava_connect_api::time::Temporal;
 use vltava_connect_api::{Kind, Record, Schema, Setting, Type, Value};
 
 use super::cast::cast;
-use super::fields::fields;
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::fields;
 
 pub(super) struct MaskField {
     target: Target,

@@ -7,24 +7,22 @@ mod fields;
 mod flatten;
 mod headers;
 mod insert_field;
+mod interface;
 mod listed_fields;
 mod mask_field;
 pub(crate) mod predicate;
 mod regex_router;
 mod schema_metadata;
+mod structs;
 mod timestamp_converter;
 mod timestamp_router;
 
 use anyhow::Context as _;
-use vltava_connect_api::{Config, ConfigError, Data, JAVA_WORKERS, Kind, Record, Setting, Value, change_event};
-use vltava_connect_converters::{self as converter, Converter};
+use vltava_connect_api::{Config, ConfigError, JAVA_WORKERS, Kind, Record, Setting};
 
+use interface::{Arguments, PLUGIN_VERSION, REPLACE_NULL, Target, Transform};
 use listed_fields::ListedFields;
 use predicate::Predicate;
-
-const PACKAGE: &str = "org.apache.kafka.connect.transforms.";
-
-const PLUGIN_VERSION: Setting = Setting::superseded("plugin.version", "the plugins are built in");
 
 const COMMON_SETTINGS: &[Setting] = &[
     Setting::required("type", Kind::String, "The class of the transform."),
@@ -32,13 +30,6 @@ const COMMON_SETTINGS: &[Setting] = &[
     Setting::with_default("negate", Kind::Boolean, "false", "Whether to select the other records instead."),
     PLUGIN_VERSION,
 ];
-
-const REPLACE_NULL: Setting = Setting::with_default(
-    "replace.null.with.default",
-    Kind::Boolean,
-    "true",
-    "Whether a field's default replaces null.",
-);
 
 /// A connector's transforms, in order.
 pub(crate) struct Transforms {
@@ -53,45 +44,6 @@ struct Step {
     target: Target,
     listed_fields: ListedFields,
 }
-
-trait Transform: Send + Sync {
-    /// Whether the record goes on to [`Transform::apply`]. Otherwise it is dropped.
-    fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
-        Ok(true)
-    }
-
-    /// After an error, the record is not used any more.
-    fn apply(&mut self, record: &mut Record) -> anyhow::Result<()>;
-}
-
-type Built = Result<Box<dyn Transform>, ConfigError>;
-
-/// What a transform is built from.
-struct Arguments<'a> {
-    /// The transform's own settings.
-    config: Config,
-    target: Target,
-    is_source: bool,
-    connector: &'a Config,
-    worker: &'a Config,
-}
-
-/// What a transform works on.
-#[derive(Clone, Copy)]
-struct Target {
-    part: Part,
-    replaces_null: bool,
-    /// In a captured row, a null is replaced only on request.
-    replaces_captured_null: bool,
-}
-
-#[derive(Clone, Copy)]
-enum Part {
-    Key,
-    Value,
-}
-
-struct Filter;
 
 impl Transforms {
     pub(crate) fn new(connector: &Config, worker: &Config, is_source: bool) -> Result<Self, ConfigError> {
@@ -146,59 +98,9 @@ impl Step {
     }
 }
 
-impl Arguments<'_> {
-    /// Built only for the transforms that add headers, so that any other connector may name any class.
-    fn header_converter(&self) -> Result<Converter, ConfigError> {
-        Converter::new(converter::HEADER, self.connector, self.worker)
-    }
-}
-
-impl Target {
-    const fn of(self, record: &mut Record) -> &mut Data {
-        match self.part {
-            Part::Key => &mut record.key,
-            Part::Value => &mut record.value,
-        }
-    }
-
-    /// As [`Target::of`], after `replace.null.with.default` was applied to the fields of a struct.
-    fn with_defaults(self, record: &mut Record) -> &mut Data {
-        let data = self.of(record);
-        if let (true, Some(schema), Value::Object(values)) = (self.replaces_null, &data.schema, &mut data.value)
-            && (self.replaces_captured_null || !change_event::is_row(schema))
-        {
-            for field in schema.fields() {
-                if let Some(default) = &field.schema.default
-                    && let value @ Value::Null = values.entry(field.name.clone()).or_default()
-                {
-                    value.clone_from(default);
-                }
-            }
-        }
-        data
-    }
-
-    /// Without a schema, a missing field is null.
-    fn copy_field(self, record: &mut Record, name: &str) -> anyhow::Result<Data> {
-        let data = self.of(record);
-        let value = fields::fields(&mut data.value, None)?.get(name).unwrap_or(&Value::Null);
-        let schema = data.schema.as_deref().map(|schema| fields::member(schema, name)).transpose()?;
-        Ok(Data { value: value.or_default_of(schema.as_deref().filter(|_| self.replaces_null)).clone(), schema })
-    }
-}
-
-impl Transform for Filter {
-    fn apply(&mut self, _: &mut Record) -> anyhow::Result<()> {
-        Ok(())
-    }
-
-    fn keeps(&mut self, _: &Record) -> anyhow::Result<bool> {
-        Ok(false)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use vltava_connect_converters::Converter;
     use vltava_types::Offset;
 
     use super::*;

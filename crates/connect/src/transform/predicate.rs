@@ -3,6 +3,8 @@
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Value};
 use vltava_pattern::Pattern;
 
+use super::interface::PLUGIN_VERSION;
+
 const PACKAGE: &str = "org.apache.kafka.connect.transforms.predicates.";
 
 type Build = fn(&Config) -> Result<Predicate, ConfigError>;
@@ -31,12 +33,12 @@ pub(crate) fn classes() -> [(String, &'static [Setting]); 3] {
 impl Predicate {
     pub(super) fn new(connector: &Config, alias: &str) -> Result<Self, ConfigError> {
         let config = connector.section(&format!("predicates.{alias}."));
-        let class = config.text("type")?.trim_start_matches(super::PACKAGE).trim_start_matches("predicates.");
+        let class = config.text("type")?.trim_start_matches(PACKAGE).trim_start_matches("predicates.");
         let Some((_, settings, build)) = CLASSES.into_iter().find(|(name, ..)| *name == class) else {
             let available = CLASSES.map(|(name, ..)| name).join(", ");
             return Err(config.invalid("type", format!("the available predicates are {available}")));
         };
-        let common = [Setting::required("type", Kind::String, "The class of the predicate."), super::PLUGIN_VERSION];
+        let common = [Setting::required("type", Kind::String, "The class of the predicate."), PLUGIN_VERSION];
         build(&config.declared(&[&common, settings].concat(), &[])?)
     }
 

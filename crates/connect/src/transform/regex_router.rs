@@ -5,7 +5,7 @@ use std::sync::Arc;
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting};
 use vltava_pattern::{Pattern, Replacement};
 
-use super::{Arguments, Built, Transform};
+use super::interface::{Arguments, Built, Transform};
 
 pub(super) struct RegexRouter(Renaming);
 

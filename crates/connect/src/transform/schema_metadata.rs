@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use vltava_connect_api::{Kind, Record, Schema, SchemaCache, Setting, Value};
 
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
 
 pub(super) struct SetSchemaMetadata {
     target: Target,

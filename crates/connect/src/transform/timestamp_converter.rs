@@ -9,8 +9,8 @@ use vltava_connect_api::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS
 use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 use vltava_host::clock;
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 const FORMS: &[(&str, Form)] = &[
     ("string", Form::String),

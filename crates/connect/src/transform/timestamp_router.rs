@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use vltava_connect_api::time::DateFormat;
 use vltava_connect_api::{Kind, Record, Setting};
 
-use super::{Arguments, Built, Transform};
+use super::interface::{Arguments, Built, Transform};
 
 pub(super) struct TimestampRouter {
     topic_format: String,

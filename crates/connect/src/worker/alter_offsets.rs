@@ -12,10 +12,13 @@ use vltava_connect_api::Offsets;
 use vltava_types::ErrorCode;
 
 use super::clients::Clients;
-use super::pipeline::{Definition, End, Pipeline};
+use super::definition::Definition;
+use super::error::WorkerError;
+use super::pipeline::{End, Pipeline};
+use super::shared::Shared;
 use super::source_output::{Output, committed_offsets};
 use super::status::Status;
-use super::{Shared, TargetState, WorkerError};
+use super::target_state::TargetState;
 
 /// If a task stops during a rebalance, its group takes no offsets from outside until that rebalance ends.
 const EMPTY_GROUP_TIMEOUT: Duration = Duration::from_secs(15);

@@ -8,6 +8,7 @@ use vltava_connect_converters::{self as converter, Converter};
 use super::clients::{self, Clients};
 use super::distributed::settings::{self as group_settings, GroupConfig};
 use super::rest_config::{self, RestConfig};
+use super::storage_topic::StorageTopic;
 use crate::secrets::Providers;
 use crate::{Origin, ReadProperties};
 
@@ -68,30 +69,6 @@ pub struct WorkerConfig {
     pub(super) offset_topic: StorageTopic,
     /// `None` in standalone mode.
     pub(super) group: Option<GroupConfig>,
-}
-
-/// A compacted topic of the worker's own.
-#[derive(Clone)]
-pub(super) struct StorageTopic {
-    /// The prefix of its settings, such as `offset.storage.`.
-    pub(super) prefix: &'static str,
-    pub(super) name: String,
-    pub(super) partitions: i32,
-    pub(super) replication_factor: i16,
-    pub(super) configs: Properties,
-}
-
-impl StorageTopic {
-    pub(super) fn new(worker: &Config, prefix: &'static str) -> Result<Self, ConfigError> {
-        let section = worker.section(prefix);
-        Ok(Self {
-            prefix,
-            name: section.text("topic")?.to_owned(),
-            partitions: section.number("partitions", -1)?,
-            replication_factor: section.number("replication.factor", -1)?,
-            configs: [("cleanup.policy".to_owned(), "compact".to_owned())].into(),
-        })
-    }
 }
 
 impl WorkerConfig {

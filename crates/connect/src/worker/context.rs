@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use vltava_connect_api::InvalidRecord;
 
-use super::Shared;
 use super::clients::Clients;
-use super::pipeline::Definition;
+use super::definition::Definition;
+use super::shared::Shared;
 use super::status::Status;
 use crate::secrets::Secrets;
 

@@ -9,7 +9,8 @@ use vltava_host::clock;
 use vltava_protocol::batch::RecordHeader;
 
 use super::accepted::Accepted;
-use super::clients::{CheckedProducer, Clients};
+use super::checked_producer::CheckedProducer;
+use super::clients::Clients;
 use super::context::Context;
 
 pub(super) struct DeadLetters {
@@ -52,7 +53,7 @@ impl DeadLetterOptions {
 impl DeadLetters {
     pub(super) async fn open(options: DeadLetterOptions, clients: &Clients) -> anyhow::Result<Self> {
         clients.ensure_topic(&options.topic, 1, options.replication_factor, &Properties::new()).await?;
-        Ok(Self { options, producer: clients.checked_producer(), accepted: Accepted::new(&clients.producer) })
+        Ok(Self { options, producer: CheckedProducer::new(clients), accepted: Accepted::new(&clients.producer) })
     }
 
     /// If the topic refuses the record, that is a gap, and a letter without the record says where it is.

@@ -2,9 +2,10 @@
 
 use vltava_connect_api::Properties;
 
-use super::pipeline::Definition;
+use super::definition::Definition;
+use super::shared::Shared;
 use super::status::Report;
-use super::{Shared, TargetState};
+use super::target_state::TargetState;
 
 /// A connector at one moment, with its secrets masked.
 pub(crate) struct Description {

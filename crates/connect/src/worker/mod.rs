@@ -2,12 +2,17 @@
 
 mod accepted;
 mod alter_offsets;
+mod change;
+mod checked_producer;
 mod clients;
 mod config;
 mod context;
 mod dead_letters;
+pub(crate) mod definition;
 pub(crate) mod description;
 pub(crate) mod distributed;
+mod epoch_guard;
+mod error;
 mod follower;
 mod offset_file;
 mod offset_topic;
@@ -15,6 +20,7 @@ pub(crate) mod pipeline;
 mod refusals;
 pub(crate) mod rest_config;
 mod rewinds;
+mod shared;
 mod sink_options;
 mod sink_task;
 mod source_options;
@@ -22,29 +28,33 @@ mod source_output;
 mod source_task;
 mod standalone;
 pub(crate) mod status;
+mod storage_topic;
 mod store;
 mod supervisor;
+mod target_state;
 mod topic_creation;
 
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize as _;
 use serde_json::{Number, Value};
+use vltava_connect_api::{Config, ConfigError, Offsets, Properties};
 
 use crate::{Origin, Plugins};
+use change::{Change, Configure};
 use clients::Clients;
+use definition::Definition;
 use description::Description;
 use distributed::{Distributed, Topics};
 use offset_file::OffsetFile;
-use pipeline::Definition;
+use shared::Shared;
 use standalone::Standalone;
 use store::Store;
-use vltava_connect_api::{Config, ConfigError, Offsets, Properties};
 
 pub use config::WorkerConfig;
-
-const MAX_CONNECTORS: usize = 256;
+pub use error::WorkerError;
+pub use target_state::TargetState;
 
 /// Runs connectors until [`Worker::stop`].
 pub struct Worker {
@@ -64,71 +74,6 @@ pub struct NewConnector {
     /// Includes `name` and `connector.class`.
     pub properties: Properties,
     pub initial_state: TargetState,
-}
-
-/// What a connector should be doing. A paused or stopped one holds no files or connections.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum TargetState {
-    #[default]
-    Running,
-    Paused,
-    /// Its offsets may be altered.
-    Stopped,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum WorkerError {
-    #[error("Connector {0} not found")]
-    NotFound(String),
-    #[error("Connector {0} already exists")]
-    AlreadyExists(String),
-    #[error("Connector configuration is invalid: {0}")]
-    Config(ConfigError),
-    #[error("{0}")]
-    Invalid(String),
-    #[error(transparent)]
-    Failed(#[from] anyhow::Error),
-}
-
-/// What the worker shares with its tasks.
-pub(crate) struct Shared {
-    pub(crate) config: WorkerConfig,
-    pub(crate) plugins: Plugins,
-    store: Store,
-}
-
-/// A change to one connector. A worker, or a group's leader, makes one change at a time.
-enum Change<'a> {
-    Configure(Configure<'a>),
-    SetState(TargetState),
-    Restart { only_failed: bool },
-    AlterOffsets(Option<Offsets>),
-    Delete,
-}
-
-enum Configure<'a> {
-    Create(Definition, TargetState),
-    /// See [`Worker::put`].
-    Edit(Edit<'a>),
-}
-
-type Edit<'a> = Box<dyn FnOnce(Option<Properties>) -> Result<Properties, WorkerError> + Send + 'a>;
-
-impl TargetState {
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Running => "RUNNING",
-            Self::Paused => "PAUSED",
-            Self::Stopped => "STOPPED",
-        }
-    }
-}
-
-impl From<ConfigError> for WorkerError {
-    fn from(error: ConfigError) -> Self {
-        Self::Config(error)
-    }
 }
 
 impl NewConnector {
@@ -304,34 +249,5 @@ impl Worker {
             Mode::Standalone(worker) => worker.change(name, change).await,
             Mode::Distributed(worker) => worker.change(name, change).await,
         }
-    }
-}
-
-impl Configure<'_> {
-    /// The connector's new settings, and its state if it is new. `count` is the number of existing connectors.
-    fn decide(
-        self,
-        worker: &Shared,
-        old: Option<&Definition>,
-        count: usize,
-    ) -> Result<(Definition, TargetState), WorkerError> {
-        if old.is_none() && count >= MAX_CONNECTORS {
-            return Err(WorkerError::Invalid(format!("there can be at most {MAX_CONNECTORS} connectors")));
-        }
-        let edit = match (self, old) {
-            (Self::Create(..), Some(old)) => return Err(WorkerError::AlreadyExists(old.name().to_owned())),
-            (Self::Create(definition, initial_state), None) => return Ok((definition, initial_state)),
-            (Self::Edit(edit), _) => edit,
-        };
-        let masked = old.map(|old| old.masked(old.plugin(worker).ok()));
-        let mut properties = edit(masked.clone())?;
-        for (setting, value) in &mut properties {
-            if let Some((old, masked)) = old.zip(masked.as_ref())
-                && masked.get(setting) == Some(value)
-            {
-                value.clone_from(&old.properties[setting]);
-            }
-        }
-        Ok((Definition { properties, origin: Origin::Rest }, TargetState::Running))
     }
 }

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
-use vltava_connect_api::{Config, ConfigError, Kind, Properties, Setting, mask};
+use vltava_connect_api::{Config, ConfigError, Kind, Setting};
 use vltava_connect_converters::{self as converter, Converter};
 
-use super::Shared;
 use super::clients::{Clients, OVERRIDE_PREFIXES};
+use super::definition::Definition;
+use super::shared::Shared;
 use super::sink_options::SinkOptions;
 use super::source_options::SourceOptions;
 use super::store::Store;
 use super::topic_creation::TopicCreation;
-use crate::Origin;
 use crate::plugins::{AnySink, AnySource, Factory, Plugin};
 use crate::secrets::Secrets;
 use crate::transform::Transforms;
@@ -50,13 +50,6 @@ const COMMON_SETTINGS: &[Setting] = &[
     Setting::superseded("connector.plugin.version", "the plugins are built in"),
 ];
 
-/// A connector's settings as given, with references unresolved.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Definition {
-    pub(crate) properties: Properties,
-    pub(crate) origin: Origin,
-}
-
 pub(super) struct Pipeline {
     pub(super) end: End,
     pub(super) stages: Stages,
@@ -86,10 +79,6 @@ pub(crate) fn settings(plugin: &Plugin) -> Vec<Setting> {
 }
 
 impl Definition {
-    pub(super) fn name(&self) -> &str {
-        self.properties.get("name").map_or("", |name| name.trim())
-    }
-
     pub(super) fn plugin<'a>(&self, worker: &'a Shared) -> Result<&'a Plugin, ConfigError> {
         worker.plugins.find(Config::new(self.properties.clone()).text("connector.class")?)
     }
@@ -164,15 +153,5 @@ impl Definition {
             tolerates_errors: config.choice("errors.tolerance", &[("none", false), ("all", true)])?,
         };
         Ok(Pipeline { end, stages, clients, secrets, warnings: config.take_warnings() })
-    }
-
-    /// The settings as they may be shown.
-    pub(crate) fn masked(&self, plugin: Option<&Plugin>) -> Properties {
-        let settings = plugin.map_or(&[][..], |plugin| plugin.settings);
-        let mask = |name: &str, value: &str| {
-            let is_password = settings.iter().any(|setting| setting.name == name && setting.kind == Kind::Password);
-            if is_password { mask::mask_password(value) } else { mask::mask(name, value) }
-        };
-        self.properties.iter().map(|(name, value)| (name.clone(), mask(name, value))).collect()
     }
 }

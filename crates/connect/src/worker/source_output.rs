@@ -12,13 +12,16 @@ use vltava_client::producer::{TransactionError, TransactionFailure};
 use vltava_client::{ProduceError, ProducerRecord, TransactionalProducer};
 use vltava_connect_api::Offsets;
 
-use super::clients::{CheckedProducer, Clients, FirstFailure, LateRefusal, is_refusal};
+use super::checked_producer::{CheckedProducer, FirstFailure, LateRefusal, is_refusal};
+use super::clients::Clients;
 use super::context::Context;
+use super::distributed::check_compaction;
+use super::follower;
 use super::offset_topic::{FENCE_KEY, OffsetEncoder, OffsetImage};
+use super::shared::Shared;
 use super::source_options::SourceOptions;
 use super::status::Status;
 use super::store::Store;
-use super::{Shared, distributed, follower};
 
 pub(super) struct Output<'a> {
     worker: &'a Shared,
@@ -70,16 +73,16 @@ impl<'a> Output<'a> {
                 let producer = Box::new(clients.transactional_producer(id).await?);
                 Mode::ExactlyOnce { producer, failure: FirstFailure::default(), uncommitted_records: 0 }
             }
-            Store::File(_) => Mode::AtLeastOnce(clients.checked_producer(), None),
+            Store::File(_) => Mode::AtLeastOnce(CheckedProducer::new(clients), None),
             Store::Topics(topics) => {
                 let [of_task, of_worker] = topics.claim_epoch(connector, clients).await?;
-                let producer = clients.fencing_producer(&of_task);
+                let producer = CheckedProducer::fencing(clients, &of_task);
                 if let Some(topic) = &topic {
                     ensure_topic(worker, clients, topic).await?;
                     producer.fence(topic, FENCE_KEY).await?;
                     Mode::AtLeastOnce(producer, None)
                 } else {
-                    let offset_producer = topics.clients.fencing_producer(&of_worker);
+                    let offset_producer = CheckedProducer::fencing(&topics.clients, &of_worker);
                     offset_producer.fence(&topics.offsets.topic, FENCE_KEY).await?;
                     Mode::AtLeastOnce(producer, Some(offset_producer))
                 }
@@ -240,7 +243,7 @@ async fn ensure_topic(worker: &Shared, clients: &Clients, topic: &str) -> anyhow
     let like = &worker.config.offset_topic;
     clients.ensure_topic(topic, like.partitions, like.replication_factor, &like.configs).await?;
     if worker.config.group.is_some() {
-        distributed::check_compaction(&mut clients.admin().await?, "offsets.storage.", topic).await?;
+        check_compaction(&mut clients.admin().await?, "offsets.storage.", topic).await?;
     }
     Ok(())
 }

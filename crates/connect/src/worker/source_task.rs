@@ -15,7 +15,7 @@ use vltava_connect_converters::RegistryFailure;
 use vltava_host::clock;
 
 use super::accepted::{self, Accepted};
-use super::clients::LateRefusal;
+use super::checked_producer::LateRefusal;
 use super::context::Context;
 use super::pipeline::Stages;
 use super::refusals::{Refusals, Replay};

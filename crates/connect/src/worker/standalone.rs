@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::alter_offsets;
+use super::change::Change;
+use super::definition::Definition;
 use super::description::{Description, Placement};
-use super::pipeline::Definition;
+use super::error::WorkerError;
+use super::shared::Shared;
 use super::status::Status;
 use super::supervisor::Supervisor;
-use super::{Change, Shared, TargetState, WorkerError, alter_offsets};
+use super::target_state::TargetState;
 
 pub(super) struct Standalone {
     shared: Arc<Shared>,

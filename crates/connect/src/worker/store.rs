@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use vltava_connect_api::Offsets;
 
+use super::definition::Definition;
 use super::distributed::Topics;
 use super::offset_file::OffsetFile;
 use super::offset_topic::OffsetEncoder;
-use super::pipeline::Definition;
 
 pub(super) enum Store {
     File(OffsetFile),

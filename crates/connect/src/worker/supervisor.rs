@@ -13,10 +13,12 @@ use vltava_host::task::{self, JoinHandle};
 use vltava_types::Backoff;
 
 use super::context::{Context, stopped};
-use super::pipeline::{Definition, End, Pipeline};
+use super::definition::Definition;
+use super::pipeline::{End, Pipeline};
 use super::refusals::{Refusals, Replay};
+use super::shared::Shared;
 use super::status::Status;
-use super::{Shared, sink_task, source_task};
+use super::{sink_task, source_task};
 
 /// Dropping it also asks the task to stop.
 pub(super) struct Supervisor {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, bail};
 use vltava_connect_api::{Fields, Value};
 
-use super::parameters::hex;
+use super::literal::hex;
 
 const LINE_STRING: u32 = 2;
 const POLYGON: u32 = 3;

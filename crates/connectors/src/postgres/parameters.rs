@@ -19,8 +19,9 @@ use vltava_connect_converters::json;
 use super::calendar::{Moment, TimeOfDay};
 use super::destination::{Column, Scalar, Shape};
 use super::driver::TimeZone;
+use super::literal::{self, hex};
+use super::logical;
 use super::statement::Cell;
-use super::{literal, logical};
 
 pub(super) const COERCION: Setting = Setting::with_default(
     "vltava.coercion.enable",
@@ -440,14 +441,4 @@ fn map_members(text: &str, column: &Column, convert: ConvertMember<'_>) -> anyho
 /// Converts the elements within this many levels of array literals.
 fn map_arrays(text: &str, levels: i32, convert: literal::Convert<'_>) -> anyhow::Result<String> {
     if levels == 0 { convert(text) } else { literal::map_array(text, &|text| map_arrays(text, levels - 1, convert)) }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(2 + 2 * bytes.len());
-    text.push_str("\\x");
-    text.extend(
-        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(DIGITS[usize::from(digit)])),
-    );
-    text
 }

@@ -1,40 +1,168 @@
-//! Checks that the modules of a folder do not import each other in a cycle. A module may use what its parent exports.
+//! Checks that modules do not import each other in a cycle. Unit tests may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use crate::workspace;
+
+/// The names from a crate's root down to a module or an item.
+type ItemPath = Vec<String>;
+
+/// A module may use what its parent exports.
 #[test]
 fn the_brokers_request_handlers_and_share_partitions_have_no_import_cycle() {
+    let broker = Crate::read("broker");
     for parent in ["api", "shares"] {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/src").join(parent);
-        let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
-        for path in folder.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()) {
-            let module = path.file_stem().expect("a name").to_string_lossy().into_owned();
-            let others = imported(&path, parent, 1).into_iter().filter(|name| *name != module);
-            imports.entry(module.clone()).or_default().extend(others);
-        }
-        assert!(imports.values().flatten().any(|name| imports.contains_key(name)), "found no import in {parent}");
-        // A module is in no cycle if it imports none of the remaining ones, or none of them imports it.
-        while let Some((module, _)) = imports.iter().find(|(module, names)| {
-            !names.iter().any(|name| imports.contains_key(name))
-                || !imports.values().any(|names| names.contains(*module))
-        }) {
-            imports.remove(&module.clone());
-        }
-        assert!(imports.is_empty(), "these modules of {parent} import each other: {:?}", imports.keys());
+        let child = |path: &ItemPath| path.get(..2).filter(|start| start[0] == parent).map(<[String]>::to_vec);
+        let edges = broker.uses().filter_map(|(module, used)| Some((child(module)?, child(used)?)));
+        assert_no_cycle(parent, edges);
     }
 }
 
-/// The names that a file or folder takes from the module `parent`, which is `depth` levels above it.
-fn imported(path: &Path, parent: &str, depth: usize) -> Vec<String> {
-    if let Ok(entries) = path.read_dir() {
-        return entries.flat_map(|entry| imported(&entry.expect("an entry").path(), parent, depth + 1)).collect();
+/// An item counts for the file that defines it, so a `mod.rs` cannot hold what the modules that it uses need.
+#[test]
+fn the_files_of_connect_have_no_import_cycle() {
+    const EXEMPT: [&str; 1] = ["cdc"];
+    for name in ["connect-api", "connect-converters", "connectors", "connect"] {
+        let source = Crate::read(name);
+        let is_checked = |module: &ItemPath| module.first().is_none_or(|first| !EXEMPT.contains(&first.as_str()));
+        let uses = source.uses().filter(|(module, _)| is_checked(module));
+        assert_no_cycle(name, uses.filter_map(|(module, used)| Some((module.clone(), source.definer(used)?))));
     }
-    let prefix = format!("crate::{parent}::");
-    let text = std::fs::read_to_string(path).expect("a source file").replace(&"super::".repeat(depth), &prefix);
-    let paths = text.split(&prefix).skip(1).flat_map(|rest| match rest.strip_prefix('{') {
-        Some(group) => group.split_once(';').expect("an import ends").0.split(',').collect(),
-        None => vec![rest],
-    });
-    paths.map(|path| path.trim_start().chars().take_while(|it| it.is_alphanumeric() || *it == '_').collect()).collect()
+}
+
+fn assert_no_cycle(place: &str, edges: impl Iterator<Item = (ItemPath, ItemPath)>) {
+    let mut edges: BTreeSet<_> = edges.filter(|(from, to)| from != to).collect();
+    assert!(!edges.is_empty(), "found no import in {place}");
+    // An import is in no cycle if nothing leads to its start, or away from its end.
+    loop {
+        let (starts, ends): (BTreeSet<_>, BTreeSet<_>) = edges.iter().cloned().unzip();
+        if edges.extract_if(.., |(from, to)| !ends.contains(from) || !starts.contains(to)).count() == 0 {
+            break;
+        }
+    }
+    let lines: Vec<_> = edges.iter().map(|(from, to)| format!("{} uses {}", from.join("::"), to.join("::"))).collect();
+    assert!(lines.is_empty(), "these modules of {place} import each other:\n{}", lines.join("\n"));
+}
+
+struct Crate(BTreeMap<ItemPath, Module>);
+
+#[derive(Default)]
+struct Module {
+    /// The path of each name that a `use` declares.
+    imports: BTreeMap<String, ItemPath>,
+    /// The paths in its code. A re-export alone is no use.
+    uses: BTreeSet<ItemPath>,
+}
+
+impl Crate {
+    fn read(folder: &str) -> Self {
+        let mut source = Self(BTreeMap::new());
+        source.add(&workspace::root().join("crates").join(folder).join("src"), &[]);
+        source
+    }
+
+    fn add(&mut self, folder: &Path, parent: &[String]) {
+        for path in folder.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()) {
+            let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
+            let mut module = parent.to_vec();
+            module.extend((name != "mod" && name != "lib").then(|| name.clone()));
+            if path.is_dir() {
+                self.add(&path, &module);
+            } else if !name.ends_with("tests") {
+                let text = std::fs::read_to_string(&path).expect("a source file");
+                self.0.insert(module.clone(), Module::parse(&text, &module));
+            }
+        }
+    }
+
+    fn uses(&self) -> impl Iterator<Item = (&ItemPath, &ItemPath)> {
+        self.0.iter().flat_map(|(path, module)| module.uses.iter().map(move |used| (path, used)))
+    }
+
+    /// The module that defines an item, through any re-exports. `None` for a module, and for another crate's item.
+    fn definer(&self, path: &[String]) -> Option<ItemPath> {
+        let length = (0..=path.len()).rfind(|length| self.0.contains_key(&path[..*length]))?;
+        let (module, (name, rest)) = (&path[..length], path[length..].split_first()?);
+        match self.0[module].imports.get(name) {
+            Some(imported) if imported.is_empty() => None,
+            Some(imported) => self.definer(&[imported, rest].concat()),
+            None => Some(module.to_vec()),
+        }
+    }
+}
+
+impl Module {
+    fn parse(text: &str, own_path: &[String]) -> Self {
+        let text = text.split("mod tests {").next().expect("split gives at least one part");
+        let (mut declarations, mut children, mut code) = (Vec::new(), BTreeSet::new(), String::new());
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        while let Some(line) = lines.next() {
+            let line = match line.strip_prefix("pub(") {
+                Some(rest) => rest.split_once(") ").expect("a visibility ends").1,
+                None => line.trim_start_matches("pub "),
+            };
+            if let Some(start) = line.strip_prefix("use ") {
+                let mut tree = start.to_owned();
+                while !tree.ends_with(';') {
+                    tree += lines.next().expect("an import ends");
+                }
+                declarations.extend(flatten(&tree));
+            } else if let Some(name) = line.strip_prefix("mod ") {
+                children.insert(name.trim_end_matches(';'));
+            } else {
+                code.extend([line, "\n"]);
+            }
+        }
+        // Empty unless it starts in this crate.
+        let absolute = |written: &str| -> ItemPath {
+            let mut names = written.split("::").filter(|name| *name != "self").peekable();
+            let mut path = match names.peek() {
+                Some(&"crate") => Vec::new(),
+                Some(first) if *first == "super" || children.contains(first) => own_path.to_vec(),
+                _ => return Vec::new(),
+            };
+            names.for_each(|name| match name {
+                "crate" => {}
+                "super" => _ = path.pop(),
+                _ => path.push(name.to_owned()),
+            });
+            path
+        };
+        let mut module = Self::default();
+        for declaration in &declarations {
+            let (written, alias) = declaration.split_once(" as ").unwrap_or((declaration, "_"));
+            let last = written.trim_end_matches("::self").rsplit("::").next().expect("a name");
+            module.imports.insert(if alias == "_" { last } else { alias }.to_owned(), absolute(written));
+            module.uses.extend((declaration.ends_with(" as _") || last == "*").then(|| absolute(written)));
+        }
+        for word in code.split(|next: char| !next.is_alphanumeric() && !"_:".contains(next)) {
+            let word = word.trim_matches(':');
+            let mut names = word.split("::").map(str::to_owned);
+            match names.next().and_then(|first| module.imports.get(&first)) {
+                Some(imported) if imported.is_empty() => {}
+                Some(imported) => _ = module.uses.insert(imported.iter().cloned().chain(names).collect()),
+                None => _ = module.uses.insert(absolute(word)),
+            }
+        }
+        module.uses.remove(&Vec::new());
+        module
+    }
+}
+
+/// The paths of a `use` tree, such as `a::b` and `a::c as d` for `a::{b, c as d};`.
+fn flatten(tree: &str) -> Vec<String> {
+    let (mut paths, mut prefixes) = (Vec::new(), Vec::new());
+    for piece in tree.split_inclusive(['{', '}', ',', ';']) {
+        let (text, end) = piece.split_at(piece.len() - 1);
+        match (text.trim(), end) {
+            (prefix, "{") => prefixes.push(prefix),
+            ("", _) => {}
+            (name, _) => paths.push(prefixes.concat() + name),
+        }
+        if end == "}" {
+            prefixes.pop();
+        }
+    }
+    paths
 }

@@ -1,7 +1,7 @@
 //! Compares the layer table of docs/ARCHITECTURE.md with the dependencies that the crates declare.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::workspace;
 
@@ -9,6 +9,12 @@ type Layers = BTreeMap<String, BTreeSet<String>>;
 
 fn folder(package: &str) -> &str {
     package.strip_prefix("vltava-").unwrap_or(package)
+}
+
+/// All files below a folder.
+fn files(path: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = path.read_dir() else { return vec![path.to_owned()] };
+    entries.flat_map(|entry| files(&entry.expect("an entry").path())).collect()
 }
 
 /// What the table allows, by crate folder.
@@ -85,6 +91,13 @@ fn pure_crates_name_no_runtime_and_no_host() {
 }
 
 #[test]
+fn the_connect_worker_names_connectors_only_in_its_list_of_plugins() {
+    let source = workspace::root().join("crates/connect/src");
+    let is_user = |file: &PathBuf| std::fs::read_to_string(file).expect("a file").contains("vltava_connectors");
+    assert_eq!(files(&source).into_iter().filter(is_user).collect::<Vec<_>>(), [source.join("plugins.rs")]);
+}
+
+#[test]
 fn json_is_parsed_through_the_json_crate() {
     /// Apart from the first, these build no `serde_json::Value` with their direct calls.
     const EXEMPT: [&str; 7] = [
@@ -97,15 +110,12 @@ fn json_is_parsed_through_the_json_crate() {
         "schema/src/json.rs",
     ];
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");
-    let mut pending = vec![crates.to_owned()];
-    while let Some(path) = pending.pop() {
+    for path in files(crates) {
         let name = path.strip_prefix(crates).expect("a path below the folder").to_string_lossy();
         if name.contains("tests") || EXEMPT.iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
-        if path.is_dir() {
-            pending.extend(path.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path()));
-        } else if name.ends_with(".rs") {
+        if name.ends_with(".rs") {
             let text = std::fs::read_to_string(&path).expect("a source file");
             let code = text.split("mod tests {").next().expect("split gives at least one part");
             for parser in ["from_slice", "from_str", "from_reader", "Deserializer"] {

@@ -6,9 +6,9 @@ use anyhow::ensure;
 use vltava_connect_api::{Data, Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 
 use super::is_envelope;
-use crate::transform::fields::fields;
+use crate::transform::interface::{Arguments, Built, Transform};
 use crate::transform::regex_router::Renaming;
-use crate::transform::{Arguments, Built, Transform};
+use crate::transform::structs::fields;
 
 const CACHE: &str = "the cache has a fixed size";
 

@@ -10,8 +10,8 @@ use vltava_connect_converters::{Converter, header};
 use vltava_protocol::batch::RecordHeader;
 
 use super::{field, is_envelope, route, take_field};
-use crate::transform::fields::{fields, member, with_fields};
-use crate::transform::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use crate::transform::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use crate::transform::structs::{fields, member, with_fields};
 
 const MODE: &str = "delete.tombstone.handling.mode";
 const OLD_DELETE_MODE: &str = "delete.handling.mode";

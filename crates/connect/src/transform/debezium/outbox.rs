@@ -10,9 +10,9 @@ use vltava_types::TimestampMs;
 
 use super::json_payload::Expansion;
 use super::{field, is_envelope, route, take_field};
-use crate::transform::fields::member;
+use crate::transform::interface::{Arguments, Built, Transform};
 use crate::transform::regex_router::Renaming;
-use crate::transform::{Arguments, Built, Transform};
+use crate::transform::structs::member;
 
 const ID: &str = "table.field.event.id";
 const KEY: &str = "table.field.event.key";

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use vltava_client::ConsumerRecord;
 use vltava_connect_api::Properties;
 
+use crate::worker::definition::Definition;
 use crate::worker::follower::Image;
-use crate::worker::pipeline::Definition;
 use crate::{Origin, TargetState};
 
 /// A key and its value. Null is a tombstone.

@@ -7,49 +7,21 @@
 //! A task claims its epoch with a record in the config topic, which counts only if no other claim has intervened. It then
 //! fences the offset topic, so that no earlier task can commit past the offsets from which it starts.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, ensure};
-use tokio::sync::Mutex;
-use vltava_client::{Admin, ProduceError};
-use vltava_types::{ErrorCode, ProducerEpoch, ProducerId};
+use vltava_types::{ProducerEpoch, ProducerId};
 
 use super::Topics;
 use super::config_image::{self, Claim, Fencing};
 use crate::WorkerConfig;
-use crate::worker::clients::{Clients, Outcome};
-use crate::worker::follower::{self, Ends};
+use crate::worker::clients::Clients;
+use crate::worker::epoch_guard::Epoch;
 
 /// The tasks take new producer ids after this epoch.
 const LAST_EPOCH: i16 = i16::MAX - 1;
-
-/// With more topics, all are looked up again.
-const MAX_GUARDED_TOPICS: usize = 10_000;
-
-#[derive(Clone)]
-pub(in crate::worker) struct Epoch {
-    pub(in crate::worker) producer_id: ProducerId,
-    pub(in crate::worker) producer_epoch: ProducerEpoch,
-    /// The offset of the claim.
-    offset: Option<i64>,
-    /// Whether a partition has seen this epoch or a higher one from another producer.
-    has_conflict: Arc<AtomicBool>,
-}
-
-/// Detects an epoch that was claimed twice, because the config topic has lost records. A leader could otherwise take a
-/// new batch for a duplicate of the other producer's, and acknowledge it with that batch's offset.
-pub(in crate::worker) struct Guard {
-    has_conflict: Arc<AtomicBool>,
-    lookup: Mutex<(Admin, HashMap<String, Arc<TopicGuard>>)>,
-}
-
-pub(in crate::worker) struct TopicGuard {
-    has_conflict: Arc<AtomicBool>,
-    /// From before the producer's first record.
-    pub(in crate::worker) ends: Ends,
-}
 
 impl Topics {
     /// For the task's producer and for the worker's, which can belong to different clusters.
@@ -126,39 +98,5 @@ impl Topics {
             self.write_configs(vec![config_image::fencing(connector, &Fencing { task_count: 1, ..last })]).await?;
         }
         Ok(())
-    }
-}
-
-impl Guard {
-    pub(in crate::worker) fn new(epoch: &Epoch, admin: Admin) -> Self {
-        Self { has_conflict: Arc::clone(&epoch.has_conflict), lookup: Mutex::new((admin, HashMap::new())) }
-    }
-
-    pub(in crate::worker) async fn of_topic(&self, topic: &str) -> anyhow::Result<Arc<TopicGuard>> {
-        let (admin, topics) = &mut *self.lookup.lock().await;
-        if let Some(guard) = topics.get(topic) {
-            return Ok(Arc::clone(guard));
-        }
-        if topics.len() >= MAX_GUARDED_TOPICS {
-            topics.clear();
-        }
-        let ends = follower::end_offsets(admin, topic).await?;
-        let guard = Arc::new(TopicGuard { has_conflict: Arc::clone(&self.has_conflict), ends });
-        topics.insert(topic.to_owned(), Arc::clone(&guard));
-        Ok(guard)
-    }
-}
-
-impl TopicGuard {
-    pub(in crate::worker) fn check(&self, outcome: Outcome) -> Outcome {
-        use ErrorCode::InvalidProducerEpoch;
-        let outcome = outcome.and_then(|written| match written.offset.zip(self.ends.get(&written.partition)) {
-            Some((offset, end)) if offset < *end => Err(ProduceError::Refused(InvalidProducerEpoch)),
-            _ => Ok(written),
-        });
-        if matches!(outcome, Err(ProduceError::Refused(InvalidProducerEpoch))) {
-            self.has_conflict.store(true, Ordering::Relaxed);
-        }
-        outcome
     }
 }

@@ -13,8 +13,10 @@ use super::assignment::Plan;
 use super::config_image::{self, Connector, Entry};
 use super::status_image::{StatusImage, UNASSIGNED};
 use super::{Topics, publisher, topics};
-use crate::worker::pipeline::Definition;
-use crate::worker::{Change, Shared, alter_offsets};
+use crate::worker::alter_offsets;
+use crate::worker::change::Change;
+use crate::worker::definition::Definition;
+use crate::worker::shared::Shared;
 use crate::{TargetState, WorkerError};
 
 /// For each read and write of the config topic.

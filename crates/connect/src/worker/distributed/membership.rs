@@ -24,7 +24,7 @@ use vltava_types::ErrorCode;
 
 use super::Topics;
 use super::assignment::{self, Assignment, Plan, Round, Subscription};
-use super::config_image::ConfigImage;
+use super::generation::Generation;
 use super::runners::Runners;
 
 const PROTOCOL_TYPE: &str = "connect";
@@ -37,16 +37,6 @@ const HEARTBEAT_VERSION: i16 = 3;
 const LEAVE_GROUP_VERSION: i16 = 3;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-
-/// An assignment, as one member has received it.
-pub(super) struct Generation {
-    member_id: String,
-    pub(super) assignment: Assignment,
-    /// Only the leader has it.
-    pub(super) plan: Option<Plan>,
-    /// When the lost connectors stop waiting.
-    delay_end: Instant,
-}
 
 pub(super) struct Member {
     topics: Arc<Topics>,
@@ -67,22 +57,6 @@ struct OtherGroup {
     group: String,
     theirs: String,
     own: String,
-}
-
-impl Generation {
-    pub(super) fn owns(&self, connector: &str) -> bool {
-        self.assignment.owned.contains(connector)
-    }
-
-    pub(super) const fn is_leader(&self) -> bool {
-        self.plan.is_some()
-    }
-
-    /// Whether the assignment was made for other connectors than the image has.
-    fn is_outdated(&self, image: &ConfigImage) -> bool {
-        (self.is_leader() || self.assignment.config_offset <= image.end_offset)
-            && assignment::fingerprint(image.connectors.keys()) != self.assignment.fingerprint
-    }
 }
 
 impl Member {

@@ -6,7 +6,8 @@
 
 mod assignment;
 mod config_image;
-pub(super) mod epochs;
+mod epochs;
+mod generation;
 mod leader;
 mod membership;
 mod publisher;
@@ -23,9 +24,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 use vltava_host::task::{self, JoinHandle};
 
+use super::change::Change;
 use super::description::{Description, Placement};
+use super::error::WorkerError;
+use super::shared::Shared;
 use super::status::Report;
-use super::{Change, Shared, WorkerError};
 use config_image::Connector;
 use leader::Leader;
 use membership::Member;

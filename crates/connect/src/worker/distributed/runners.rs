@@ -11,7 +11,7 @@ use super::Topics;
 use super::config_image::Connector;
 use super::status_image::Applied;
 use crate::TargetState;
-use crate::worker::Shared;
+use crate::worker::shared::Shared;
 use crate::worker::status::Status;
 use crate::worker::supervisor::Supervisor;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vltava_connect_api::{Config, ConfigError, Kind, Setting};
 
-use crate::worker::config::StorageTopic;
+use crate::worker::storage_topic::StorageTopic;
 
 const NO_WORKER_REQUESTS: &str = "workers send each other only their clients' requests";
 

@@ -15,15 +15,15 @@ use vltava_protocol::messages::WireId as _;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::config_image::{ConfigImage, Entry};
-use super::epochs::Epoch;
-use super::membership::Generation;
+use super::generation::Generation;
 use super::settings::GroupConfig;
 use super::status_image::StatusImage;
 use crate::worker::clients::{self, Clients};
-use crate::worker::config::StorageTopic;
+use crate::worker::definition::Definition;
+use crate::worker::epoch_guard::Epoch;
 use crate::worker::follower::{self, Follower};
 use crate::worker::offset_topic::OffsetImage;
-use crate::worker::pipeline::Definition;
+use crate::worker::storage_topic::StorageTopic;
 use crate::{Origin, TargetState, WorkerConfig};
 
 /// How long a new topic waits for enough brokers, which may start together with the worker.
