@@ -268,3 +268,22 @@ def test_the_descriptor_file_that_comes_with_protoc_is_accepted(registry):
     text = (files("grpc_tools") / "_proto/google/protobuf/descriptor.proto").read_text()
     schema_id = registry.register("descriptor.proto", {"schemaType": "PROTOBUF", "schema": text})
     assert "message FileDescriptorSet" in registry.get(f"/schemas/ids/{schema_id}")["schema"]
+
+
+def test_a_package_does_not_hide_the_full_name_of_an_option(registry):
+    text = """syntax = "proto3"; package io.confluent.demo; import "confluent/meta.proto";
+        message User { string email = 1 [(.confluent.field_meta).tags = "PII"]; %s }"""
+    first = registry.register("hidden-option", {"schemaType": "PROTOBUF", "schema": text % ""})
+    served = registry.get(f"/schemas/ids/{first}")["schema"]
+    assert '(confluent.field_meta) = { tags: ["PII"] }' in served
+    assert registry.register("hidden-option", {"schemaType": "PROTOBUF", "schema": served}) == first
+    assert registry.register("hidden-option", {"schemaType": "PROTOBUF", "schema": text % "int32 age = 2;"}) != first
+
+
+def test_a_protobuf_schema_is_refused_if_its_stored_form_does_not_parse(registry):
+    """The stored form spells the option's value in a way that the parser does not read."""
+    text = """syntax = "proto3"; import "google/protobuf/descriptor.proto";
+        extend google.protobuf.MessageOptions { double floor = 50000; } message M { option (floor) = -1e999; }"""
+    refused = registry.refusal("POST", "/subjects/unreadable/versions", {"schemaType": "PROTOBUF", "schema": text})
+    assert refused.code == 42201 and "the form in which it would be stored" in refused.message
+    assert "unreadable" not in registry.get("/subjects")

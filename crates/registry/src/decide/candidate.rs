@@ -144,6 +144,18 @@ impl<'a> Candidate<'a> {
         Ok(Self { summary: Summary::of(&schema), definition, schema, state, submission, normalize })
     }
 
+    /// Protobuf is stored as the registry prints it, which is not the text that was parsed.
+    pub fn check_stored_form(&self) -> Result<()> {
+        if self.definition.schema_type != Format::Protobuf
+            || self.definition.schema == self.submission.definition.schema
+        {
+            return Ok(());
+        }
+        self.state.parse(&self.definition).map(drop).map_err(|Error { code, message }| {
+            code.error(format!("The schema parses, but not in the form in which it would be stored. {message}"))
+        })
+    }
+
     pub fn validate(&self) -> Result<()> {
         self.schema.validate(self.normalize).map_err(Error::invalid_schema)
     }

@@ -46,6 +46,7 @@ pub fn register(state: &State, submission: &Submission) -> Result<Decision<Regis
     }
     check_writable(state, Some(subject))?;
     let refuse = |problem| Err(Code::NotPermitted.error(format!("Subject '{subject}' {problem}.")));
+    candidate.check_stored_form()?;
     let new = match (state.mode(Some(subject)), submission.id) {
         (Mode::Import, Some(id)) => import(state, submission, candidate, id)?,
         (Mode::Import, None) => return refuse("is in import mode, so a schema needs an id"),

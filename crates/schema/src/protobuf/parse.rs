@@ -9,7 +9,7 @@ use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 use prost_reflect::{Kind, ReflectMessage as _};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
-use super::undeclared::{Extensions, Undeclared};
+use super::undeclared::{Extensions, OptionNames, Undeclared};
 use super::vet::Vetting;
 use super::{Entries, Schema, binary, built_in, json_names, numbering, prescan, qualified};
 use crate::error::invalid;
@@ -31,7 +31,14 @@ impl Schema {
         }
     }
 
+    /// Options are printed with their full names, as in Confluent's registry. A scope can hide such a name from the
+    /// linker, as the package `io.confluent.demo` hides `confluent.field_meta`.
     fn link(text: &str, dependencies: &[Dependency]) -> Result<Self, SchemaError> {
+        Self::link_with(text, dependencies, OptionNames::Scoped)
+            .or_else(|error| Self::link_with(text, dependencies, OptionNames::Full).map_err(|_| error))
+    }
+
+    fn link_with(text: &str, dependencies: &[Dependency], names: OptionNames) -> Result<Self, SchemaError> {
         let (mut files, mut vetting) = (HashMap::new(), Vetting::default());
         for Dependency { name, text } in dependencies {
             let file =
@@ -53,8 +60,8 @@ impl Schema {
         let texts = dependencies.iter().map(|each| (each.name.as_str(), each.text.as_str())).chain([(NAME, text)]);
         for (name, _) in texts.filter(|(_, text)| descriptor_bytes(text).is_none()) {
             let mut declared = files[name].file_descriptor_proto().clone();
-            let removed = extensions.remove_others(&mut declared);
-            if !removed.is_empty() {
+            let removed = extensions.remove_others(&mut declared, names);
+            if !removed.is_empty() || names == OptionNames::Full {
                 files.insert(name.to_owned(), declared.into());
             }
             if name == NAME {

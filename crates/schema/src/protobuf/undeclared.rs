@@ -23,6 +23,15 @@ static STANDARD: LazyLock<HashSet<String>> = LazyLock::new(|| {
     messages.flat_map(|message| &message.field).map(|field| field.name().to_owned()).collect()
 });
 
+/// How the linker is to find the extension that an option names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OptionNames {
+    /// From the innermost scope outwards, as `protoc` does.
+    Scoped,
+    /// An extension's full name means that extension in every scope.
+    Full,
+}
+
 /// The full names of all extensions. They are reversed, so that one search finds those that end in a relative name.
 pub(super) struct Extensions(BTreeSet<Vec<u8>>);
 
@@ -36,8 +45,8 @@ impl Extensions {
     }
 
     /// Removes the undeclared options of a file that was parsed from source text.
-    pub(super) fn remove_others(&self, file: &mut FileDescriptorProto) -> Undeclared {
-        let mut removal = Removal { extensions: self, removed: Undeclared::new() };
+    pub(super) fn remove_others(&self, file: &mut FileDescriptorProto, names: OptionNames) -> Undeclared {
+        let mut removal = Removal { extensions: self, names, removed: Undeclared::new() };
         removal.file(file);
         removal.removed
     }
@@ -61,6 +70,7 @@ impl Extensions {
 
 struct Removal<'a> {
     extensions: &'a Extensions,
+    names: OptionNames,
     removed: Undeclared,
 }
 
@@ -125,6 +135,13 @@ impl Removal<'_> {
             option.name.first().is_some_and(|first| !self.extensions.may_declare(first))
         };
         let mut removed: Vec<_> = options.extract_if(.., is_undeclared).map(|option| assignment(&option)).collect();
+        if self.names == OptionNames::Full {
+            let parts = options.iter_mut().flat_map(|option| &mut option.name);
+            for part in parts.filter(|part| part.is_extension && self.extensions.0.contains(&reversed(&part.name_part)))
+            {
+                part.name_part.insert(0, '.');
+            }
+        }
         if !removed.is_empty() {
             // The items of a repeated option keep their order.
             removed.sort_by(|a, b| a.0.cmp(&b.0));
