@@ -1,17 +1,20 @@
 """Seeded chains of a source, a transform, a converter and a sink, in several zones: each value ends equal or refused.
 
+The source polls or captures, the converter has random settings, and the sink may create its table.
+
 Python's `zoneinfo` and `decimal` are the judges. `--long` runs more chains, and `SEED` chooses others.
 """
 
 import json
 import os
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
+from changes import capture
 from test_postgres import sink, source
 
 from harness.connect import TIMEOUT
@@ -22,6 +25,8 @@ SEED = int(os.environ.get("SEED", "1"))
 
 ZONES = ["UTC", "Europe/Prague", "America/Sao_Paulo", "Australia/Lord_Howe", "Asia/Kolkata"]
 LOGICAL, LONG, ISO = "connect_logical", "micros_long", "micros_iso_datetime_string"
+#: The values of `time.precision.mode`.
+PRECISIONS = ["adaptive", "adaptive_time_microseconds", "connect", "isostring", "microseconds", "nanoseconds"]
 
 TIMES = ["date", "timestamp", "timestamptz"]
 NUMBERS = ["bigint", "numeric(22,2)", "float8"]
@@ -62,6 +67,42 @@ GIVEN = {
     ],
 }
 
+#: The settings that are not the default, apart from those that ask for a loss or for another encoding of a string.
+OF_REGISTRY = {
+    "connect.meta.data": "false",
+    "ignore.default.for.nullables": "true",
+    "normalize.schemas": "true",
+    "scrub.invalid.names": "true",
+    "vltava.bytes.encoding": "utf8",
+}
+OPTIONS = {
+    "Json": {"decimal.format": "BASE64", "replace.null.with.default": "false"},
+    "Plain": {"replace.null.with.default": "false"},
+    "Avro": OF_REGISTRY | {"enhanced.avro.schema.support": "true"},
+    "Protobuf": OF_REGISTRY | {
+        "enhanced.protobuf.schema.support": "true",
+        "flatten.unions": "true",
+        "int.for.enums": "true",
+        "optional.for.nullables": "false",
+        "vltava.timestamps.as.strings": "true",
+        "wrapper.for.nullables": "true",
+    },
+    "JsonSchema": OF_REGISTRY | {
+        "decimal.format": "BASE64",
+        "json.fail.invalid.schema": "true",
+        "object.additional.properties": "false",
+        "use.optional.for.nonrequired": "true",
+    },
+}
+
+#: The types of a column that the sink has created, as `TIMES` and `NUMBERS` have them.
+CREATED = {
+    "timestamp without time zone": "timestamp",
+    "timestamp with time zone": "timestamptz",
+    "numeric": "numeric(22,2)",
+    "double precision": "float8",
+}
+
 TRANSFORMS = {
     "cast": {"type": "Cast$Value", "spec": "v:string"},
     "timestamp": {"type": "TimestampConverter$Value", "field": "v", "target.type": "Timestamp"},
@@ -73,7 +114,8 @@ TRANSFORMS = {
 @dataclass
 class Chain:
     column: str
-    target: str
+    #: With `None`, the sink creates the table.
+    target: str | None
     source_zone: str = "UTC"
     sink_zone: str = "UTC"
     granularity: str = LOGICAL
@@ -83,6 +125,21 @@ class Chain:
     sink_transform: str | None = None
     #: If it is known, the values that must be refused. All others must then arrive.
     refused: list[str] | None = None
+    #: If it is given, the source is change capture, which has no zone and no granularity.
+    precision: str | None = None
+    options: dict[str, str] = field(default_factory=dict)
+    #: Whether the sink has the field in `timestamp.fields.list`, with seconds as the unit of plain numbers.
+    is_listed: bool = False
+
+    def topic(self, name):
+        return f"{name}.public.{name}" if self.precision else name
+
+    def keeps_type(self):
+        """Whether no stage was asked to make a plain number or string of the value."""
+        is_plain = self.given or self.converter == "Plain" or self.granularity != LOGICAL
+        is_converted = {self.source_transform, self.sink_transform} & {"cast", "unix"}
+        is_unnamed = self.options.keys() & {"connect.meta.data", "vltava.timestamps.as.strings"}
+        return not (is_plain or is_converted or is_unnamed)
 
 
 PINNED = [
@@ -101,6 +158,13 @@ PINNED = [
     Chain("bigint", "bigint", given="double", refused=[str(2**53 + 1), str(2**60)]),
     Chain("bytea", "bytea", given="string", refused=["\\xff00"]),
     Chain("text", "bytea", converter="Protobuf", given="bytes", refused=[]),
+    Chain("timestamp", "timestamp", precision="nanoseconds", is_listed=True, refused=[]),
+    Chain("timestamp", "timestamp", precision="adaptive", source_transform="timestamp", refused=[]),
+    Chain("timestamp", "timestamp", precision="adaptive", given=avro("timestamp-nanos"), refused=[]),
+    Chain("date", "date", precision="adaptive", given=avro("timestamp-millis"), refused=[]),
+    Chain("date", None, converter="Protobuf", precision="adaptive", refused=[]),
+    Chain("timestamp", None, "UTC", "Asia/Kolkata", converter="Protobuf", precision="adaptive", refused=[]),
+    Chain("timestamptz", None, converter="Protobuf", precision="adaptive", refused=[]),
 ]
 
 
@@ -109,15 +173,22 @@ def draw_chain(rng):
     family = [TIMES, NUMBERS, STRINGS][index]
     chain = Chain(rng.choice(family), "bytea" if family is STRINGS else rng.choice(family), *rng.choices(ZONES, k=2))
     chain.granularity = rng.choice([LOGICAL, LOGICAL, LONG, ISO])
-    chain.converter = rng.choice(["Json", "Plain", "Avro", *GIVEN])
-    if chain.converter in GIVEN and rng.random() < 0.7:
+    if rng.random() < 0.5:
+        chain.precision, chain.granularity, chain.source_zone = rng.choice(PRECISIONS), LOGICAL, "UTC"
+    chain.converter = rng.choice(["Json", "Plain", "Avro", *GIVEN, "Protobuf"])
+    chain.options = {name: value for name, value in OPTIONS[chain.converter].items() if rng.random() < 0.25}
+    if chain.converter in GIVEN and rng.random() < 0.5:
         chain.given = rng.choice(GIVEN[chain.converter][index])
     # TimestampConverter must be told the unit of a plain integer, and the format of a string.
-    has_unit = family is TIMES and chain.granularity != ISO
+    is_string = chain.granularity == ISO or chain.precision == "isostring"
+    has_unit = family is TIMES and not is_string and not (chain.precision and chain.column == "timestamptz")
     casts = [] if family is STRINGS else ["cast"]
     chain.source_transform = rng.choice([None, "flatten", *casts, *(["timestamp", "unix"] if has_unit else [])])
     if family is TIMES and chain.converter == "Avro" and "timestamp" in str(chain.given):
         chain.sink_transform = rng.choice([None, "timestamp", "unix", "cast"])
+    if family is not STRINGS and chain.keeps_type():
+        chain.target = rng.choice([chain.target, None])
+        chain.is_listed = has_unit and rng.random() < 0.3
     return chain
 
 
@@ -130,7 +201,8 @@ def draw_values(rng, chain):
         words = ["", "café", "YWJj", "ž😀"]
         return words if chain.column == "text" else ["\\xff00", *("\\x" + word.encode().hex() for word in words)]
     # These stages are asked for milliseconds.
-    is_coarse = chain.granularity == LOGICAL or "timestamp" in (chain.source_transform, chain.sink_transform)
+    is_coarse = chain.precision == "connect" if chain.precision else chain.granularity == LOGICAL
+    is_coarse |= "timestamp" in (chain.source_transform, chain.sink_transform)
     drawn = [datetime(1960, 1, 1) + timedelta(milliseconds=rng.randrange(2 * 10**12)) for _ in range(3)]
     fine = [] if is_coarse else ["2026-07-01 12:00:00.123456", "1969-12-31 23:59:59.999999"]
     return [*CLOCK_CHANGES, "2026-07-01 00:00", *map(str, drawn), *fine]
@@ -162,7 +234,13 @@ def is_equal(chain, original, copy, has_gap):
         return is_utc and has_local_time()
     if chain.column == "timestamptz":
         return has_instant(original)
-    if chain.column == "date":
+    # Debezium's own types are local times, which other stages take to be in UTC.
+    is_converted = chain.given or chain.is_listed or chain.source_transform in ("timestamp", "unix")
+    # Debezium ends a local time's text with Z, so it is an instant once it has lost the name of its type.
+    is_converted = is_converted or (chain.precision == "isostring" and not chain.keeps_type())
+    if chain.column == "timestamp" and chain.precision not in (None, "connect") and not is_converted:
+        return has_local_time()
+    if chain.column == "date" or (chain.precision and (chain.given or chain.precision in ("connect", "isostring"))):
         return has_local_time() or has_instant(original.replace(tzinfo=UTC))
     if chain.granularity == ISO or is_given_local:
         return has_local_time()
@@ -190,11 +268,34 @@ def stages(chain, registry_url, zone, transform):
         options |= {"auto.register.schemas": "false", "use.latest.version": "true"} if chain.given else {}
     else:
         options = {"schemas.enable": chain.converter == "Json", "decimal.format": "NUMERIC"}
-    settings = {f"value.converter.{name}": value for name, value in options.items()}
+    settings = {f"value.converter.{name}": value for name, value in (options | chain.options).items()}
     settings["value.converter"] = chain.converter if chain.converter in GIVEN else "Json"
     if transform:
         settings |= {"transforms": "t"} | {f"transforms.t.{key}": value for key, value in TRANSFORMS[transform].items()}
     return settings | {"db.timezone": zone, "errors.tolerance": "all"}
+
+
+def chain_source(database, name, chain, registry_url):
+    shared = stages(chain, registry_url, chain.source_zone, chain.source_transform)
+    if not chain.precision:
+        reading = source(database, name, mode="bulk", poll_interval_ms=10**7, timestamp_granularity=chain.granularity)
+        return reading | shared
+    del shared["db.timezone"]
+    return capture(database, name, shared | {
+        "table.include.list": f"public.{name}",
+        "publication.name": name,
+        "publication.autocreate.mode": "filtered",
+        "time.precision.mode": chain.precision,
+        "transforms": "row,t" if chain.source_transform else "row",
+        "transforms.row.type": "ExtractNewRecordState",
+    })
+
+
+def chain_sink(database, name, chain, registry_url):
+    settings = sink(database, name, topics=chain.topic(name), table_name_format=f"{name}_copy", auto_create=True)
+    if chain.is_listed:
+        settings |= {"timestamp.fields.list": "v", "timestamp.precision.mode": "seconds"}
+    return settings | stages(chain, registry_url, chain.sink_zone, chain.sink_transform)
 
 
 @pytest.fixture(scope="module")
@@ -232,19 +333,25 @@ def test_a_chain_ends_equal_or_refused(make_worker, cluster, database, batch):
     for name, chain in chains.items():
         rows = ", ".join(f"({number}, '{value}')" for number, value in enumerate(values[name]))
         statements.append(f"""CREATE TABLE {name} (id int PRIMARY KEY, v {chain.column} NOT NULL);
-            CREATE TABLE {name}_copy (id int, v {chain.target}); INSERT INTO {name} VALUES {rows};""")
+            INSERT INTO {name} VALUES {rows};""")
+        if chain.target:
+            statements.append(f"CREATE TABLE {name}_copy (id int, v {chain.target});")
         if chain.given:
-            registry.register(f"{name}-value", given_schema(chain))
+            registry.register(f"{chain.topic(name)}-value", given_schema(chain))
         url = cluster.brokers[0].registry_url
-        reading = source(database, name, mode="bulk", poll_interval_ms=10**7, timestamp_granularity=chain.granularity)
-        sources.append(reading | stages(chain, url, chain.source_zone, chain.source_transform))
-        sinks.append(sink(database, name) | stages(chain, url, chain.sink_zone, chain.sink_transform))
+        sources.append(chain_source(database, name, chain, url))
+        sinks.append(chain_sink(database, name, chain, url))
     database.sql("\n".join(statements))
 
     worker = make_worker().start()
     produced = run(worker, sources, map(len, values.values()))
     written = run(worker, sinks, [task["records"] for task in produced])
 
+    for name, chain in chains.items():
+        if not chain.target:
+            created = database.sql(f"SELECT pg_typeof((SELECT v FROM {name}_copy LIMIT 1))")
+            chain.target = CREATED.get(created, created)
+            assert chain.target in (TIMES if chain.column in TIMES else NUMBERS), f"{name}: {chain}"
     copies = {name: {} for name in chains}
     selects = [f"SELECT '{name}', id, a.v, b.v FROM {name} a JOIN {name}_copy b USING (id);" for name in chains]
     for line in database.sql("\n".join(selects)).splitlines():

@@ -1,9 +1,10 @@
 """What a source writes for one value, where a stage could change its unit, zone or digits."""
 
 import pytest
+from changes import capture, catch_up
 from records import expect_text, file_sink, write_pairs
-from test_chains import ISO, LOGICAL, LONG, Chain, avro, cluster, given_schema, run, stages
-from test_postgres import source
+from test_chains import ISO, LOGICAL, LONG, Chain, avro, chain_sink, chain_source, cluster, given_schema, run, stages
+from test_postgres import expect_rows, source
 
 from schemas.rest import Registry
 from harness.topics import consume
@@ -103,3 +104,37 @@ def test_a_local_timestamp_gets_no_zone(make_worker, cluster, tmp_path):
     zoned, _ = run(make_worker().start(), connectors, [1, 1])
     assert "has no time zone" in zoned["last_error"]["message"]
     expect_text(tmp_path / "plain", "Struct{id=1,v=12:00:00.123456}\n")
+
+
+def test_protobuf_names_its_times_but_keeps_the_id_of_a_registered_key(make_worker, cluster, database):
+    """Without `connect.meta.data`, the converter writes the schemas that Confluent's does."""
+    origin, registry, topic = database.create("named"), Registry(cluster.brokers[0]), "named.public.t"
+    origin.sql("CREATE TABLE t (day date PRIMARY KEY); INSERT INTO t VALUES ('2026-07-01')")
+
+    def settings(keeps_metadata):
+        options = {"": "Protobuf", ".schema.registry.url": cluster.brokers[0].registry_url}
+        options[".connect.meta.data"] = keeps_metadata
+        converters = {f"{part}.converter{name}": value for name, value in options.items() for part in ("key", "value")}
+        return capture(origin, "named", converters)
+
+    worker = make_worker().start()
+    worker.create(settings(False))
+    catch_up(worker, origin, "named")
+    assert worker.call("PUT", "/connectors/named/config", settings(True))[0] == 200
+    origin.sql("UPDATE t SET day = day")
+    catch_up(worker, origin, "named")
+    before, after = consume(cluster, topic, 2)
+    assert before.key() == after.key()
+    assert "io.debezium.time.Date" in registry.get(f"/subjects/{topic}-value/versions/2")["schema"]
+
+
+@pytest.mark.long
+def test_an_infinite_time_survives_a_change_of_its_type(make_worker, cluster, database):
+    origin = database.create("infinite")
+    origin.sql("""CREATE TABLE infinite (id int PRIMARY KEY, v timestamp); CREATE TABLE infinite_copy (LIKE infinite);
+        INSERT INTO infinite VALUES (1, 'infinity'), (2, '-infinity')""")
+    chain = Chain("timestamp", "timestamp", precision="adaptive", given=avro("timestamp-micros"))
+    Registry(cluster.brokers[0]).register(f"{chain.topic('infinite')}-value", given_schema(chain))
+    stage = origin, "infinite", chain, cluster.brokers[0].registry_url
+    make_worker().start(chain_source(*stage), chain_sink(*stage))
+    expect_rows(origin, "SELECT v FROM infinite_copy ORDER BY id", "infinity\n-infinity")

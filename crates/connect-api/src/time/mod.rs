@@ -11,7 +11,7 @@ use jiff::tz::Offset;
 use crate::{Schema, Type};
 
 pub use format::DateFormat;
-pub use unit::{Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeType};
+pub use unit::{DEBEZIUM_PACKAGE, Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeType};
 
 const DAY_MS: i64 = 86_400_000;
 

@@ -9,6 +9,9 @@ pub const NANOS_PER_MILLI: i64 = 1_000_000;
 pub const NANOS_PER_SECOND: i64 = 1_000_000_000;
 pub const NANOS_PER_DAY: i64 = 86_400 * NANOS_PER_SECOND;
 
+/// Starts the names of Debezium's dates, times and durations.
+pub const DEBEZIUM_PACKAGE: &str = "io.debezium.time.";
+
 const MEANINGS: [(&str, Meaning); 4] =
     [("time", Meaning::TimeOfDay), ("instant", Meaning::Instant), ("local", Meaning::Local), ("utc", Meaning::Utc)];
 
@@ -54,6 +57,7 @@ impl TimeType {
             .filter(is_valid)
             .or_else(|| Self::named(schema.name.as_deref()?))
             .or_else(|| declared().filter(is_valid))
+            .or_else(|| Self::of_debezium(schema.name.as_deref()?))
     }
 
     /// The type of one of Connect's logical names.
@@ -64,6 +68,20 @@ impl TimeType {
             Schema::TIMESTAMP => Some(Meaning::Instant.counted_in(NANOS_PER_MILLI)),
             _ => None,
         }
+    }
+
+    /// The type of one of Debezium's logical names. Debezium counts a timestamp without a zone as if it were in UTC.
+    pub fn of_debezium(name: &str) -> Option<Self> {
+        Some(match name.strip_prefix(DEBEZIUM_PACKAGE)? {
+            "Date" => Self::DATE,
+            "Time" => Meaning::TimeOfDay.counted_in(NANOS_PER_MILLI),
+            "MicroTime" => Meaning::TimeOfDay.counted_in(1000),
+            "NanoTime" => Meaning::TimeOfDay.counted_in(1),
+            "Timestamp" => Meaning::Utc.counted_in(NANOS_PER_MILLI),
+            "MicroTimestamp" => Meaning::Utc.counted_in(1000),
+            "NanoTimestamp" => Meaning::Utc.counted_in(1),
+            _ => return None,
+        })
     }
 
     /// Tells the later stages of the task what the schema's integers count.

@@ -75,7 +75,7 @@ impl Reader<'_> {
         self.enclosing.pop();
         let own_name =
             declared.name.as_deref().filter(|name| !name.starts_with(&format!("{AVRO_NAMESPACE}.{UNNAMED}")));
-        schema.name = schema.name.or_else(|| property("connect.name").or(own_name).map(str::to_owned));
+        schema.name = schema.name.or_else(|| property(metadata::NAME).or(own_name).map(str::to_owned));
         schema.doc = property("connect.doc").map(str::to_owned).or(schema.doc);
         metadata::read(&declared.properties, &mut schema);
         self.expansion.leave(schema)

@@ -119,7 +119,7 @@ impl Writer<'_> {
             set(members, "connect.doc", schema.doc.as_deref());
             metadata::write(members, schema);
             set(members, "connect.default", to_json::default(schema, self.mapping)?);
-            set(members, "connect.name", schema.name.as_deref());
+            set(members, metadata::NAME, schema.name.as_deref());
             set(
                 members,
                 metadata::TYPE,

@@ -3,7 +3,7 @@
 //! The encoders take JSON, in which days and milliseconds are both numbers, and text and bytes are both strings. So
 //! each value must be converted to its type in the given schema first.
 
-use vltava_connect_api::time::{Meaning, NANOS_PER_MILLI, TimeType};
+use vltava_connect_api::time::{Meaning, TimeType};
 use vltava_connect_api::{Schema, Type, Value};
 use vltava_schema::avro::{self, Kind, Logical, TypeId};
 use vltava_schema::protobuf::reflect::{self, FieldDescriptor, MessageDescriptor};
@@ -28,6 +28,8 @@ pub(super) enum Target<'a> {
     Unknown,
     Avro(&'a avro::Schema, TypeId),
     Protobuf(reflect::Kind),
+    /// An integer of Protobuf whose field declares what it counts.
+    ProtobufCount(TimeType),
     Json(&'a Schema),
 }
 
@@ -84,10 +86,16 @@ impl<'a> Target<'a> {
         Self::Avro(avro, only.unwrap_or(id))
     }
 
+    fn protobuf(field: &FieldDescriptor) -> Self {
+        let is_count = protobuf_slot(&field.kind()) == Slot::Integer;
+        let time = is_count.then(|| TimeType::of_debezium(&protobuf_in::time_name(field)?)).flatten();
+        time.map_or_else(|| Self::Protobuf(field.kind()), Self::ProtobufCount)
+    }
+
     /// The type of a record's field, or of a map's entry.
     pub(super) fn member(&self, name: &str) -> Self {
         let member = match *self {
-            Self::Unknown => None,
+            Self::Unknown | Self::ProtobufCount(_) => None,
             Self::Avro(avro, id) => match &avro[id].kind {
                 Kind::Record(fields) => fields.get(name).map(|field| Self::avro(avro, field.type_id)),
                 Kind::Map(values) => Some(Self::avro(avro, *values)),
@@ -97,7 +105,7 @@ impl<'a> Target<'a> {
                 Some(Self::Protobuf(entry.map_entry_value_field().kind()))
             }
             Self::Protobuf(_) if self.slot() == Slot::Dynamic => Some(self.clone()),
-            Self::Protobuf(_) => self.protobuf_field(name).map(|field| Self::Protobuf(field.kind())),
+            Self::Protobuf(_) => self.protobuf_field(name).map(|field| Self::protobuf(&field)),
             Self::Json(schema) => schema.member(name).map(|member| Self::Json(member)),
         };
         member.unwrap_or(Self::Unknown)
@@ -112,7 +120,7 @@ impl<'a> Target<'a> {
             },
             Self::Json(Schema { kind: Type::Array(items), .. }) => Self::Json(items),
             // A repeated field has the type of its items.
-            Self::Protobuf(_) => self.clone(),
+            Self::Protobuf(_) | Self::ProtobufCount(_) => self.clone(),
             Self::Json(_) | Self::Unknown => Self::Unknown,
         }
     }
@@ -135,8 +143,9 @@ impl<'a> Target<'a> {
             Self::Unknown => Slot::Unknown,
             Self::Avro(avro, id) => avro_slot(&avro[id]),
             Self::Protobuf(ref kind) => protobuf_slot(kind),
+            Self::ProtobufCount(time) => Slot::Time(time),
             // JSON keeps every digit.
-            Self::Json(schema) => match TimeType::of(Some(schema)).or_else(|| named_time(schema.name.as_deref()?)) {
+            Self::Json(schema) => match TimeType::of(Some(schema)) {
                 Some(time) => Slot::Time(time),
                 None if schema.is_named(Schema::DECIMAL) => Slot::Decimal(metadata::scale(schema).ok()),
                 None if schema.kind == Type::Bytes => Slot::Bytes,
@@ -181,21 +190,6 @@ impl<'a> Target<'a> {
     }
 }
 
-/// The type of one of Connect's logical names, or of Debezium's.
-fn named_time(name: &str) -> Option<TimeType> {
-    let Some(name) = name.strip_prefix("io.debezium.time.") else { return TimeType::named(name) };
-    Some(match name {
-        "Date" => TimeType::DATE,
-        "Time" => Meaning::TimeOfDay.counted_in(NANOS_PER_MILLI),
-        "MicroTime" => Meaning::TimeOfDay.counted_in(1000),
-        "NanoTime" => Meaning::TimeOfDay.counted_in(1),
-        "Timestamp" => Meaning::Instant.counted_in(NANOS_PER_MILLI),
-        "MicroTimestamp" => Meaning::Instant.counted_in(1000),
-        "NanoTimestamp" => Meaning::Instant.counted_in(1),
-        _ => return None,
-    })
-}
-
 fn avro_slot(declared: &avro::Type) -> Slot {
     match (declared.logical, &declared.kind) {
         (Some(Logical::Decimal { .. }), _) => Slot::Decimal(None),
@@ -205,8 +199,9 @@ fn avro_slot(declared: &avro::Type) -> Slot {
         (Some(Logical::Timestamp(unit)), _) => Slot::Time(Meaning::Instant.counted_in(unit.nanos())),
         (Some(Logical::LocalTimestamp(unit)), _) => Slot::Time(Meaning::Local.counted_in(unit.nanos())),
         (_, Kind::Int | Kind::Long) => {
-            let name = declared.properties.get("connect.name").and_then(Json::as_str);
-            name.and_then(named_time).map_or(Slot::Integer, Slot::Time)
+            let name = declared.properties.get(metadata::NAME).and_then(Json::as_str);
+            name.and_then(|name| TimeType::named(name).or_else(|| TimeType::of_debezium(name)))
+                .map_or(Slot::Integer, Slot::Time)
         }
         (_, Kind::Boolean) => Slot::Boolean,
         (_, Kind::Float) => Slot::Float32,

@@ -9,6 +9,7 @@ const MAX_TYPES: usize = 20_000;
 const MAX_TEXT_BYTES: usize = 4 << 20;
 
 pub(super) const TYPE: &str = "connect.type";
+pub(super) const NAME: &str = "connect.name";
 /// The name of the schema of a string that holds JSON.
 pub(super) const JSON_TEXT: &str = "vltava.Json";
 

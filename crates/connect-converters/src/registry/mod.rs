@@ -37,6 +37,7 @@ pub use failure::RegistryFailure;
 use given::Given;
 use options::{Mapping, Selection, Strategy};
 pub(crate) use options::{PREFIXES, SETTINGS};
+use protobuf_out::TimeNames;
 use subject::Subject;
 
 /// Each cache is emptied at this size.
@@ -187,7 +188,9 @@ impl RegistryConverter {
                 )?;
                 let subject = Subject { client, name: &subject, normalizes };
                 let found = async {
-                    let derived = subject.renumbered(derived, schema, &self.mapping).await?;
+                    // Another id would change the bytes of a key, and with them its partition.
+                    let keeps_id = self.part == Part::Key || !registers;
+                    let derived = subject.fitted(derived, schema, &self.mapping, keeps_id).await?;
                     let id =
                         if registers { subject.register(&derived).await? } else { subject.look_up(&derived).await? };
                     client.check_readers(id, subject.name, &readers).await?;
@@ -218,7 +221,7 @@ impl RegistryConverter {
 fn describe(schema: &Schema, mapping: &Mapping) -> anyhow::Result<String> {
     match mapping.format {
         Format::Avro => Ok(avro_out::schema(schema, mapping)?.to_string()),
-        Format::Protobuf => protobuf_out::schema(schema, &[], mapping),
+        Format::Protobuf => protobuf_out::schema(schema, &[], TimeNames::Written, mapping),
         Format::Json => Ok(json_out::schema(schema, mapping)?.to_string()),
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use vltava_connect_api::time::DEBEZIUM_PACKAGE;
 use vltava_connect_api::{Field, Fields, Schema, Type, Value};
 use vltava_schema::limits::Budget;
 use vltava_schema::protobuf::reflect::{
@@ -54,7 +55,10 @@ impl SchemaReader<'_> {
             Kind::Enum(_) if self.mapping.numeric_enums => Schema::new(Type::Int32),
             Kind::String | Kind::Enum(_) => Schema::new(Type::String),
         };
-        self.expansion.leave(schema)
+        self.expansion.leave(match field.and_then(time_name).filter(|_| !schema.is_logical()) {
+            Some(name) => schema.with_name(name),
+            None => schema,
+        })
     }
 
     fn message(&mut self, message: &MessageDescriptor, field: Option<&FieldDescriptor>) -> anyhow::Result<Schema> {
@@ -244,6 +248,11 @@ fn wrapped(message: &MessageDescriptor) -> Option<FieldDescriptor> {
     is_wrapper
         .then(|| message.get_field_by_name("value"))?
         .filter(|field| !field.is_list() && field.kind().as_message().is_none())
+}
+
+/// The name of the Debezium type that a field holds, if that is a date or a time.
+pub(super) fn time_name(field: &FieldDescriptor) -> Option<String> {
+    parameter(Some(field), metadata::NAME).filter(|name| name.starts_with(DEBEZIUM_PACKAGE))
 }
 
 /// An entry of `params` in the option `confluent.field_meta`.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::{Context as _, bail};
+use vltava_connect_api::time::DEBEZIUM_PACKAGE;
 use vltava_connect_api::{Field, Schema, Type};
 use vltava_schema::protobuf::reflect::MessageDescriptor;
 
@@ -13,8 +14,21 @@ use super::{Mapping, metadata};
 /// The parameter that holds a field's number.
 const TAG: &str = "io.confluent.connect.protobuf.Tag";
 
+/// Whether a field's options name its Debezium type, without which a date is a plain integer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimeNames {
+    Written,
+    /// As in Confluent's converter.
+    Omitted,
+}
+
 /// `history` holds the earlier versions of the message, newest first.
-pub(super) fn schema(schema: &Schema, history: &[MessageDescriptor], mapping: &Mapping) -> anyhow::Result<String> {
+pub(super) fn schema(
+    schema: &Schema,
+    history: &[MessageDescriptor],
+    time_names: TimeNames,
+    mapping: &Mapping,
+) -> anyhow::Result<String> {
     if !schema.is_struct() {
         let names = scalar(&schema.kind).filter(|_| !schema.is_logical());
         let (keyword, wrapper) =
@@ -23,7 +37,7 @@ pub(super) fn schema(schema: &Schema, history: &[MessageDescriptor], mapping: &M
             "syntax = \"proto3\"; package google.protobuf; message {wrapper} {{ {keyword} value = 1; }}"
         ));
     }
-    let mut writer = Writer { mapping, imports: BTreeSet::new(), unnamed: 0 };
+    let mut writer = Writer { mapping, time_names, imports: BTreeSet::new(), unnamed: 0 };
     let (package, name) = writer.name(schema)?;
     let message = writer.message(&name, schema.fields(), history)?;
     let package = if package.is_empty() { package } else { format!("package {package};") };
@@ -33,6 +47,7 @@ pub(super) fn schema(schema: &Schema, history: &[MessageDescriptor], mapping: &M
 
 struct Writer<'a> {
     mapping: &'a Mapping,
+    time_names: TimeNames,
     imports: BTreeSet<&'static str>,
     unnamed: usize,
 }
@@ -111,9 +126,13 @@ impl Writer<'_> {
     }
 
     fn options(&mut self, schema: &Schema) -> anyhow::Result<String> {
+        let writes_names = self.time_names == TimeNames::Written && self.mapping.keeps_metadata;
+        let is_plain = |name: &str| name.chars().all(|character| character.is_ascii_alphanumeric());
+        let time_name = schema.name.as_ref().filter(|name| name.strip_prefix(DEBEZIUM_PACKAGE).is_some_and(is_plain));
         let (key, value) = match (&schema.kind, metadata::type_name(&schema.kind)) {
             _ if schema.is_named(Schema::DECIMAL) => ("scale", metadata::scale(schema)?.to_string()),
             (Type::Int8 | Type::Int16, Some(name)) if self.mapping.keeps_metadata => (metadata::TYPE, name.to_owned()),
+            _ if writes_names && let Some(name) = time_name => (metadata::NAME, name.clone()),
             _ => return Ok(String::new()),
         };
         self.imports.insert("confluent/meta");

@@ -1,10 +1,12 @@
 //! Finds or registers a derived schema under its subject.
 
 use vltava_connect_api::Schema;
+use vltava_schema::protobuf::reflect::MessageDescriptor;
 use vltava_schema::{Format, Model, Schema as Derived};
 use vltava_schema_client::{Client, Definition, Error, Version};
 
-use super::{Mapping, protobuf_out};
+use super::Mapping;
+use super::protobuf_out::{self, TimeNames};
 
 /// The latest versions whose field numbers are kept.
 const MAX_HISTORY: usize = 100;
@@ -33,16 +35,40 @@ impl Subject<'_> {
         })
     }
 
-    /// Numbers by position would give a dropped column's number to the next one, and older readers would confuse the two.
-    pub(super) async fn renumbered(
+    /// A Protobuf schema in the form that suits the subject's versions. With `keeps_id`, a version that lacks only the
+    /// names of its times is preferred.
+    pub(super) async fn fitted(
         &self,
         derived: Derived,
         schema: &Schema,
         mapping: &Mapping,
+        keeps_id: bool,
     ) -> anyhow::Result<Derived> {
         if derived.format() != Format::Protobuf {
             return Ok(derived);
         }
+        if keeps_id {
+            let unnamed = derive(schema, &[], TimeNames::Omitted, mapping)?;
+            if unnamed.canonical() != derived.canonical() {
+                let unnamed = self.renumbered(unnamed, schema, TimeNames::Omitted, mapping).await?;
+                match self.look_up(&unnamed).await {
+                    Ok(_) => return Ok(unnamed),
+                    Err(error) if matches!(error.code(), Some(Error::SCHEMA_NOT_FOUND | Error::SUBJECT_NOT_FOUND)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        self.renumbered(derived, schema, TimeNames::Written, mapping).await
+    }
+
+    /// Numbers by position would give a dropped column's number to the next one, and older readers would confuse the two.
+    async fn renumbered(
+        &self,
+        derived: Derived,
+        schema: &Schema,
+        time_names: TimeNames,
+        mapping: &Mapping,
+    ) -> anyhow::Result<Derived> {
         match self.look_up(&derived).await {
             Err(error) if error.code() == Some(Error::SCHEMA_NOT_FOUND) => {}
             Err(error) if error.code() != Some(Error::SUBJECT_NOT_FOUND) => return Err(error.into()),
@@ -55,8 +81,17 @@ impl Subject<'_> {
                 history.extend(file.message(derived.record_name().as_deref()));
             }
         }
-        Ok(Derived::parse(Format::Protobuf, &protobuf_out::schema(schema, &history, mapping)?, &[])?)
+        derive(schema, &history, time_names, mapping)
     }
+}
+
+fn derive(
+    schema: &Schema,
+    history: &[MessageDescriptor],
+    time_names: TimeNames,
+    mapping: &Mapping,
+) -> anyhow::Result<Derived> {
+    Ok(Derived::parse(Format::Protobuf, &protobuf_out::schema(schema, history, time_names, mapping)?, &[])?)
 }
 
 fn definition(derived: &Derived) -> Definition {

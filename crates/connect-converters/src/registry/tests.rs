@@ -1,5 +1,6 @@
 //! The mappings of types, without a registry.
 
+use vltava_connect_api::time::{Meaning, TimeType};
 use vltava_schema::Json;
 
 use super::*;
@@ -62,6 +63,21 @@ fn read(format: Format, settings: &str, schema: &str, json: &str) -> anyhow::Res
 }
 
 #[test]
+fn a_time_of_debezium_keeps_its_unit() {
+    let micros = data(
+        r#"{"schema":{"type":"struct","name":"Row","fields":[
+        {"field":"v","type":"int64","name":"io.debezium.time.MicroTimestamp"}]},"payload":{"v":3000}}"#,
+    );
+    let time = |data: &Data| TimeType::of(data.schema.as_ref()?.field("v").map(Arc::as_ref));
+    for format in Format::ALL {
+        assert_eq!(time(&copy(format, "", &micros).unwrap()), Some(Meaning::Utc.counted_in(1000)), "{format}");
+    }
+    let millis = r#"syntax = "proto3"; import "confluent/meta.proto"; message Row { int64 v = 1
+        [(confluent.field_meta) = { params: [{ key: "connect.name", value: "io.debezium.time.Timestamp" }] }]; }"#;
+    assert_eq!(copy_with(Format::Protobuf, "", millis, &micros).unwrap(), "Struct{v=3}");
+}
+
+#[test]
 fn every_type_survives_every_format() {
     let types = |data: &Data| -> Vec<_> {
         let fields = data.schema.as_ref().unwrap().fields().iter();
@@ -85,10 +101,7 @@ fn a_given_schema_keeps_a_value_or_refuses_it() {
         Data::new(&Schema::new(Type::Struct(vec![field])).into(), Value::object([("v".into(), value)]))
     };
     let day = one(Schema::logical(Type::Int32, Schema::DATE), Value::Int(2));
-    let micros = one(
-        vltava_connect_api::time::Meaning::Instant.counted_in(1000).mark(Schema::new(Type::Int64)),
-        Value::Int(3000),
-    );
+    let micros = one(Meaning::Instant.counted_in(1000).mark(Schema::new(Type::Int64)), Value::Int(3000));
     let big = one(Schema::new(Type::Int64), Value::Int((1 << 53) + 1));
     let word = one(Schema::new(Type::Bytes), Value::Bytes("café".into()));
     let binary = one(Schema::new(Type::Bytes), Value::Bytes(vec![0xff].into()));

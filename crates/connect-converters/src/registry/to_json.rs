@@ -200,7 +200,11 @@ impl Writer<'_> {
     fn integer(&self, number: i64, schema: Option<&Schema>, slot: Slot) -> anyhow::Result<Json> {
         let Some(from) = TimeType::of(schema) else { return Ok(Json::integer(number)) };
         let format = self.mapping.format;
+        let is_message = format == Format::Protobuf && !matches!(self.target, Target::ProtobufCount(_));
+        let is_debezium = schema.and_then(|schema| TimeType::of_debezium(schema.name.as_deref()?)).is_some();
         let to = match slot {
+            // PostgreSQL also has the time 24:00.
+            Slot::Time(to) if is_debezium && to == from && !is_message => return Ok(Json::integer(number)),
             Slot::Time(to) => to,
             Slot::Text => return Ok(Json::String(from.text(number)?)),
             Slot::Float32 | Slot::Float64 | Slot::Decimal(_) if Temporal::of(schema).is_some() => {
@@ -218,7 +222,7 @@ impl Writer<'_> {
             _ => return Ok(Json::integer(number)),
         };
         let count = from.convert(number, to)?;
-        if format == Format::Protobuf {
+        if is_message {
             return protobuf_time(count, to.meaning);
         }
         let is_within_a_day = (0..i128::from(NANOS_PER_DAY)).contains(&to.nanos(count));

@@ -128,7 +128,7 @@ impl Conversion {
 
     /// The unit of `target.type=unix`. As in Kafka, the default precision leaves a plain integer as it is.
     fn written_unit_ns(&self, from: Option<&Schema>) -> i64 {
-        match TimeType::of(from) {
+        match TimeType::of(from).filter(|time| *time != TimeType::DATE) {
             Some(time) if self.unix_unit_ns == NANOS_PER_MILLI && Temporal::of(from).is_none() => time.unit_nanos,
             _ => self.unix_unit_ns,
         }

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail, ensure};
-use vltava_connect_api::time::{NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND};
+use vltava_connect_api::time::{DEBEZIUM_PACKAGE, Meaning, NANOS_PER_DAY, NANOS_PER_MILLI, NANOS_PER_SECOND, TimeType};
 use vltava_connect_api::{Fields, Schema, Text, Type, Value};
 use vltava_connect_converters::json;
 use vltava_schema::Decimal;
@@ -105,6 +105,15 @@ pub(super) fn sql_type(schema: &Schema, value: &Value) -> Option<String> {
     Some(name.to_owned())
 }
 
+/// The text of a count that stands for an infinite date or timestamp. Other stages pass such a count on like any other.
+pub(super) fn infinity(count: i64, time: TimeType) -> Option<&'static str> {
+    match time.meaning {
+        Meaning::Date => infinite_date(count),
+        Meaning::TimeOfDay => None,
+        Meaning::Instant | Meaning::Local | Meaning::Utc => infinite_timestamp(count, time.unit_nanos),
+    }
+}
+
 fn convert_items(items: &[Value], schema: Option<&Schema>, type_name: &str) -> anyhow::Result<Option<Value>> {
     let Some(Type::Array(schema)) = schema.map(|schema| &schema.kind) else { return Ok(None) };
     let mut converted = None;
@@ -118,7 +127,7 @@ fn convert_items(items: &[Value], schema: Option<&Schema>, type_name: &str) -> a
 
 fn temporal(value: &Value, name: &str) -> anyhow::Result<Option<String>> {
     let nanos = |count: &i64, unit: i64| i128::from(*count) * i128::from(unit);
-    Ok(Some(match (value, name.strip_prefix("io.debezium.time.").unwrap_or_default()) {
+    Ok(Some(match (value, name.strip_prefix(DEBEZIUM_PACKAGE).unwrap_or_default()) {
         (Value::Int(days), "") if name == Schema::DATE => return Ok(infinite_date(*days).map(str::to_owned)),
         (Value::Int(count), "") if name == Schema::TIMESTAMP => {
             return Ok(infinite_timestamp(*count, NANOS_PER_MILLI).map(str::to_owned));

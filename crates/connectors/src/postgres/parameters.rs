@@ -284,6 +284,12 @@ impl Rules {
     }
 
     fn count(&self, count: i64, time: TimeType, scalar: Scalar) -> anyhow::Result<Parameter> {
+        if let Some(text) = logical::infinity(count, time) {
+            return match scalar {
+                Scalar::Date | Scalar::Timestamp { .. } => self.string(text, scalar),
+                _ => self.time_as_text(text, scalar),
+            };
+        }
         let instant = || Moment::from_epoch(count, time.unit_nanos);
         match time.meaning {
             Meaning::Date => self.date(Moment::from_days(count), scalar),
