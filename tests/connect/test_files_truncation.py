@@ -1,6 +1,7 @@
 """The file sink writes again what a truncation has deleted, also after it has committed those records."""
 
 import gzip
+import json
 import os
 import re
 import shutil
@@ -340,3 +341,19 @@ def test_a_deleted_sink_leaves_no_state(make_worker, cluster, tmp_path, name):
     assert name in offsets.read_text()
     sink.worker.call("DELETE", f"/connectors/{name}-sink")
     assert name not in offsets.read_text()
+
+
+@pytest.mark.parametrize("part", ["lost", pytest.param("sink", marks=LONG)])
+def test_malformed_state_stops_the_sink_until_it_is_created_again(make_worker, cluster, tmp_path, part):
+    sink, name = Sink(make_worker, cluster, tmp_path, f"malformed_{part}"), f"malformed_{part}-sink"
+    sink.write("first")
+    sink.worker.stop()
+    file = sink.worker.directory / "offsets"
+    stored = json.loads(file.read_text())
+    stored[f"sink\t{name}"][0]["offset"][part] = "malformed"
+    file.write_text(json.dumps(stored))
+    sink.worker.start(sink.connector)
+    assert "stored state is malformed" in sink.worker.wait_for_failure(name)["trace"]
+    assert sink.worker.call("DELETE", f"/connectors/{name}")[0] == 204
+    sink.worker.create(sink.connector)
+    sink.expect("first\n", 0)

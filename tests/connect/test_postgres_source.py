@@ -192,3 +192,12 @@ def test_usual_settings(make_worker, cluster, database, name):
     unsafe = connector("unsafe", connection_channelBinding="require")
     status, body = worker.call("PUT", "/connectors/cunsafe/config", unsafe)
     assert status == 400 and "channelBinding is not supported" in body["message"]
+
+
+@pytest.mark.parametrize("offset", [7, {"incrementing": 1, "table_files": "x"}], ids=["place", "identity"])
+def test_a_malformed_offset_stops_the_source(make_worker, database, offset):
+    worker = make_worker()
+    entry = {"partition": {"protocol": "1", "table": "postgres.public.malformed"}, "offset": offset}
+    (worker.directory / "offsets").write_text(json.dumps({"malformed-source": [entry]}))
+    worker.start(source(database, "malformed", mode="incrementing"))
+    assert "an offset" in worker.wait_for_failure("malformed-source")["trace"]

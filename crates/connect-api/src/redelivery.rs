@@ -9,8 +9,8 @@ use vltava_types::Offset;
 
 /// A sink that can tell which records its destination has lost. The worker flushes it also while it is idle.
 pub trait Recoverable: Send {
-    /// Receives the last [`Recoverable::state`] that the worker has stored, before the sink starts.
-    fn resume(&mut self, state: Value);
+    /// Receives the last [`Recoverable::state`] that the worker has stored, before the sink starts. Fails if it is malformed.
+    fn resume(&mut self, state: Value) -> Result<(), serde_json::Error>;
 
     /// Where the records of the next put come from, before any transform.
     fn set_origins(&mut self, origins: Origins);

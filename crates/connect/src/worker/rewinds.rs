@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::Deserialize as _;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_client::TopicPartition;
@@ -39,19 +39,32 @@ pub(super) struct Rewinds {
     stored: Value,
 }
 
+/// What [`Rewinds::store`] writes.
+#[derive(Deserialize)]
+struct Stored {
+    sink: Value,
+    lost: PartitionOffsets,
+    ends: PartitionOffsets,
+    positions: PartitionOffsets,
+    topic_ids: BTreeMap<String, String>,
+    mark: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the sink's stored state is malformed, so lost records cannot be found: {0}; check the destination, and then delete \
+     the connector and create it again, which keeps its offsets"
+)]
+pub(super) struct MalformedState(serde_json::Error);
+
 impl Rewinds {
-    pub(super) fn resume(stored: Value, sink: &mut dyn Recoverable) -> Self {
-        sink.resume(stored["sink"].clone());
-        Self {
-            pending: PartitionOffsets::deserialize(&stored["lost"]).unwrap_or_default(),
-            ends: PartitionOffsets::deserialize(&stored["ends"]).unwrap_or_default(),
-            positions: PartitionOffsets::deserialize(&stored["positions"]).unwrap_or_default(),
-            topic_ids: BTreeMap::deserialize(&stored["topic_ids"]).unwrap_or_default(),
-            mark: stored["mark"].as_str().map_or_else(new_mark, str::to_owned),
-            is_unchecked: stored["mark"].is_string(),
-            stored,
-            ..Self::default()
-        }
+    pub(super) fn resume(stored: Value, sink: &mut dyn Recoverable) -> Result<Self, MalformedState> {
+        let Some(state) = Option::<Stored>::deserialize(&stored).map_err(MalformedState)? else {
+            return Ok(Self { mark: new_mark(), ..Self::default() });
+        };
+        let Stored { sink: sink_state, lost, ends, positions, topic_ids, mark } = state;
+        sink.resume(sink_state).map_err(MalformedState)?;
+        Ok(Self { pending: lost, ends, positions, topic_ids, mark, is_unchecked: true, stored, ..Self::default() })
     }
 
     pub(super) fn add(&mut self, lost: PartitionOffsets) {
@@ -75,19 +88,20 @@ impl Rewinds {
         &self.mark
     }
 
-    /// Handles the group's offset of an assigned partition. Returns whether another writer has moved it forward.
-    pub(super) fn is_moved(&mut self, partition: &TopicPartition, committed: &OffsetAndMetadata) -> bool {
-        let Some(position) = self.position(partition).filter(|position| *position < committed.offset) else {
-            return false;
-        };
-        let is_own = committed.metadata == self.mark;
-        if is_own {
+    /// Whether another writer has moved the group's offset of a partition forward.
+    pub(super) fn is_moved(&self, partition: &TopicPartition, committed: &OffsetAndMetadata) -> bool {
+        committed.metadata != self.mark && self.position(partition).is_some_and(|position| position < committed.offset)
+    }
+
+    /// Schedules a rewind if the sink has committed beyond its stored position.
+    pub(super) fn on_group_offset(&mut self, partition: &TopicPartition, committed: &OffsetAndMetadata) {
+        let position = self.position(partition).filter(|position| *position < committed.offset);
+        if let Some(position) = position.filter(|_| committed.metadata == self.mark) {
             tracing::warn!(
                 "the sink's state is older than its commits, so it reads {partition} again from offset {position}"
             );
             self.pending.add(&partition.topic, partition.partition, position);
         }
-        !is_own
     }
 
     pub(super) fn position(&self, partition: &TopicPartition) -> Option<Offset> {

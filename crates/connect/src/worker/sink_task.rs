@@ -52,7 +52,7 @@ pub(super) async fn run(
     let start = async {
         context.confirm().await?;
         if let Some(sink) = sink.as_recoverable() {
-            rewinds = Rewinds::resume(context.worker.store.sink_state(context.name).await?, sink);
+            rewinds = Rewinds::resume(context.worker.store.sink_state(context.name).await?, sink)?;
         }
         sink.start().await?;
         match options.dead_letters {
@@ -323,6 +323,9 @@ impl SinkTask<'_> {
                     own.offset
                 ));
             }
+        }
+        for (partition, offset) in known.iter().filter_map(|partition| committed.get_key_value(partition)) {
+            self.rewinds.on_group_offset(partition, offset);
         }
         let is_moved = |partition: &TopicPartition| match committed.get(partition) {
             Some(committed) => self.rewinds.is_moved(partition, committed),

@@ -151,8 +151,9 @@ impl FileSink {
 }
 
 impl Recoverable for Output {
-    fn resume(&mut self, state: serde_json::Value) {
-        self.written = Written::deserialize(state).ok();
+    fn resume(&mut self, state: serde_json::Value) -> Result<(), serde_json::Error> {
+        self.written = Option::deserialize(state)?;
+        Ok(())
     }
 
     fn set_origins(&mut self, origins: Origins) {

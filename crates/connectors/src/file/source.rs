@@ -73,7 +73,8 @@ impl Source for FileSource {
     }
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
-        self.stdin_lines = stdin::covered_lines(offsets);
+        self.stdin_lines =
+            stdin::covered_lines(offsets).context("the offset of the standard input needs a position of 0 or more")?;
         let Some(follower) = &self.follower else { return Ok(()) };
         follower.lock().resume(offsets).context("a file's offset needs a filename and a position of 0 or more")
     }

@@ -46,10 +46,10 @@ struct Input {
     dropped: u64,
 }
 
-/// How many lines of this process's input the offsets cover.
-pub(super) fn covered_lines(offsets: &Offsets) -> u64 {
+/// How many lines of this process's input the offsets cover. `None` if their position is malformed.
+pub(super) fn covered_lines(offsets: &Offsets) -> Option<u64> {
     let offset = offsets.get(&partition(NAME)).filter(|offset| offset["started_ms"] == *STARTED_MS);
-    offset.and_then(|offset| offset["position"].as_u64()).unwrap_or(0)
+    offset.map_or(Some(0), |offset| offset["position"].as_u64())
 }
 
 /// Up to `limit` lines that have arrived after the first `start`, and where the next poll starts.

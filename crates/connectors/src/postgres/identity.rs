@@ -42,6 +42,10 @@ pub(super) struct Identity {
     samples: Samples,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the table_ fields of an offset are malformed or incomplete; set the offset without them")]
+pub(super) struct MalformedIdentity;
+
 /// What has become of the rows up to an offset.
 #[derive(Clone, Copy)]
 pub(super) enum Verdict {
@@ -57,7 +61,13 @@ impl Identity {
         Self { cluster: storage.cluster, files, xmin: storage.xmin, columns: 0, samples: Samples::default() }
     }
 
-    pub(super) fn from_offset(offset: &Value) -> Option<Self> {
+    /// `None` for an offset that has only its place, as those of the Java connector.
+    pub(super) fn from_offset(offset: &Value) -> Result<Option<Self>, MalformedIdentity> {
+        let is_present = [CLUSTER, FILES, XMIN, COLUMNS, SAMPLES].iter().any(|name| offset.get(name).is_some());
+        is_present.then(|| Self::parse(offset).ok_or(MalformedIdentity)).transpose()
+    }
+
+    fn parse(offset: &Value) -> Option<Self> {
         Some(Self {
             cluster: offset.get(CLUSTER)?.as_str()?.parse().ok()?,
             files: offset.get(FILES)?.as_str()?.split_whitespace().map(File::parse).collect::<Option<_>>()?,

@@ -213,6 +213,7 @@ fn timestamp_literal(micros: i64) -> String {
 impl Place {
     /// Reads an offset in the JDBC connector's form: `timestamp` in milliseconds, `timestamp_nanos` within the second.
     pub(super) fn from_offset(offset: &Value) -> anyhow::Result<Self> {
+        let offset = offset.as_object().context("an offset must be a JSON object")?;
         let number = |name: &str| {
             offset
                 .get(name)

@@ -194,6 +194,7 @@ impl Source for PostgresSource {
                 "a partition needs a table or a query"
             );
             Place::from_offset(offset)?;
+            Identity::from_offset(offset)?;
         }
         self.reader.offsets = offsets.clone();
         Ok(())
@@ -318,7 +319,7 @@ impl Reader {
     ) -> anyhow::Result<Option<Identity>> {
         let storage = Storage::of(client, table, id).await?;
         let offset = self.offsets.get(&table.partition);
-        let known = offset.and_then(Identity::from_offset);
+        let known = offset.map(Identity::from_offset).transpose()?.flatten();
         let place = offset.map(Place::from_offset).transpose()?.unwrap_or_default();
         let Some(last_id) = place.incrementing else { return Ok(Some(Identity::new(&storage))) };
         let rows = Covered { table, id, last_id, columns };
