@@ -180,3 +180,48 @@ def test_members_of_composites_are_not_rounded(make_worker, cluster, database, n
     rows = "SELECT one, many, named, lists, nested FROM {} ORDER BY id LIMIT {}"
     expected = database.sql(rows.format(f"{name}_lenient", len(exact)))
     assert database.sql(rows.format(f"{name}_copy", "ALL")) == expected
+
+
+@pytest.mark.parametrize("threshold", [5, pytest.param(0, marks=pytest.mark.long)])
+def test_generated_columns_end_with_the_records_values_or_refuse_them(make_worker, cluster, database, threshold):
+    name = f"generated_{threshold}"
+    columns = """id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, serial int GENERATED ALWAYS AS IDENTITY, n int,
+        twice numeric(9, 2) GENERATED ALWAYS AS (2 * n) STORED, place point GENERATED ALWAYS AS (point(n, 0)) STORED"""
+    rows = [
+        {"id": 70, "serial": 7, "n": 1, "twice": 2, "place": "(1.0,0)"},
+        {"id": 80, "serial": 8, "n": 1, "twice": 3},
+        {"id": 80, "serial": 8, "n": 1, "place": "(2,0)"},
+        {"id": 70, "serial": 9, "n": 5},
+        {"id": 70, "twice": 3},
+        {"id": 70, "serial": 7, "n": 2, "twice": None},
+        {"id": 90, "serial": 9, "n": 3, "twice": 6},
+    ]
+    send(cluster, name, *rows)
+    worker = make_worker().start()
+    for mode, expected, refused in [
+        ("insert", "70|7|1|2.00\n90|9|3|6.00", ["twice", "place", "duplicate", "duplicate", "duplicate"]),
+        ("upsert", "70|7|2|4.00\n90|9|3|6.00", ["twice", "place", "serial", "twice"]),
+        ("update", "70|7|2|4.00\n80|8|0|0.00\n90|9|3|6.00", ["twice", "place", "serial", "twice"]),
+    ]:
+        table = f"{name}_{mode}"
+        database.sql(f"CREATE TABLE {table} ({columns})")
+        if mode == "update":
+            database.sql(f"INSERT INTO {table} OVERRIDING SYSTEM VALUE VALUES (70, 7, 0), (80, 8, 0), (90, 9, 0)")
+        settings = with_dead_letters(database, table, insert_mode=mode, pk_mode="record_value", pk_fields="id")
+        settings |= {"topics": name, "table.name.format": table, "connection.prepareThreshold": threshold}
+        worker.create(settings | PLAIN_JSON)
+        expect_rows(database, f"SELECT id, serial, n, twice FROM {table} ORDER BY id", expected)
+        for cause, word in zip(causes(cluster, table, len(refused)), refused, strict=True):
+            assert word in cause
+
+
+def test_a_key_can_have_a_computed_column(make_worker, cluster, database, name):
+    database.sql(f"""CREATE TABLE {name}_copy
+        (id int, half int GENERATED ALWAYS AS (id / 2) STORED, note text, PRIMARY KEY (id, half))""")
+    keys = [{"id": number, "half": half} for number, half in [(4, 2), (4, 2), (6, 3), (8, 5), (4, 3), (6, 3)]]
+    values = [{"note": "old"}, {"note": "new"}, {"note": "deleted"}, {"note": "other key"}, {}, None]
+    write_pairs(cluster, name, encoded(zip(keys, values, strict=True)))
+    settings = with_dead_letters(database, name, insert_mode="upsert", pk_mode="record_key", delete_enabled=True)
+    make_worker().start(settings | PLAIN_JSON)
+    assert ['"half" is GENERATED ALWAYS' in cause for cause in causes(cluster, name, 2)] == [True, True]
+    expect_rows(database, f"SELECT * FROM {name}_copy", "4|2|new")

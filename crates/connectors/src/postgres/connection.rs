@@ -1,101 +1,102 @@
-//! Connects with a JDBC URL.
+//! A connection to the database, either direct or through a pooler.
+//!
+//! A pooler such as PgBouncer lends a server session for one transaction, and then to any other application. So a pooled
+//! connection leaves nothing in a session: its settings are local to each transaction, and it prepares no statement.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use anyhow::Context as _;
-use tokio_postgres::Client;
-use tokio_postgres::config::{Host, SslMode};
-use vltava_connect_api::{Config, ConfigError};
-use vltava_host::task;
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::types::{ToSql, Type as Sql};
+use tokio_postgres::{Client, Error, Row, Statement};
 
-use super::driver::{self, TimeZone};
-use super::settings::{DIALECT, PASSWORD, URL_NAME, USER};
-use super::tls::Trust;
+/// A session is this client's own if its name came from the client's start-up message. A pooler starts its sessions
+/// itself, and sets their names later.
+const INSPECT: &str = "SELECT current_setting('server_version_num')::int, \
+    EXISTS (SELECT FROM pg_settings WHERE name = 'application_name' AND source = 'client' AND setting = left($1, 63))";
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How soon a server that has vanished is noticed.
-const TCP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Fixes the text format of values.
-const SESSION: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'postgres'; \
-    SET extra_float_digits = 3; SET bytea_output = 'hex'";
-
-pub(super) struct Database {
-    config: tokio_postgres::Config,
-    trust: Trust,
-    search_path: Option<String>,
-    time_zone: TimeZone,
+pub(super) struct Connection {
+    /// A statement that depends on the settings must run after [`Connection::begin`] or in [`Connection::alone`].
+    pub(super) client: Client,
+    pub(super) server_version: i32,
+    pub(super) is_pooled: bool,
+    prepares_statements: bool,
+    /// The statements that follow each `BEGIN`.
+    local_settings: String,
 }
 
-impl Database {
-    pub(super) fn new(settings: &Config) -> Result<Self, ConfigError> {
-        settings.choice(DIALECT.name, &[("PostgreSqlDatabaseDialect", ())])?;
-        let invalid = |problem: &str| settings.invalid(URL_NAME, problem);
-        let url = settings.text(URL_NAME)?.trim_start_matches("jdbc:");
-        let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
-        let config = address.parse::<tokio_postgres::Config>().ok().filter(|config| {
-            address.starts_with("postgres") && address.contains("://") && matches!(config.get_hosts(), [Host::Tcp(_)])
-        });
-        let mut config = config
-            .ok_or_else(|| invalid("write jdbc:postgresql://host:port/database; other databases need a Java worker"))?;
-        config.application_name("vltava-connect").keepalives_idle(TCP_TIMEOUT / 2).tcp_user_timeout(TCP_TIMEOUT);
-        let (mut mode, mut default_mode, mut roots, mut search_path) = (None, "prefer", None, None);
-        for (name, value) in driver::properties(settings, parameters) {
-            match &*name {
-                "user" => _ = config.user(value),
-                "password" => _ = config.password(&*value),
-                "ApplicationName" => _ = config.application_name(value),
-                "currentSchema" => search_path = Some(value.into_owned()),
-                "ssl" if value != "false" => default_mode = "verify-full",
-                "sslmode" => mode = Some(value),
-                "sslrootcert" => {
-                    settings.files().check((*value).as_ref()).map_err(|error| invalid(&error.to_string()))?;
-                    roots = Some(value.into_owned().into());
-                }
-                // Parameters always take the type of their column.
-                "ssl" | "stringtype" => {}
-                _ => driver::apply(settings, &mut config, &name, &value).map_err(|problem| invalid(&problem))?,
-            }
-        }
-        let (ssl_mode, trust) = match mode.as_deref().unwrap_or(default_mode) {
-            "disable" => (SslMode::Disable, Trust::Any),
-            "prefer" => (SslMode::Prefer, Trust::Any),
-            "require" => (SslMode::Require, roots.map_or(Trust::Any, Trust::File)),
-            "verify-ca" | "verify-full" => (SslMode::Require, roots.map_or(Trust::System, Trust::File)),
-            _ => return Err(invalid("sslmode must be disable, prefer, require, verify-ca or verify-full")),
-        };
-        config.ssl_mode(ssl_mode);
-        if let Some(user) = settings.get(USER.name) {
-            config.user(user);
-        }
-        if let Some(password) = settings.get(PASSWORD.name) {
-            config.password(password);
-        }
-        Ok(Self { config, trust, search_path, time_zone: TimeZone::new(settings)? })
+/// A statement that runs many times. The server infers the types of its parameters.
+#[derive(Clone)]
+pub(super) enum Query {
+    Prepared(Statement),
+    /// The server parses it each time.
+    Text(Arc<str>),
+}
+
+impl Connection {
+    pub(super) async fn new(client: Client, application_name: &str, may_prepare: bool) -> Result<Self, Error> {
+        let session = client.query_typed_one(INSPECT, &[(&application_name, Sql::TEXT)]).await?;
+        let (server_version, is_own): (i32, bool) = (session.try_get(0)?, session.try_get(1)?);
+        let prepares_statements = may_prepare && is_own;
+        Ok(Self { client, server_version, is_pooled: !is_own, prepares_statements, local_settings: String::new() })
     }
 
-    /// The connection closes when the client is dropped.
-    pub(super) async fn connect(&self) -> anyhow::Result<Client> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.config.connect(self.trust.connector()?));
-        let connected = connecting.await.map_err(anyhow::Error::from).and_then(|connected| Ok(connected?));
-        let (client, connection) = connected.context("cannot connect to the database at connection.url")?;
-        task::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::warn!("the database connection ended: {:#}", anyhow::Error::from(error));
-            }
-        });
-        client.batch_execute(SESSION).await?;
-        if !self.time_zone.is_utc() {
-            let zone = self.time_zone.name();
-            client
-                .execute("SELECT set_config('TimeZone', $1, false)", &[&zone])
-                .await
-                .context("invalid db.timezone")?;
-        }
-        if let Some(search_path) = &self.search_path {
-            client.execute("SELECT set_config('search_path', $1, false)", &[search_path]).await?;
-        }
-        Ok(client)
+    /// Sets a parameter of the server for all later transactions.
+    pub(super) async fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        let statement =
+            format!("SELECT set_config({}, {}, {});", escape_literal(name), escape_literal(value), self.is_pooled);
+        self.client.batch_execute(&statement).await?;
+        self.local_settings.extend(self.is_pooled.then_some(statement));
+        Ok(())
     }
+
+    /// `modes` are those of SQL's `BEGIN`.
+    pub(super) async fn begin(&self, modes: &str) -> Result<(), Error> {
+        self.client.batch_execute(&format!("BEGIN {modes}; {}", self.local_settings)).await
+    }
+
+    /// Runs statements with the settings, outside any other transaction. They must end at their first error.
+    pub(super) async fn alone<T, E: From<Error>>(
+        &self,
+        statements: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        if !self.is_pooled {
+            return statements.await;
+        }
+        self.begin("").await?;
+        let outcome = statements.await;
+        let ended = self.client.batch_execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
+        outcome.and_then(|value| Ok(ended.map(|()| value)?))
+    }
+
+    pub(super) async fn prepare(&self, sql: &str) -> Result<Query, Error> {
+        if self.prepares_statements {
+            self.client.prepare(sql).await.map(Query::Prepared)
+        } else {
+            Ok(Query::Text(sql.into()))
+        }
+    }
+
+    /// Returns the number of affected rows.
+    pub(super) async fn execute(&self, query: &Query, parameters: &[impl ToSql + Sync]) -> Result<u64, Error> {
+        match query {
+            Query::Prepared(statement) => self.client.execute_raw(statement, erased(parameters)).await,
+            Query::Text(sql) => self.client.execute_typed(sql, &untyped(parameters)).await,
+        }
+    }
+
+    pub(super) async fn query(&self, query: &Query, parameters: &[impl ToSql + Sync]) -> Result<Vec<Row>, Error> {
+        match query {
+            Query::Prepared(statement) => self.client.query(statement, &erased(parameters)).await,
+            Query::Text(sql) => self.client.query_typed(sql, &untyped(parameters)).await,
+        }
+    }
+}
+
+/// Leaves the types of the parameters to the server.
+pub(super) fn untyped(parameters: &[impl ToSql + Sync]) -> Vec<(&(dyn ToSql + Sync), Sql)> {
+    parameters.iter().map(|parameter| (parameter as _, Sql::UNKNOWN)).collect()
+}
+
+fn erased(parameters: &[impl ToSql + Sync]) -> Vec<&(dyn ToSql + Sync)> {
+    parameters.iter().map(|parameter| parameter as _).collect()
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use anyhow::Context as _;
 use tokio_postgres::types::Type as Sql;
-use tokio_postgres::{Client, Statement};
 
+use super::connection::{Connection, Query};
 use super::names::quote;
 
 /// Follows domains and arrays down to the type that parses a value. The row of a composite is followed by those of its
@@ -26,8 +26,17 @@ const DESCRIBE: &str = "WITH RECURSIVE step(name, path, declared, type, modifier
     SELECT DISTINCT ON (name, path) name, declared, type, \
         CASE type WHEN 'money'::regtype::oid THEN scale(0::money::numeric) ELSE modifier END, arrays, \
         cardinality(path), (SELECT typname::text FROM pg_type WHERE oid = step.type AND typtype NOT IN ('c', 'e')), \
-        (SELECT attnotnull FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name) \
+        (SELECT attnotnull FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name), \
+        (SELECT GENERATION FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = step.name::name) \
     FROM (SELECT WHERE to_regclass($1) IS NOT NULL) found LEFT JOIN step ON true ORDER BY name, path, depth DESC";
+
+/// What stands for `GENERATION`, from each version of the server on: `computed`, `identity` or null.
+const GENERATION: [(i32, &str); 2] = [
+    (120_000, "CASE WHEN attgenerated <> '' THEN 'computed' WHEN attidentity = 'a' THEN 'identity' END"),
+    (100_000, "CASE WHEN attidentity = 'a' THEN 'identity' END"),
+];
+
+const FIRST_VERSION_WITH_JIT: i32 = 110_000;
 
 const MAX_FRACTION_DIGITS: u32 = 6;
 
@@ -53,8 +62,18 @@ pub(super) struct Column {
     pub(super) type_name: String,
     /// Whether the table's column is `NOT NULL`.
     pub(super) is_required: bool,
+    pub(super) generated: Option<Generated>,
     /// In order, if that type is a composite.
     pub(super) members: Vec<Self>,
+}
+
+/// The kinds of `GENERATED ALWAYS`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Generated {
+    /// An insert can override it, and an update cannot.
+    Identity,
+    /// No statement can write it. Some types, such as `json` and `point`, can only be compared as text.
+    Computed { has_equality: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,25 +124,35 @@ pub(super) enum Scalar {
 }
 
 /// Describes tables.
-pub(super) struct Catalog(Statement);
+pub(super) struct Catalog(Query);
 
 impl Catalog {
-    pub(super) async fn new(client: &Client) -> anyhow::Result<Self> {
-        // In a large catalog, the estimated cost of the query would have the server compile it for every transaction.
-        client.batch_execute("SELECT set_config(name, 'off', false) FROM pg_settings WHERE name = 'jit'").await?;
-        Ok(Self(client.prepare(DESCRIBE).await?))
+    pub(super) async fn new(connection: &mut Connection) -> anyhow::Result<Self> {
+        if connection.server_version >= FIRST_VERSION_WITH_JIT {
+            // In a large catalog, the estimated cost of the query would have the server compile it for every transaction.
+            connection.set("jit", "off").await?;
+        }
+        let generation = GENERATION.into_iter().find(|(version, _)| *version <= connection.server_version);
+        let sql = DESCRIBE.replace("GENERATION", generation.map_or("NULL::text", |(_, sql)| sql));
+        Ok(Self(connection.prepare(&sql).await?))
     }
 
     /// `None` if there is no such table.
-    pub(super) async fn describe(&self, client: &Client, table: &str) -> anyhow::Result<Option<Destination>> {
-        let rows = client.query(&self.0, &[&table]).await?;
+    pub(super) async fn describe(&self, connection: &Connection, table: &str) -> anyhow::Result<Option<Destination>> {
+        let rows = connection.query(&self.0, &[table]).await?;
         let (mut columns, mut unchecked_types) = (HashMap::<String, Column>::new(), BTreeSet::new());
         for row in &rows {
             let Some(name) = row.try_get::<_, Option<&str>>(0)? else { continue };
-            let column = Column {
+            let mut column = Column {
                 type_name: row.try_get::<_, Option<String>>(6)?.unwrap_or_default(),
                 is_required: row.try_get::<_, Option<bool>>(7)?.unwrap_or(false),
                 ..Column::new(row.try_get(1)?, row.try_get(2)?, row.try_get(3)?, row.try_get(4)?)
+            };
+            let has_equality = !matches!(column.scalar, Scalar::Json | Scalar::BuiltIn | Scalar::UserDefined);
+            column.generated = match row.try_get::<_, Option<&str>>(8)? {
+                Some("identity") => Some(Generated::Identity),
+                Some(_) => Some(Generated::Computed { has_equality }),
+                None => None,
             };
             if column.scalar == Scalar::UserDefined && !column.type_name.is_empty() {
                 unchecked_types.insert(column.type_name.clone());
@@ -186,6 +215,7 @@ impl Column {
             scalar,
             type_name: String::new(),
             is_required: false,
+            generated: None,
             members: Vec::new(),
         }
     }

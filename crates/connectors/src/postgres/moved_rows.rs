@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::time::Instant;
-use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type as Sql;
 use vltava_connect_api::change_event::Envelope;
 use vltava_connect_api::{Kind, Record, Setting, Value};
 
+use super::connection::{Connection, untyped};
 use super::literal;
 use super::parameters::Parameter;
 
@@ -58,6 +59,8 @@ enum Storage {
     Durable,
     /// The user may not create a table, so the rows last only as long as the connection.
     Temporary,
+    /// Behind a pooler, not even a temporary table can be used.
+    Unavailable,
 }
 
 /// A row under its old key.
@@ -94,15 +97,18 @@ impl MovedRows {
         !self.retention.is_zero()
     }
 
-    /// The statement that saves the row which `record` deletes. Creates the table for it.
+    /// The statement that saves the row which `record` deletes. Creates the table for it. `None` if there can be none.
     pub(super) async fn save(
         &mut self,
-        client: &Client,
+        connection: &Connection,
         row: OldRow<'_>,
         record: &Record,
-    ) -> anyhow::Result<(String, Vec<Parameter>)> {
-        if !self.exists(client).await? {
-            self.storage = Some(create(client).await.context("cannot create the table vltava_moved_rows")?);
+    ) -> anyhow::Result<Option<(String, Vec<Parameter>)>> {
+        if !self.exists(connection).await? && self.storage.is_none() {
+            self.storage = Some(create(connection).await.context("cannot create the table vltava_moved_rows")?);
+        }
+        if self.storage == Some(Storage::Unavailable) {
+            return Ok(None);
         }
         let Origin { name, place, time_ms, .. } = Origin::of(record);
         let retention = format!("{} milliseconds", self.retention.as_millis());
@@ -115,23 +121,29 @@ impl MovedRows {
             row.source_sql(),
         );
         let added = texts.into_iter().chain([array(&row.columns)]).map(Parameter::from);
-        Ok((sql, row.key.into_iter().chain(added).collect()))
+        Ok(Some((sql, row.key.into_iter().chain(added).collect())))
     }
 
     /// The values for the row that `record` creates. All earlier records must be committed.
     pub(super) async fn find(
         &mut self,
-        client: &Client,
+        connection: &Connection,
         row: &OldRow<'_>,
         record: &Record,
     ) -> anyhow::Result<Option<Found>> {
-        let mut saved = None;
-        if self.exists(client).await? {
+        let (client, mut saved) = (&connection.client, None);
+        if self.exists(connection).await? {
             let Origin { name, place, max_distance, .. } = Origin::of(record);
             let (key, first) = (row.key_text(), place.saturating_sub(max_distance));
-            if let Some(found) =
-                client.query_opt(FIND, &[&row.table, &key, &name, &first, &place, &row.columns]).await?
-            {
+            let parameters = [
+                (&row.table as _, Sql::TEXT),
+                (&key as _, Sql::TEXT),
+                (&name as _, Sql::TEXT),
+                (&first as _, Sql::INT8),
+                (&place as _, Sql::INT8),
+                (&row.columns as _, Sql::TEXT_ARRAY),
+            ];
+            if let Some(found) = connection.alone(client.query_typed_opt(FIND, &parameters)).await? {
                 let values = found.try_get(1)?;
                 if found.try_get(0)? {
                     // A source that repeats a change gives it new offsets, and the key may have another row by then.
@@ -144,43 +156,51 @@ impl MovedRows {
         }
         // The delete is in another partition, or it was filtered out.
         let sql = format!("SELECT {} {} LIMIT 1", row.values_sql(), row.source_sql());
-        let parameters: Vec<_> = row.key.iter().map(|parameter| parameter as _).collect();
-        let present = client.query_opt(&sql, &parameters).await?.map(|found| found.try_get(0)).transpose()?;
+        let present = connection.alone(client.query_typed_opt(&sql, &untyped(&row.key))).await?;
+        let present = present.map(|found| found.try_get(0)).transpose()?;
         Ok(present.or(saved).map(|values| Found { values, is_certain: false }))
     }
 
     /// Deletes the expired rows, if that is due. It can wait, so a failure is only logged.
-    pub(super) async fn expire(&mut self, client: &Client) {
+    pub(super) async fn expire(&mut self, connection: &Connection) {
         if !self.is_enabled() || self.expired_at.is_some_and(|at| at.elapsed() < EXPIRY_INTERVAL) {
             return;
         }
         self.expired_at = Some(Instant::now());
-        if self.exists(client).await.unwrap_or(false)
-            && let Err(error) = client.batch_execute("DELETE FROM vltava_moved_rows WHERE expires < now()").await
+        if self.exists(connection).await.unwrap_or(false)
+            && let Err(error) = run(connection, "DELETE FROM vltava_moved_rows WHERE expires < now()").await
         {
             tracing::warn!("cannot delete expired rows from vltava_moved_rows: {:#}", anyhow::Error::from(error));
         }
     }
 
-    async fn exists(&mut self, client: &Client) -> anyhow::Result<bool> {
+    async fn exists(&mut self, connection: &Connection) -> anyhow::Result<bool> {
         if self.storage.is_none() {
-            let found = client.query_one("SELECT to_regclass('vltava_moved_rows') IS NOT NULL", &[]).await?;
+            let found = connection.client.query_typed_one("SELECT to_regclass('vltava_moved_rows') IS NOT NULL", &[]);
+            let found = connection.alone(found).await?;
             self.storage = found.try_get::<_, bool>(0)?.then_some(Storage::Durable);
         }
-        Ok(self.storage.is_some())
+        Ok(matches!(self.storage, Some(Storage::Durable | Storage::Temporary)))
     }
 }
 
-async fn create(client: &Client) -> Result<Storage, tokio_postgres::Error> {
-    match client.batch_execute(&format!("CREATE TABLE IF NOT EXISTS {TABLE}")).await {
+async fn create(connection: &Connection) -> Result<Storage, tokio_postgres::Error> {
+    match run(connection, &format!("CREATE TABLE IF NOT EXISTS {TABLE}")).await {
         Err(error)
             if matches!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME)) =>
         {
             tracing::warn!("the user may not create a table for rows whose key changes; run CREATE TABLE {TABLE}");
-            client.batch_execute(&format!("CREATE TEMPORARY TABLE {TABLE}")).await.map(|()| Storage::Temporary)
+            if connection.is_pooled {
+                return Ok(Storage::Unavailable);
+            }
+            run(connection, &format!("CREATE TEMPORARY TABLE {TABLE}")).await.map(|()| Storage::Temporary)
         }
         created => created.map(|()| Storage::Durable),
     }
+}
+
+async fn run(connection: &Connection, sql: &str) -> Result<(), tokio_postgres::Error> {
+    connection.alone(connection.client.batch_execute(sql)).await
 }
 
 impl OldRow<'_> {

@@ -2,21 +2,23 @@
 //!
 //! A sink's task could otherwise write the records that it holds over the newer ones of its successor, and change capture
 //! would keep its slot busy. An advisory lock marks a task's sessions. A sink has one session, and reads its first record
-//! only after it has that lock alone.
+//! only after it has that lock alone. Behind a pooler, it takes a [`Claim`] instead.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use postgres_protocol::escape::escape_literal;
 use tokio::time::sleep;
-use tokio_postgres::Client;
 use vltava_connect_api::{Config, ConfigError, Kind, Setting};
+
+use super::claim::Claim;
+use super::connection::Connection;
 
 pub(crate) const SETTING: Setting = Setting::with_default(
     "vltava.fencing.enable",
     Kind::Boolean,
     "true",
-    "Whether a distributed task ends its predecessor's session. Turn it off behind a pooler in transaction mode.",
+    "Whether a distributed task keeps its predecessor from writing, and ends its sessions.",
 );
 
 const ATTEMPTS: u32 = 300;
@@ -27,6 +29,7 @@ pub(crate) const CANNOT_END: &str =
 
 #[derive(Clone)]
 pub(crate) struct Predecessor {
+    task_id: String,
     /// An SQL expression.
     lock: String,
 }
@@ -35,8 +38,10 @@ impl Predecessor {
     /// `None` if the task cannot move.
     pub(crate) fn new(config: &Config) -> Result<Option<Self>, ConfigError> {
         let is_enabled = config.flag(SETTING.name)?;
-        let name = config.task_id().filter(|_| is_enabled).map(|id| escape_literal(&format!("vltava-connect {id}")));
-        Ok(name.map(|name| Self { lock: format!("hashtextextended({name}, 0)") }))
+        Ok(config.task_id().filter(|_| is_enabled).map(|id| Self {
+            task_id: id.to_owned(),
+            lock: format!("hashtextextended({}, 0)", escape_literal(&format!("vltava-connect {id}"))),
+        }))
     }
 
     /// Marks one of several sessions of a task.
@@ -53,15 +58,24 @@ impl Predecessor {
         )
     }
 
-    /// Makes `client` the connector's only session.
-    pub(super) async fn fence(&self, client: &Client) -> anyhow::Result<()> {
+    /// Makes `connection` the only one that can write for the connector. Each transaction must check a returned claim.
+    pub(super) async fn fence(&self, connection: &mut Connection) -> anyhow::Result<Option<Claim>> {
+        if connection.is_pooled {
+            return Claim::take(connection, &self.task_id).await;
+        }
+        let client = &connection.client;
+        // Release 0.1.3 can have left the lock in a pooler's session, which another application may be using.
+        let end = format!(
+            "{} AND pid IN (SELECT pid FROM pg_stat_activity WHERE application_name = current_setting('application_name'))",
+            self.end_statement()
+        );
         let lock = format!("SELECT pg_try_advisory_lock({})", self.lock);
         for _ in 0..ATTEMPTS {
-            let locked = client.query_one(&lock, &[]).await;
+            let locked = client.query_typed_one(&lock, &[]).await;
             if locked.with_context(|| format!("cannot take an advisory lock; set {}=false", SETTING.name))?.get(0) {
-                return Ok(());
+                return Ok(None);
             }
-            client.batch_execute(&self.end_statement()).await.context(CANNOT_END)?;
+            client.batch_execute(&end).await.context(CANNOT_END)?;
             sleep(RETRY_BACKOFF).await;
         }
         bail!(CANNOT_END)

@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use futures::future::{MaybeDone, maybe_done};
+use futures::future::{MaybeDone, maybe_done, try_join_all};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Statement};
 use vltava_connect_api::change_event::{self, NEW_KEY, OLD_KEY};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Setting, Sink, SinkError};
 
 use super::calendar::Moment;
-use super::connection::Database;
+use super::claim::Claim;
+use super::connection::{Connection, Query};
+use super::database::Database;
 use super::destination::{Catalog, Column, Destination};
 use super::flavor::{CONFLUENT, Flavor};
 use super::losses::{Loss, Losses};
@@ -64,7 +65,8 @@ struct Options {
 }
 
 struct Session {
-    client: Client,
+    connection: Connection,
+    claim: Option<Claim>,
     catalog: Catalog,
     /// By quoted name.
     tables: HashMap<String, Destination>,
@@ -73,7 +75,7 @@ struct Session {
     /// The routes whose tables were described after the current records arrived. Their rejections need no check.
     verified: HashSet<Arc<str>>,
     /// By their SQL.
-    statements: HashMap<String, Statement>,
+    statements: HashMap<String, Query>,
     /// The last change to a table, until a transaction commits.
     last_change: Option<String>,
     /// The names in `fields.whitelist` that were not reported as misspelt.
@@ -87,8 +89,10 @@ struct Session {
 struct Write {
     /// The record's index in the batch.
     index: usize,
-    statement: Statement,
+    statement: Query,
     parameters: Vec<Parameter>,
+    /// The generated columns, for each of which the statement returns whether it has the record's value.
+    checked_columns: Vec<String>,
     /// What it means if the statement finds no row.
     if_missed: Option<Loss>,
     /// The times that the server converts by `db.timezone`, with their columns.
@@ -105,7 +109,12 @@ enum Step {
 }
 
 /// A statement that is not prepared yet, with the fields of [`Write`].
-type Draft = (String, Vec<Parameter>, Option<Loss>);
+struct Draft {
+    sql: String,
+    parameters: Vec<Parameter>,
+    checked_columns: Vec<String>,
+    if_missed: Option<Loss>,
+}
 
 /// The result of a transaction. After a change to a table it has done nothing, and the same records are tried again.
 #[derive(Default)]
@@ -119,7 +128,7 @@ impl PostgresSink {
     pub(super) fn with_flavor(config: &Config, flavor: &'static Flavor) -> Result<Self, ConfigError> {
         let batch_size = config.number("batch.size", 1)?;
         Ok(Self {
-            database: Database::new(config)?,
+            database: Database::new(config)?.for_writing(),
             predecessor: Predecessor::new(config)?,
             options: Options {
                 planner: Planner::new(config, flavor)?,
@@ -188,15 +197,17 @@ impl Sink for PostgresSink {
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
-        let client = self.database.connect().await?;
-        if let Some(predecessor) = &self.predecessor {
-            predecessor.fence(&client).await?;
-        }
-        let catalog = Catalog::new(&client).await.context("cannot read the database's catalog")?;
+        let mut connection = self.database.connect().await?;
+        let claim = match &self.predecessor {
+            Some(predecessor) => predecessor.fence(&mut connection).await?,
+            None => None,
+        };
+        let catalog = Catalog::new(&mut connection).await.context("cannot read the database's catalog")?;
         let (tables, used, verified, statements, gaps) = Default::default();
         let unreported_fields = self.options.planner.included_fields().to_vec();
         self.session = Some(Session {
-            client,
+            connection,
+            claim,
             catalog,
             tables,
             used,
@@ -216,7 +227,7 @@ impl Sink for PostgresSink {
         if std::mem::take(&mut self.remaining) != records.len() {
             session.verified.clear();
         }
-        session.moved_rows.expire(&session.client).await;
+        session.moved_rows.expire(&session.connection).await;
         let mut written = 0;
         while written < records.len() {
             let batch = &records[written..][..self.batch_size.min(records.len() - written)];
@@ -263,7 +274,7 @@ impl Session {
             }
             Err(error) => error,
         };
-        match is_current(&self.client, &self.catalog, &self.used, &self.tables).await {
+        match self.connection.alone(self.is_current()).await {
             Ok(true) => {
                 self.verified.extend(self.used.keys().cloned());
                 Err(error)
@@ -292,7 +303,8 @@ impl Session {
                 Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
                 Ok(Step::Alter(change, gap)) => {
                     tracing::info!(statement = ?change, "changing the database's schema");
-                    self.client.execute_typed(&change, &[]).await.map_err(|error| options.classify(error, 0))?;
+                    let changed = self.connection.alone(self.connection.client.execute_typed(&change, &[])).await;
+                    changed.map_err(|error| options.classify(error, 0))?;
                     self.gaps.extend(gap);
                     if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
                         return Err(anyhow!("this statement had no effect: {change}").into());
@@ -322,7 +334,7 @@ impl Session {
         }
         let moments: Vec<_> = times.iter().map(|(_, _, time)| *time).collect();
         let mut losses = Vec::new();
-        for moved in zones::moved(&self.client, &moments).await? {
+        for moved in zones::moved(&self.connection, &moments).await? {
             let (index, column, time) = times[moved];
             if !time.is_instant() {
                 let (problem, setting) = (zones::SKIPPED_TIME, parameters::COERCION.name);
@@ -364,11 +376,9 @@ impl Session {
             if options.adds_columns && plan.has_row() {
                 let mut gap = plan.missed_defaults(|name| !has_column(name));
                 // A user who may not read the table gets the gap.
+                let (connection, any_row) = (&self.connection, format!("SELECT FROM {table} LIMIT 1"));
                 if gap.is_some()
-                    && matches!(
-                        self.client.query_typed(&format!("SELECT FROM {table} LIMIT 1"), &[]).await.as_deref(),
-                        Ok([])
-                    )
+                    && matches!(connection.alone(connection.client.execute_typed(&any_row, &[])).await, Ok(0))
                 {
                     gap = None;
                 }
@@ -377,6 +387,7 @@ impl Session {
             let setting = planner.flavor.to_evolve;
             return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));
         }
+        plan.cells.iter_mut().for_each(|cell| cell.generated = columns[&cell.column].generated);
         let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
         let mut converted_times = Vec::new();
         for (Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {
@@ -387,8 +398,13 @@ impl Session {
         let (mut drafts, mut loss) = (Vec::new(), None);
         if plan.action == Action::Delete && self.moved_rows.is_enabled() && change_event::has_header(record, NEW_KEY) {
             if let Some(row) = options.row_to_save(&plan, &parameters, columns, &records[index..]) {
-                let (sql, parameters) = self.moved_rows.save(&self.client, row, record).await?;
-                drafts.push((sql, parameters, None));
+                let saving = self.moved_rows.save(&self.connection, row, record).await?;
+                drafts.extend(saving.map(|(sql, parameters)| Draft {
+                    sql,
+                    parameters,
+                    checked_columns: Vec::new(),
+                    if_missed: None,
+                }));
             }
         } else if plan.cells.iter().any(|cell| cell.is_unchanged) && change_event::has_header(record, OLD_KEY) {
             if index > 0 {
@@ -396,7 +412,7 @@ impl Session {
             }
             let found = match options.old_row(record, &plan, columns) {
                 Some(row) => {
-                    self.moved_rows.find(&self.client, &row, record).await.context("cannot read a moved row")?
+                    self.moved_rows.find(&self.connection, &row, record).await.context("cannot read a moved row")?
                 }
                 None => None,
             };
@@ -409,10 +425,10 @@ impl Session {
         drafts.extend(draft(plan, parameters, columns));
 
         let mut writes = Vec::with_capacity(drafts.len());
-        for (sql, parameters, if_missed) in drafts {
+        for Draft { sql, parameters, checked_columns, if_missed } in drafts {
             let statement = self.statement(sql).await.map_err(|error| options.classify(error, index))?;
             let converted_times = std::mem::take(&mut converted_times);
-            writes.push(Write { index, statement, parameters, if_missed, converted_times });
+            writes.push(Write { index, statement, parameters, checked_columns, if_missed, converted_times });
         }
         Ok(Step::Write(writes, loss))
     }
@@ -428,7 +444,7 @@ impl Session {
             _ => divided?,
         };
         if !self.tables.contains_key(&table) {
-            let described = self.catalog.describe(&self.client, &table).await;
+            let described = self.describe(&table).await;
             let described = described.with_context(|| format!("cannot find table {table}{}", options.advice(topic)))?;
             for name in described.iter().flat_map(|destination| &destination.unchecked_types) {
                 if self.reported_types.insert(name.clone()) {
@@ -449,18 +465,23 @@ impl Session {
             return true;
         }
         if let Some(other) = other
-            && let Ok(Some(_)) = self.catalog.describe(&self.client, other).await
+            && let Ok(Some(_)) = self.describe(other).await
         {
             return false;
         }
-        matches!(self.catalog.describe(&self.client, table).await, Ok(Some(_)))
+        matches!(self.describe(table).await, Ok(Some(_)))
     }
 
-    async fn statement(&mut self, sql: String) -> Result<Statement, tokio_postgres::Error> {
+    /// Outside a transaction.
+    async fn describe(&self, table: &str) -> anyhow::Result<Option<Destination>> {
+        self.connection.alone(self.catalog.describe(&self.connection, table)).await
+    }
+
+    async fn statement(&mut self, sql: String) -> Result<Query, tokio_postgres::Error> {
         if let Some(statement) = self.statements.get(&sql) {
             return Ok(statement.clone());
         }
-        let statement = self.client.prepare(&sql).await?;
+        let statement = self.connection.prepare(&sql).await?;
         if self.statements.len() >= MAX_PREPARED_STATEMENTS {
             self.statements.clear();
         }
@@ -469,33 +490,89 @@ impl Session {
     }
 
     /// Commits the writes and returns the losses of those that found no row, or rolls back because a table has changed.
-    async fn execute(&mut self, options: &Options, writes: &[Write]) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
-        let transaction = self.client.transaction().await.context("cannot begin a transaction")?;
+    async fn execute(&self, options: &Options, writes: &[Write]) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
+        let outcome = self.execute_uncommitted(options, writes).await;
+        let client = &self.connection.client;
+        match outcome {
+            Ok(Some(_)) => client.batch_execute("COMMIT").await.context("cannot commit a transaction")?,
+            // The next statement reports a broken connection.
+            Ok(None) | Err(_) => _ = client.batch_execute("ROLLBACK").await,
+        }
+        outcome
+    }
+
+    async fn execute_uncommitted(
+        &self,
+        options: &Options,
+        writes: &[Write],
+    ) -> Result<Option<Vec<(usize, Loss)>>, SinkError> {
+        let connection = &self.connection;
+        // Without a transaction, each of the pipelined writes would commit.
+        connection.begin("").await.context("cannot begin a transaction")?;
         // A violation at the commit could not be traced to its record.
-        let constraints = send(transaction.batch_execute("SET CONSTRAINTS ALL IMMEDIATE")).await;
+        let constraints = send(connection.client.batch_execute("SET CONSTRAINTS ALL IMMEDIATE")).await;
         let mut executions = Vec::with_capacity(writes.len());
         for write in writes {
-            executions.push(send(transaction.execute_raw(&write.statement, &write.parameters)).await);
+            executions.push(send(write.execute(connection, options)).await);
         }
-        let check = send(is_current(transaction.client(), &self.catalog, &self.used, &self.tables)).await;
+        let is_current = send(self.is_current()).await;
         receive(constraints).await.context("cannot begin a transaction")?;
         let mut missed = Vec::new();
         for (write, execution) in writes.iter().zip(executions) {
-            let rows = receive(execution).await;
-            if rows.map_err(|error| options.classify(error, write.index))? == 0 {
+            if receive(execution).await? == 0 {
                 missed.extend(write.if_missed.map(|loss| (write.index, loss)));
             }
         }
-        if !receive(check).await? {
+        if !receive(is_current).await? {
             return Ok(None);
         }
-        transaction.commit().await.context("cannot commit a transaction")?;
+        if let Some(claim) = &self.claim {
+            claim.check(connection).await?;
+        }
         Ok(Some(missed))
+    }
+
+    /// Whether the tables of the current batch are as they were described.
+    async fn is_current(&self) -> anyhow::Result<bool> {
+        let mut names: Vec<&str> = self.used.values().map(|table| &**table).collect();
+        names.sort_unstable();
+        names.dedup();
+        let described = try_join_all(names.iter().map(|table| self.catalog.describe(&self.connection, table))).await;
+        let described = described.context("cannot read the database's catalog")?;
+        Ok(names.iter().zip(&described).all(|(table, described)| self.tables.get(*table) == described.as_ref()))
     }
 
     fn forget(&mut self) {
         self.tables.clear();
         self.statements.clear();
+    }
+}
+
+impl Write {
+    /// Returns the number of rows that it has found or added.
+    async fn execute(&self, connection: &Connection, options: &Options) -> Result<u64, SinkError> {
+        let classify = |error| options.classify(error, self.index);
+        if self.checked_columns.is_empty() {
+            return connection.execute(&self.statement, &self.parameters).await.map_err(classify);
+        }
+        let rows = connection.query(&self.statement, &self.parameters).await.map_err(classify)?;
+        for (position, column) in self.checked_columns.iter().enumerate() {
+            if !rows.iter().all(|row| matches!(row.try_get(position), Ok(true))) {
+                let cause = anyhow!(
+                    "column {column} is GENERATED ALWAYS, and its value differs from the record's; change the column, or \
+                     leave the field out"
+                );
+                return Err(SinkError::Rejected { index: self.index, cause });
+            }
+        }
+        Ok(rows.len() as u64)
+    }
+}
+
+impl Draft {
+    fn new(plan: &Plan<'_>, action: Action, parameters: Vec<Parameter>, if_missed: Option<Loss>) -> Self {
+        let checked_columns = plan.checked(action).map(|(_, cell)| cell.column.clone()).collect();
+        Self { sql: plan.sql(action, |index| parameters[index].needs_zone), parameters, checked_columns, if_missed }
     }
 }
 
@@ -588,7 +665,10 @@ impl Options {
 fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>, columns: &HashMap<String, Column>) -> Vec<Draft> {
     let if_missed = (plan.action == Action::Update).then_some(Loss::MissedUpdate);
     if !plan.cells.iter().any(|cell| cell.is_unchanged) {
-        return vec![(plan.sql(plan.action, |index| parameters[index].needs_zone), parameters, if_missed)];
+        // An upsert that changes nothing returns no row to check.
+        let is_unchecked = plan.action == Action::Upsert && !plan.assigns() && plan.checked(Action::Update).count() > 0;
+        let check = is_unchecked.then(|| Draft::new(&plan, Action::Update, parameters.clone(), None));
+        return check.into_iter().chain([Draft::new(&plan, plan.action, parameters, if_missed)]).collect();
     }
     // An upsert checks `NOT NULL` even if the row exists. Without the row, an insert keeps the other values if it can.
     let may_insert = plan.action == Action::Upsert
@@ -596,9 +676,11 @@ fn draft(mut plan: Plan<'_>, parameters: Vec<Parameter>, columns: &HashMap<Strin
     let written = std::mem::take(&mut plan.cells).into_iter().zip(parameters).filter(|(cell, _)| !cell.is_unchanged);
     let parameters: Vec<Parameter>;
     (plan.cells, parameters) = written.unzip();
-    let sql = |action| plan.sql(action, |index| parameters[index].needs_zone);
-    let insert = may_insert.then(|| (sql(Action::InsertIfAbsent), parameters.clone(), None));
-    [(sql(Action::Update), parameters, if_missed.or(Some(Loss::MissingValue)))].into_iter().chain(insert).collect()
+    let insert = may_insert.then(|| Draft::new(&plan, Action::InsertIfAbsent, parameters.clone(), None));
+    [Draft::new(&plan, Action::Update, parameters, if_missed.or(Some(Loss::MissingValue)))]
+        .into_iter()
+        .chain(insert)
+        .collect()
 }
 
 /// The first poll of a request sends it, so the server receives requests in the order of these calls.
@@ -611,19 +693,4 @@ async fn send<F: Future>(request: F) -> Pin<Box<MaybeDone<F>>> {
 async fn receive<F: Future>(mut sent: Pin<Box<MaybeDone<F>>>) -> F::Output {
     sent.as_mut().await;
     sent.as_mut().take_output().expect("it was awaited")
-}
-
-/// Whether the tables of the current batch are as they were described.
-async fn is_current(
-    client: &Client,
-    catalog: &Catalog,
-    used: &HashMap<Arc<str>, Arc<str>>,
-    tables: &HashMap<String, Destination>,
-) -> anyhow::Result<bool> {
-    let mut names: Vec<&str> = used.values().map(|table| &**table).collect();
-    names.sort_unstable();
-    names.dedup();
-    let described = futures::future::try_join_all(names.iter().map(|table| catalog.describe(client, table))).await;
-    let described = described.context("cannot read the database's catalog")?;
-    Ok(names.iter().zip(&described).all(|(table, described)| tables.get(*table) == described.as_ref()))
 }

@@ -11,8 +11,9 @@ use tokio_postgres::types::Type as Sql;
 use vltava_connect_api::{Config, ConfigError, Kind, Offsets, Setting, Source, SourceBatch};
 
 use super::columns::{self, Mapping};
-use super::connection::Database;
+use super::connection::Connection;
 use super::cursor::{Cursor, Limits};
+use super::database::Database;
 use super::driver;
 use super::horizon::{self, Horizon, Stall, Transaction, Waits};
 use super::identity::{self, Identity, Verdict};
@@ -46,7 +47,7 @@ const NOW_MICROS: &str = "SELECT (extract(epoch FROM now()) * 1000000)::int8";
 pub struct PostgresSource {
     database: Database,
     reader: Reader,
-    client: Option<Client>,
+    connection: Option<Connection>,
 }
 
 struct Reader {
@@ -184,7 +185,7 @@ impl Source for PostgresSource {
             is_recheck: false,
             cursor: None,
         };
-        Ok(Self { database: Database::new(config)?, reader, client: None })
+        Ok(Self { database: Database::new(config)?, reader, connection: None })
     }
 
     fn resume(&mut self, offsets: &Offsets) -> anyhow::Result<()> {
@@ -201,18 +202,19 @@ impl Source for PostgresSource {
     }
 
     async fn poll(&mut self) -> anyhow::Result<SourceBatch> {
-        let client = match &mut self.client {
-            Some(client) => client,
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
             absent => absent.insert(self.database.connect().await?),
         };
-        let batch = self.reader.poll(client).await?;
+        let batch = self.reader.poll(connection).await?;
         self.reader.offsets.apply(batch.offsets.clone());
         Ok(batch)
     }
 }
 
 impl Reader {
-    async fn poll(&mut self, client: &Client) -> anyhow::Result<SourceBatch> {
+    async fn poll(&mut self, connection: &Connection) -> anyhow::Result<SourceBatch> {
+        let client = &connection.client;
         if let Some(cursor) = self.cursor.take() {
             let table = Arc::clone(&cursor.table);
             return self.fetch(client, cursor).await.with_context(|| format!("cannot read {}", table.description()));
@@ -221,7 +223,7 @@ impl Reader {
         if let Some(table) = self.round.pop_front() {
             let description = table.description();
             // The transaction keeps the columns from changing. The cursor needs a snapshot from after the horizon.
-            client.batch_execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY").await?;
+            connection.begin("ISOLATION LEVEL READ COMMITTED READ ONLY").await?;
             let opened = self.open(client, table, &mut batch).await;
             self.cursor = opened.with_context(|| format!("cannot read {description}"))?;
             if self.cursor.is_none() {

@@ -1,4 +1,4 @@
-//! Turns a record into an SQL statement. Names are quoted, and values are left to parameters.
+//! Plans the statement for a record: its action, its table and its cells.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use vltava_connect_api::change_event::{self, Envelope, Operation};
 use vltava_connect_api::{Config, ConfigError, Kind, Record, Schema, Setting, Value, spelling};
 use vltava_connect_converters::{header, json};
 
+use super::destination::Generated;
 use super::flavor::Flavor;
 use super::names::Case;
 use super::placeholder::Placeholder;
@@ -88,6 +89,8 @@ pub(super) struct Cell<'a> {
     pub(super) is_captured: bool,
     /// Whether the value is a placeholder, so that the column must keep the one that it has.
     pub(super) is_unchanged: bool,
+    /// Of its column, once the table is known.
+    pub(super) generated: Option<Generated>,
 }
 
 /// A key, a value or a row.
@@ -353,7 +356,16 @@ impl Planner {
 
     fn cell<'a>(&self, name: &str, value: Cow<'a, Value>, schema: Option<&'a Schema>) -> anyhow::Result<Cell<'a>> {
         let (column, is_epoch_time) = (self.case.quote(name)?, self.epoch_fields.iter().any(|listed| listed == name));
-        Ok(Cell { column, field: None, value, schema, is_epoch_time, is_captured: false, is_unchanged: false })
+        Ok(Cell {
+            column,
+            field: None,
+            value,
+            schema,
+            is_epoch_time,
+            is_captured: false,
+            is_unchanged: false,
+            generated: None,
+        })
     }
 }
 
@@ -365,53 +377,10 @@ impl<'a> Plan<'a> {
     pub(super) const fn has_row(&self) -> bool {
         !matches!(self.action, Action::Delete | Action::Truncate)
     }
-
-    /// Selects the row by the first parameters.
-    pub(super) fn condition(&self, needs_zone: impl Fn(usize) -> bool) -> String {
-        equations(self.keys(), 0, " AND ", needs_zone)
-    }
-
-    /// `needs_zone` tells by its index whether a parameter is an instant that the server converts to local time.
-    pub(super) fn sql(&self, action: Action, needs_zone: impl Fn(usize) -> bool) -> String {
-        let (table, (keys, others)) = (self.table, self.cells.split_at(self.key_count));
-        let insert = || {
-            let parameters: Vec<_> = (0..self.cells.len()).map(|index| parameter(index, needs_zone(index))).collect();
-            format!("INSERT INTO {table} ({}) VALUES ({})", columns(&self.cells), parameters.join(", "))
-        };
-        match action {
-            // `TRUNCATE` would fail for a table that a foreign key refers to, even from an empty table.
-            Action::Truncate => format!("DELETE FROM {table}"),
-            Action::Delete => format!("DELETE FROM {table} WHERE {}", self.condition(&needs_zone)),
-            // It only counts the row.
-            Action::Update if others.is_empty() => format!("SELECT FROM {table} WHERE {}", self.condition(&needs_zone)),
-            Action::Update => {
-                let changes = equations(others, keys.len(), ", ", &needs_zone);
-                format!("UPDATE {table} SET {changes} WHERE {}", self.condition(&needs_zone))
-            }
-            Action::Insert => insert(),
-            Action::Upsert if !others.is_empty() => {
-                let updates: Vec<_> =
-                    others.iter().map(|Cell { column, .. }| format!("{column} = EXCLUDED.{column}")).collect();
-                format!("{} ON CONFLICT ({}) DO UPDATE SET {}", insert(), columns(keys), updates.join(", "))
-            }
-            Action::Upsert | Action::InsertIfAbsent => {
-                format!("{} ON CONFLICT ({}) DO NOTHING", insert(), columns(keys))
-            }
-        }
-    }
 }
 
 pub(super) fn columns(cells: &[Cell<'_>]) -> String {
     cells.iter().map(|cell| cell.column.as_str()).collect::<Vec<_>>().join(", ")
-}
-
-fn equations(cells: &[Cell<'_>], first: usize, separator: &str, needs_zone: impl Fn(usize) -> bool) -> String {
-    let equation = |(cell, index): (&Cell<'_>, _)| format!("{} = {}", cell.column, parameter(index, needs_zone(index)));
-    cells.iter().zip(first..).map(equation).collect::<Vec<_>>().join(separator)
-}
-
-fn parameter(index: usize, needs_zone: bool) -> String {
-    format!("${}{}", index + 1, if needs_zone { "::timestamptz::timestamp" } else { "" })
 }
 
 #[cfg(test)]

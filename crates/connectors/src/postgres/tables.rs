@@ -9,6 +9,7 @@ use tokio_postgres::Client;
 use vltava_connect_api::{Config, ConfigError};
 use vltava_pattern::Pattern;
 
+use super::connection::untyped;
 use super::names::quote;
 
 const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.relname::text, c.relispartition, \
@@ -92,7 +93,8 @@ impl Selection {
             }]);
         }
         let (mut tables, mut missing) = (BTreeMap::new(), self.whitelist.clone());
-        for row in client.query(LIST_TABLES, &[&self.kinds, &self.schema_pattern, &self.catalog_pattern]).await? {
+        let filters = [&self.kinds, &self.schema_pattern, &self.catalog_pattern];
+        for row in client.query_typed(LIST_TABLES, &untyped(&filters)).await? {
             let (database, schema, name): (&str, &str, &str) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
             let table = Table {
                 relation: format!("{}.{}", quote(schema)?, quote(name)?),

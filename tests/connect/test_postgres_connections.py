@@ -1,0 +1,188 @@
+"""The PostgreSQL connectors behind PgBouncer, and with the driver's settings for several hosts and for statements."""
+
+import json
+from contextlib import ExitStack
+
+import pytest
+from database import PASSWORD, Database
+from groups import owner, start_group
+from pooler import pooler
+from test_postgres import PLAIN_JSON, encoded, expect_rows, sink, source
+from test_postgres_sink import causes, send, with_dead_letters
+
+from harness.connect import TIMEOUT
+from harness.processes import free_ports, wait_for
+from harness.topics import consume, produce
+
+UPSERT = {"insert.mode": "upsert", "pk.mode": "record_value", "pk.fields": "id"}
+
+SESSION_STATE = """SELECT pg_backend_pid(), current_setting('search_path'), current_setting('IntervalStyle'),
+    current_setting('extra_float_digits'), current_setting('jit'), current_setting('TimeZone'),
+    current_setting('idle_in_transaction_session_timeout'), pg_my_temp_schema(),
+    (SELECT count(*) FROM pg_prepared_statements), (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory');"""
+
+
+def ask(session, statements):
+    """The first line of the answer."""
+    print(statements, file=session.stdin, flush=True)
+    return session.stdout.readline().strip()
+
+
+def session_states(pooled, count):
+    """Of each of the pool's sessions."""
+    with ExitStack() as stack:
+        sessions = [stack.enter_context(pooled.session()) for _ in range(count)]
+        states = sorted(ask(session, f"BEGIN; {SESSION_STATE}") for session in sessions)
+        for session in sessions:
+            session.communicate("COMMIT;")
+    return states
+
+
+def test_a_sink_behind_a_pooler_leaves_other_applications_alone(make_worker, cluster, database, name):
+    with pooler(database.create(name), 3) as pooled:
+        pooled.sql(f"CREATE SCHEMA own; CREATE TABLE {name}_copy (id int PRIMARY KEY, at timestamp)")
+        pooled.sql(f"CREATE TABLE own.{name}_copy (id int PRIMARY KEY, at timestamp)")
+        before = session_states(pooled, 3)
+        settings = with_dead_letters(pooled, name, connection_currentSchema="own", db_timezone="Asia/Kolkata")
+        (worker,) = start_group(make_worker, name, 1)
+        worker.create(settings | UPSERT | PLAIN_JSON | {"auto.evolve": True})
+
+        def write(number, **more):
+            send(cluster, name, {"id": number, "at": "2026-07-01T12:00:00Z", **more})
+            expect_rows(pooled, f"SELECT at FROM own.{name}_copy WHERE id = {number}", "2026-07-01 17:30:00")
+
+        write(1)
+        # These hold every session but one, and in turn each that the earlier tasks have used.
+        for number in (2, 3):
+            with pooled.session() as first, pooled.session() as second:
+                assert [ask(session, "BEGIN; SELECT 'open';") for session in (first, second)] == ["open"] * 2
+                assert worker.call("POST", f"/connectors/{name}-sink/tasks/0/restart")[0] == 204
+                write(number)
+                for session in (first, second):
+                    assert session.communicate("COMMIT; SELECT 'committed';") == ("committed\n", "")
+        send(cluster, name, {"id": 2**40})
+        write(4, added="column")
+        assert "out of range" in causes(cluster, name, 1)[0]
+        assert pooled.sql(f"SELECT count(*) FROM public.{name}_copy") == "0"
+        assert f'task_failures_total{{connector="{name}-sink"}} 0\n' in worker.call("GET", "/metrics")[1]
+        assert session_states(pooled, 3) == before
+
+
+def test_a_task_behind_a_pooler_commits_nothing_after_its_successor_has_started(make_worker, cluster, database, name):
+    """A successor's token is stored while the task's transaction waits for a row."""
+    direct = database.create(name)
+    direct.sql(f"""CREATE TABLE {name}_copy (id int PRIMARY KEY, version int); INSERT INTO {name}_copy VALUES (1, 0);
+        CREATE TABLE writes (token bigint);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN INSERT INTO writes SELECT token FROM vltava_sink_tasks; RETURN new; END $$;
+        CREATE TRIGGER t AFTER UPDATE ON {name}_copy FOR EACH ROW EXECUTE FUNCTION note()""")
+    with pooler(direct, 2) as pooled, direct.session() as session:
+        (worker,) = start_group(make_worker, name, 1)
+        assert ask(session, f"BEGIN; SELECT 'locked' FROM {name}_copy FOR UPDATE;") == "locked"
+        send(cluster, name, {"id": 1, "version": 1})
+        worker.create(sink(pooled, name) | UPSERT | PLAIN_JSON)
+        waiting = f"SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = '{name}'"
+        wait_for("the sink to wait", lambda: direct.sql(waiting), TIMEOUT)
+        session.communicate("UPDATE vltava_sink_tasks SET token = 0; COMMIT;")
+        # The task fails, and its restart takes the row again.
+        expect_rows(direct, "SELECT token <> 0 FROM writes", "t")
+        assert "another task of this connector has started" in worker.log_text()
+
+
+@pytest.mark.long
+def test_a_paused_worker_behind_a_pooler_overwrites_nothing(make_worker, cluster, database, name):
+    """The worker is paused in a transaction, which the server ends after a while."""
+    direct = database.create(name)
+    direct.sql(f"CREATE TABLE {name}_copy (id int PRIMARY KEY, version int); INSERT INTO {name}_copy VALUES (1, 0)")
+    with pooler(direct, 3) as pooled, direct.session() as session:
+        workers = start_group(make_worker, name, 2)
+        assert ask(session, f"BEGIN; SELECT 'locked' FROM {name}_copy FOR UPDATE;") == "locked"
+        send(cluster, name, {"id": 1, "version": 1})
+        workers[0].create(sink(pooled, name) | UPSERT | PLAIN_JSON)
+        first = owner(workers, f"{name}-sink")
+        waiting = f"SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = '{name}'"
+        wait_for("the sink to wait", lambda: direct.sql(waiting), TIMEOUT)
+        first.pause()
+        session.communicate("COMMIT;")
+        send(cluster, name, {"id": 1, "version": 2})
+        expect_rows(direct, f"SELECT version FROM {name}_copy", "2")
+        first.resume()
+        first.stop()
+        assert direct.sql(f"SELECT version FROM {name}_copy") == "2"
+
+
+@pytest.mark.long
+def test_a_pooled_user_who_may_not_create_tables_gets_warnings_and_gaps(make_worker, cluster, database, name):
+    direct = database.create(name)
+    direct.sql(f"""CREATE USER {name} PASSWORD '{PASSWORD}'; REVOKE CREATE ON SCHEMA public FROM public;
+        CREATE TABLE {name}_copy (id int PRIMARY KEY, body text); INSERT INTO {name}_copy VALUES (1, 'large');
+        GRANT ALL ON {name}_copy TO {name}""")
+    moved = [
+        ({"id": 1}, None, {"__debezium.newkey": '{"id":2}'}),
+        ({"id": 2}, {"id": 2, "body": "__debezium_unavailable_value"}, {"__debezium.oldkey": '{"id":1}'}),
+    ]
+    pairs = encoded((key, value) for key, value, _ in moved)
+    produce(cluster, name, [
+        {"key": key, "value": value, "headers": headers, "partition": 0}
+        for (key, value), (*_, headers) in zip(pairs, moved, strict=True)
+    ])
+    with pooler(direct, 2, ("connect", name)) as pooled:
+        (worker,) = start_group(make_worker, name, 1)
+        settings = sink(pooled, name, connection_user=name, pk_mode="record_key", delete_enabled=True)
+        worker.create(settings | PLAIN_JSON | {"insert.mode": "upsert"})
+        expect_rows(direct, f"SELECT id FROM {name}_copy", "2")
+        wait_for("a gap", lambda: worker.task(f"{name}-sink").get("gaps"), TIMEOUT)
+    assert "run CREATE TABLE vltava_sink_tasks" in worker.log_text()
+    assert direct.sql("SELECT count(*) FROM pg_class WHERE relname LIKE 'vltava%'") == "0"
+
+
+def test_a_source_behind_a_pooler_reads_with_its_own_settings(make_worker, cluster, database, name):
+    direct = database.create(name)
+    direct.sql(f"""ALTER DATABASE {name} SET IntervalStyle = iso_8601;
+        CREATE TABLE {name} (id serial, span interval); INSERT INTO {name} (span) VALUES ('1 day')""")
+    with pooler(direct, 3) as pooled:
+        before = session_states(pooled, 3)
+        make_worker().start(source(pooled, name, mode="incrementing"))
+        consume(cluster, name, 1)
+        direct.sql(f"INSERT INTO {name} (span) VALUES ('2 days')")
+        spans = [json.loads(record.value())["payload"]["span"] for record in consume(cluster, name, 2)]
+        assert spans == ["1 day", "2 days"]
+        assert session_states(pooled, 3) == before
+
+
+def test_a_sink_prepares_statements_unless_the_threshold_is_zero(make_worker, cluster, database, name):
+    prepares = "prepares bool DEFAULT prepares()"
+    database.sql(f"""CREATE FUNCTION prepares() RETURNS bool RETURN EXISTS (SELECT FROM pg_prepared_statements);
+        CREATE TABLE {name}_copy (id int, {prepares}); CREATE TABLE {name}_plain (id int, {prepares})""")
+    send(cluster, name, {"id": 1})
+    plain = sink(database, name, table_name_format=f"{name}_plain", connection_url=f"{database.url}?prepareThreshold=0")
+    worker = make_worker().start(sink(database, name) | PLAIN_JSON, plain | PLAIN_JSON | {"name": "plain"})
+    expect_rows(database, f"SELECT a.prepares, b.prepares FROM {name}_copy a, {name}_plain b", "t|f")
+    assert "prepareThreshold" not in worker.log_text()
+
+
+@pytest.mark.long
+def test_a_sink_follows_the_writable_one_of_several_hosts(make_worker, cluster, name):
+    servers = [Database(), Database()]
+
+    def make_writable(chosen):
+        for server in servers:
+            value = "off" if server is chosen else "on"
+            server.sql(f"ALTER SYSTEM SET default_transaction_read_only = {value}; SELECT pg_reload_conf()")
+            expect_rows(server, "SHOW default_transaction_read_only", value)
+
+    try:
+        for server in servers:
+            server.start()
+            server.sql(f"CREATE TABLE {name}_copy (id int PRIMARY KEY)")
+        hosts = ",".join(f"127.0.0.1:{port}" for port in [*free_ports(1), *(server.port for server in servers)])
+        make_writable(servers[1])
+        settings = sink(servers[0], name, connection_url=f"jdbc:postgresql://{hosts}/postgres")
+        make_worker().start(settings | UPSERT | PLAIN_JSON)
+        for number, server in enumerate(reversed(servers)):
+            make_writable(server)
+            send(cluster, name, {"id": number})
+            expect_rows(server, f"SELECT max(id) FROM {name}_copy", str(number))
+    finally:
+        for server in servers:
+            server.destroy()
