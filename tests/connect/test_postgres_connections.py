@@ -1,6 +1,7 @@
 """The PostgreSQL connectors behind PgBouncer, and with the driver's settings for several hosts and for statements."""
 
 import json
+import socket
 from contextlib import ExitStack
 
 import pytest
@@ -148,6 +149,32 @@ def test_a_source_behind_a_pooler_reads_with_its_own_settings(make_worker, clust
         spans = [json.loads(record.value())["payload"]["span"] for record in consume(cluster, name, 2)]
         assert spans == ["1 day", "2 days"]
         assert session_states(pooled, 3) == before
+
+
+def test_a_source_of_all_tables_leaves_out_the_table_of_a_pooled_sink(make_worker, cluster, database, name):
+    direct = database.create(name)
+    direct.sql(f"CREATE TABLE {name}_copy (id serial); CREATE TABLE zones (id serial); INSERT INTO zones VALUES (1)")
+    send(cluster, name, {"id": 1})
+    with pooler(direct, 1) as pooled:
+        (worker,) = start_group(make_worker, name, 1)
+        worker.create(sink(pooled, name) | PLAIN_JSON)
+        expect_rows(direct, "SELECT count(*) FROM vltava_sink_tasks", "1")
+        settings = source(direct, name, mode="incrementing", topic_prefix=f"{name}-")
+        del settings["table.whitelist"]
+        worker.create(settings)
+        # Tables are read in the order of their names.
+        consume(cluster, f"{name}-zones", 1)
+        assert "vltava_sink_tasks" not in worker.log_text()
+
+
+def test_a_sink_passes_over_a_host_that_does_not_answer(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name}_copy (id int)")
+    send(cluster, name, {"id": 1})
+    (silent,) = free_ports(1)
+    url = f"jdbc:postgresql://127.0.0.1:{silent},127.0.0.1:{database.port}/postgres?connectTimeout=3"
+    with socket.create_server(("127.0.0.1", silent)):
+        make_worker().start(sink(database, name, connection_url=url) | PLAIN_JSON)
+        expect_rows(database, f"SELECT id FROM {name}_copy", "1")
 
 
 def test_a_sink_prepares_statements_unless_the_threshold_is_zero(make_worker, cluster, database, name):

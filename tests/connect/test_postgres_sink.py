@@ -215,6 +215,14 @@ def test_generated_columns_end_with_the_records_values_or_refuse_them(make_worke
             assert word in cause
 
 
+def test_a_null_leaves_an_identity_column_to_the_table(make_worker, cluster, database, name):
+    database.sql(f"CREATE TABLE {name}_copy (id int PRIMARY KEY, serial int GENERATED ALWAYS AS IDENTITY, n int)")
+    send(cluster, name, {"id": 7, "serial": None, "n": 1}, {"id": 7, "serial": None, "n": 2})
+    settings = sink(database, name, insert_mode="upsert", pk_mode="record_value", pk_fields="id")
+    make_worker().start(settings | PLAIN_JSON)
+    expect_rows(database, f"SELECT * FROM {name}_copy", "7|1|2")
+
+
 def test_a_key_can_have_a_computed_column(make_worker, cluster, database, name):
     database.sql(f"""CREATE TABLE {name}_copy
         (id int, half int GENERATED ALWAYS AS (id / 2) STORED, note text, PRIMARY KEY (id, half))""")

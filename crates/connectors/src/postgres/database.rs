@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
+use tokio_postgres::Client;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use vltava_connect_api::{Config, ConfigError};
 use vltava_host::task;
@@ -12,7 +13,7 @@ use super::driver::{self, TimeZone};
 use super::settings::{DIALECT, PASSWORD, URL_NAME, USER};
 use super::tls::Trust;
 
-/// For each host.
+/// For a URL with one host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The JDBC driver's default `connectTimeout`, after which the next host is tried.
@@ -26,6 +27,9 @@ const FORMATS: [(&str, &str); 4] =
     [("DateStyle", "ISO"), ("IntervalStyle", "postgres"), ("extra_float_digits", "3"), ("bytea_output", "hex")];
 
 pub(super) struct Database {
+    /// With their ports. There is at least one.
+    hosts: Vec<(String, u16)>,
+    /// Has no host, because the client would wait without end for one that accepts a connection and does not answer.
     config: tokio_postgres::Config,
     trust: Trust,
     search_path: Option<String>,
@@ -39,17 +43,9 @@ impl Database {
         let invalid = |problem: &str| settings.invalid(URL_NAME, problem);
         let url = settings.text(URL_NAME)?.trim_start_matches("jdbc:");
         let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
-        let config = address.parse::<tokio_postgres::Config>().ok().filter(|config| {
-            let hosts = config.get_hosts();
-            let has_hosts = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
-            address.starts_with("postgres") && address.contains("://") && has_hosts
-        });
-        let mut config = config
+        let (hosts, mut config) = parse_address(address)
             .ok_or_else(|| invalid("write jdbc:postgresql://host:port/database; other databases need a Java worker"))?;
         config.application_name("vltava-connect").keepalives_idle(TCP_TIMEOUT / 2).tcp_user_timeout(TCP_TIMEOUT);
-        if config.get_hosts().len() > 1 {
-            config.connect_timeout(NEXT_HOST_TIMEOUT);
-        }
         let mut may_prepare = true;
         let (mut mode, mut default_mode, mut roots, mut search_path) = (None, "prefer", None, None);
         for (name, value) in driver::properties(settings, parameters) {
@@ -84,12 +80,12 @@ impl Database {
         if let Some(password) = settings.get(PASSWORD.name) {
             config.password(password);
         }
-        Ok(Self { config, trust, search_path, time_zone: TimeZone::new(settings)?, may_prepare })
+        Ok(Self { hosts, config, trust, search_path, time_zone: TimeZone::new(settings)?, may_prepare })
     }
 
     /// Passes over the standbys among several hosts.
     pub(super) fn for_writing(mut self) -> Self {
-        if self.config.get_hosts().len() > 1 {
+        if self.hosts.len() > 1 {
             self.config.target_session_attrs(TargetSessionAttrs::ReadWrite);
         }
         self
@@ -97,15 +93,7 @@ impl Database {
 
     /// The connection closes when it is dropped.
     pub(super) async fn connect(&self) -> anyhow::Result<Connection> {
-        let timeout = CONNECT_TIMEOUT * self.config.get_hosts().len() as u32;
-        let connecting = tokio::time::timeout(timeout, self.config.connect(self.trust.connector()?));
-        let connected = connecting.await.map_err(anyhow::Error::from).and_then(|connected| Ok(connected?));
-        let (client, connection) = connected.context("cannot connect to the database at connection.url")?;
-        task::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::warn!("the database connection ended: {:#}", anyhow::Error::from(error));
-            }
-        });
+        let client = self.connect_to_any_host().await.context("cannot connect to the database at connection.url")?;
         let application_name = self.config.get_application_name().unwrap_or_default();
         let mut connection = Connection::new(client, application_name, self.may_prepare).await?;
         for (name, value) in FORMATS {
@@ -117,4 +105,52 @@ impl Database {
         }
         Ok(connection)
     }
+
+    async fn connect_to_any_host(&self) -> anyhow::Result<Client> {
+        if let [(host, port)] = &self.hosts[..] {
+            return self.connect_to(host, *port, CONNECT_TIMEOUT).await;
+        }
+        let timeout = self.config.get_connect_timeout().copied().unwrap_or(NEXT_HOST_TIMEOUT);
+        let mut failures = Vec::new();
+        for (host, port) in &self.hosts {
+            match self.connect_to(host, *port, timeout).await {
+                Ok(client) => return Ok(client),
+                Err(error) => failures.push(format!("host {}: {error:#}", failures.len() + 1)),
+            }
+        }
+        bail!(failures.join("; "))
+    }
+
+    async fn connect_to(&self, host: &str, port: u16, timeout: Duration) -> anyhow::Result<Client> {
+        let mut config = self.config.clone();
+        let connecting = config.host(host).port(port).connect(self.trust.connector()?);
+        let (client, connection) = tokio::time::timeout(timeout, connecting).await??;
+        task::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::warn!("the database connection ended: {:#}", anyhow::Error::from(error));
+            }
+        });
+        Ok(client)
+    }
+}
+
+/// Divides a URL without parameters into its hosts and the rest.
+fn parse_address(address: &str) -> Option<(Vec<(String, u16)>, tokio_postgres::Config)> {
+    let parsed: tokio_postgres::Config = address.parse().ok()?;
+    let hosts = parsed.get_hosts().iter().zip(parsed.get_ports()).map(|(host, port)| match host {
+        Host::Tcp(name) => Some((name.clone(), *port)),
+        Host::Unix(_) => None,
+    });
+    let hosts: Vec<_> = hosts.collect::<Option<_>>()?;
+    let mut config = tokio_postgres::Config::new();
+    if let Some(user) = parsed.get_user() {
+        config.user(user);
+    }
+    if let Some(password) = parsed.get_password() {
+        config.password(password);
+    }
+    if let Some(name) = parsed.get_dbname() {
+        config.dbname(name);
+    }
+    (address.starts_with("postgres") && address.contains("://") && !hosts.is_empty()).then_some((hosts, config))
 }

@@ -388,6 +388,7 @@ impl Session {
             return Err(rejected(anyhow!("table {table} has no column {column}; add it, or set {setting}")));
         }
         plan.cells.iter_mut().for_each(|cell| cell.generated = columns[&cell.column].generated);
+        plan.omit_null_identities();
         let mut parameters = options.parameters(&plan.cells, columns).map_err(rejected)?;
         let mut converted_times = Vec::new();
         for (Cell { column, .. }, parameter) in plan.cells.iter().zip(&parameters) {

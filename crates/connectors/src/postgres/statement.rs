@@ -377,6 +377,16 @@ impl<'a> Plan<'a> {
     pub(super) const fn has_row(&self) -> bool {
         !matches!(self.action, Action::Delete | Action::Truncate)
     }
+
+    /// Leaves an identity column outside the key to the table if its value is null. A statement needs one column.
+    pub(super) fn omit_null_identities(&mut self) {
+        for index in (self.key_count..self.cells.len()).rev() {
+            let Cell { generated, value, .. } = &self.cells[index];
+            if *generated == Some(Generated::Identity) && **value == Value::Null && self.cells.len() > 1 {
+                self.cells.remove(index);
+            }
+        }
+    }
 }
 
 pub(super) fn columns(cells: &[Cell<'_>]) -> String {

@@ -17,6 +17,9 @@ const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.r
     WHERE strpos($1, c.relkind::text) > 0 AND n.nspname LIKE $2 AND current_database() LIKE $3 \
     AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
 
+/// The tables in which a sink keeps its own state.
+const SINK_TABLES: [&str; 2] = ["vltava_moved_rows", "vltava_sink_tasks"];
+
 pub(super) struct Selection {
     query: Option<String>,
     topic_prefix: String,
@@ -122,12 +125,13 @@ impl Selection {
         Ok(tables.into_values().collect())
     }
 
-    /// A partition is read through its parent, unless it is listed by name.
+    /// A partition is read through its parent, and a sink's own table is not read, unless they are listed by name.
     fn selects(&self, table: &Table, is_partition: bool) -> bool {
         let is_listed = |names: &[String]| names.iter().any(|name| table.is_named(name));
         let is_matched = |patterns: &[Pattern]| patterns.iter().any(|pattern| table.matches(pattern));
+        let is_sink_table = table.name.as_deref().is_some_and(|name| SINK_TABLES.contains(&name));
         let is_included = match self.whitelist.is_empty() {
-            true => !is_partition && (self.included.is_empty() || is_matched(&self.included)),
+            true => !is_partition && !is_sink_table && (self.included.is_empty() || is_matched(&self.included)),
             false => is_listed(&self.whitelist),
         };
         is_included && !is_listed(&self.blacklist) && !is_matched(&self.excluded)
