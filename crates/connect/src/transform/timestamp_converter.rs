@@ -5,13 +5,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use vltava_connect_api::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
+use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 use vltava_host::clock;
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
-use crate::data::SchemaCache;
-use crate::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS_PER_SECOND, Temporal, TimeType};
-use crate::{Field, Kind, Record, Schema, Setting, Type, Value};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 const FORMS: &[(&str, Form)] = &[
     ("string", Form::String),
@@ -129,7 +128,7 @@ impl Conversion {
 
     /// The unit of `target.type=unix`. As in Kafka, the default precision leaves a plain integer as it is.
     fn written_unit_ns(&self, from: Option<&Schema>) -> i64 {
-        match TimeType::of(from) {
+        match TimeType::of(from).filter(|time| *time != TimeType::DATE) {
             Some(time) if self.unix_unit_ns == NANOS_PER_MILLI && Temporal::of(from).is_none() => time.unit_nanos,
             _ => self.unix_unit_ns,
         }

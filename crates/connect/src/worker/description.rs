@@ -1,9 +1,11 @@
 //! A connector as the REST API shows it.
 
-use super::pipeline::Definition;
+use vltava_connect_api::Properties;
+
+use super::definition::Definition;
+use super::shared::Shared;
 use super::status::Report;
-use super::{Shared, TargetState};
-use crate::Properties;
+use super::target_state::TargetState;
 
 /// A connector at one moment, with its secrets masked.
 pub(crate) struct Description {

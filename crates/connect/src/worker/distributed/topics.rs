@@ -10,20 +10,21 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vltava_client::admin::ConfigResourceType;
 use vltava_client::{Admin, AdminError, ClientError, Producer, ProducerRecord};
+use vltava_connect_api::{Config, Properties};
 use vltava_protocol::messages::WireId as _;
 use vltava_types::{ErrorCode, TopicId};
 
 use super::config_image::{ConfigImage, Entry};
-use super::epochs::Epoch;
-use super::membership::Generation;
+use super::generation::Generation;
 use super::settings::GroupConfig;
 use super::status_image::StatusImage;
 use crate::worker::clients::{self, Clients};
-use crate::worker::config::StorageTopic;
+use crate::worker::definition::Definition;
+use crate::worker::epoch_guard::Epoch;
 use crate::worker::follower::{self, Follower};
 use crate::worker::offset_topic::OffsetImage;
-use crate::worker::pipeline::Definition;
-use crate::{Config, Origin, Properties, TargetState, WorkerConfig};
+use crate::worker::storage_topic::StorageTopic;
+use crate::{Origin, TargetState, WorkerConfig};
 
 /// How long a new topic waits for enough brokers, which may start together with the worker.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
