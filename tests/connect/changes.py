@@ -45,17 +45,18 @@ def wal_end(database: Database) -> int:
 def offset(worker: Worker, name: str) -> dict[str, Any]:
     """Empty before the first commit."""
     offsets = worker.call("GET", f"/connectors/{name}/offsets")[1].get("offsets")
-    return offsets[0]["offset"] if offsets else {}
+    return next((entry["offset"] for entry in offsets or [] if "server" in entry["partition"]), {})
 
 
 def wait_for_offset(worker: Worker, name: str, lsn: int = 0) -> None:
-    """Until the snapshot and the changes before `lsn` are committed."""
+    """Until the snapshots that are known so far, and the changes before `lsn`, are committed."""
 
     def is_there() -> bool:
         task = worker.task(name)
         assert task.get("state") != "FAILED" or task.get("restart_at_ms"), "the task has failed for good"
         stored = offset(worker, name)
-        return stored.get("lsn", -1) >= lsn and stored.get("snapshot_completed", True)
+        is_reading = "vltava_backfills" in stored or "vltava_signals" in stored
+        return stored.get("lsn", -1) >= lsn and stored.get("snapshot_completed", True) and not is_reading
 
     try:
         wait_for(f"{name} to reach {lsn}", is_there, TIMEOUT, interval=0.1)
@@ -106,6 +107,40 @@ def read(cluster: Cluster, prefix: str) -> dict[str, list[Change]]:
     finally:
         consumer.close()
     return {topic.removeprefix(f"{prefix}."): records for topic, records in changes.items()}
+
+
+def expect_failure(worker: Worker, name: str, *parts: str) -> None:
+    def has_failed() -> bool:
+        return all(part in worker.task(name).get("trace", "") for part in parts)
+
+    try:
+        wait_for(f"a failure with {parts}", has_failed, TIMEOUT)
+    except AssertionError as error:
+        raise AssertionError(f"{error}: {worker.task(name)}") from None
+
+
+def expect_warnings(worker: Worker, name: str, *parts: str) -> None:
+    warnings = "\n".join(worker.task(name)["warnings"])
+    assert [part for part in parts if part not in warnings] == [], warnings
+
+
+def last_gap(worker: Worker, name: str) -> str:
+    return worker.task(name)["last_gap"]["message"]
+
+
+def reconfigure(worker: Worker, source: Database, name: str, settings: Mapping[str, object]) -> None:
+    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, settings))[0] in (200, 201)
+
+
+def events(cluster: Cluster, name: str, topic: str = "public.t") -> list[tuple[Any, ...]]:
+    changes = [change.value for change in read(cluster, name).get(topic, []) if change.value]
+    return [(value["op"], *(value["after"] or {}).values()) for value in changes]
+
+
+def stop(worker: Worker, source: Database, name: str) -> None:
+    switch(worker, name, "stop")
+    query = f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'"
+    wait_for("the slot's release", lambda: source.sql(query) == "f", TIMEOUT, interval=0.1)
 
 
 def rows(database: Database, table: str) -> list[dict[str, Any]]:

@@ -1,6 +1,10 @@
 """One cluster and one database for the suite, and workers that end with their test."""
 
+import os
 import re
+import subprocess
+import tempfile
+from pathlib import Path
 
 import pytest
 from database import Database
@@ -35,6 +39,32 @@ def database():
         yield database
     finally:
         database.destroy()
+
+
+@pytest.fixture(scope="session")
+def newest_postgres():
+    """The programs of conda-forge's PostgreSQL, in a copy that the server's user can read."""
+    with tempfile.TemporaryDirectory(prefix="vltava-postgres-programs-") as directory:
+        Path(directory).chmod(0o755)
+        source, copy = Path(os.environ["NEWEST_POSTGRES"]).parent, Path(directory, "copy")
+        clone = ["micromamba", "create", "-qy", "--offline", "-c", "conda-forge", "-p", copy, "--clone", source]
+        subprocess.run(clone, check=True)
+        yield copy / "bin"
+
+
+@pytest.fixture
+def make_server(request):
+    """Starts a server of the test's own: Debian's, or the newest."""
+    servers = []
+
+    def make(version="debian"):
+        servers.append(Database(request.getfixturevalue("newest_postgres") if version == "newest" else None))
+        servers[-1].start()
+        return servers[-1]
+
+    yield make
+    for server in servers:
+        server.destroy()
 
 
 @pytest.fixture

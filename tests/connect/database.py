@@ -15,10 +15,11 @@ PASSWORD = "open&sesame"
 
 
 class Database:
-    def __init__(self) -> None:
+    def __init__(self, programs: Path | None = None) -> None:
+        """`programs` is the directory of a server other than Debian's."""
         installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
         assert installed, "PostgreSQL is needed (on Debian: apt-get install postgresql)"
-        self.bin = installed[-1]
+        self.bin = programs or installed[-1]
         self.port = free_ports(1)[0]
         self.name = "postgres"
         self.url = f"jdbc:postgresql://localhost:{self.port}/postgres"
@@ -96,13 +97,33 @@ class Database:
             self.process.send_signal(signal.SIGQUIT)
             self.process.wait(TIMEOUT)
 
+    def shut_down(self) -> None:
+        """A fast shutdown, which waits for the replication connections."""
+        assert self.process is not None
+        self.process.send_signal(signal.SIGINT)
+        self.process.wait(30)
+
+    def back_up(self) -> None:
+        """Copies the files of the stopped server, with its slots."""
+        self.shut_down()
+        self.run("sh", "-c", "rm -rf backup && cp -a data backup")
+        self.start()
+
+    def restore(self, is_promoted: bool = False) -> None:
+        """Returns to the backup. If `is_promoted`, that is a standby which takes over on a new timeline."""
+        self.crash()
+        self.run("sh", "-c", "rm -rf data && cp -a backup data" + " && touch data/standby.signal" * is_promoted)
+        self.start()
+        if is_promoted:
+            self.sql("SELECT pg_promote()")
+
     def destroy(self) -> None:
         self.crash()
         shutil.rmtree(self.directory)
 
-    def create(self, name: str) -> "Database":
+    def create(self, name: str, options: str = "") -> "Database":
         """A new database on this server, for running statements."""
-        self.sql(f'CREATE DATABASE "{name}"')
+        self.sql(f'CREATE DATABASE "{name}" {options}')
         other = copy.copy(self)
         other.name, other.url = name, self.url.removesuffix(self.name) + name
         return other

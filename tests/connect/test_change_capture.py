@@ -5,7 +5,23 @@ import random
 
 import change_cases
 import pytest
-from changes import PLAIN_JSON, capture, catch_up, offset, read, set_offset, switch, wait_for_offset, wal_end
+from changes import (
+    PLAIN_JSON,
+    capture,
+    catch_up,
+    events,
+    expect_failure,
+    expect_warnings,
+    last_gap,
+    offset,
+    read,
+    reconfigure,
+    set_offset,
+    stop,
+    switch,
+    wait_for_offset,
+    wal_end,
+)
 from database import Database
 
 from harness.connect import TIMEOUT
@@ -25,40 +41,6 @@ def worker(make_worker):
 @pytest.fixture
 def source(database, name):
     return database.create(name)
-
-
-def expect_failure(worker, name, *parts):
-    def has_failed():
-        return all(part in worker.task(name).get("trace", "") for part in parts)
-
-    try:
-        wait_for(f"a failure with {parts}", has_failed, TIMEOUT)
-    except AssertionError as error:
-        raise AssertionError(f"{error}: {worker.task(name)}") from None
-
-
-def expect_warnings(worker, name, *parts):
-    warnings = "\n".join(worker.task(name)["warnings"])
-    assert [part for part in parts if part not in warnings] == [], warnings
-
-
-def last_gap(worker, name):
-    return worker.task(name)["last_gap"]["message"]
-
-
-def reconfigure(worker, source, name, settings):
-    assert worker.call("PUT", f"/connectors/{name}/config", capture(source, name, settings))[0] in (200, 201)
-
-
-def events(cluster, name, topic="public.t"):
-    changes = [change.value for change in read(cluster, name).get(topic, []) if change.value]
-    return [(value["op"], *(value["after"] or {}).values()) for value in changes]
-
-
-def stop(worker, source, name):
-    switch(worker, name, "stop")
-    query = f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'"
-    wait_for("the slot's release", lambda: source.sql(query) == "f", TIMEOUT, interval=0.1)
 
 
 def test_settings_that_would_change_records_are_refused(worker, database):
@@ -98,8 +80,8 @@ def test_publishing_breaks_no_table(worker, cluster, source, name):
     catch_up(worker, source, name)
     source.sql('UPDATE "no key" SET a = 4')
     catch_up(worker, source, name)
-    assert events(cluster, name) == [("r", 1), ("c", 2)] and events(cluster, name, "public.no_key") == [("u", 4)]
-    assert "No snapshot reads" in last_gap(worker, name)
+    assert events(cluster, name) == [("r", 1), ("c", 2)]
+    assert events(cluster, name, "public.no_key") == [("r", 3), ("u", 4)] and not worker.task(name)["gaps"]
 
     reconfigure(worker, source, f"{name}_2", filtered | {"table.include.list": "public.t"})
     expect_failure(worker, f"{name}_2", "choose another publication.name")
@@ -115,8 +97,8 @@ def test_a_table_that_leaves_the_publication_is_a_gap(worker, source, name):
     reconfigure(worker, source, name, {"publication.autocreate.mode": "filtered"})
     wait_for_offset(worker, name)
     source.sql("ALTER PUBLICATION dbz_publication DROP TABLE t")
-    wait_for("the minute's review", lambda: worker.task(name)["gaps"], 60 + TIMEOUT, interval=1)
-    assert 'no longer has ONLY "public"."t"' in last_gap(worker, name)
+    wait_for("the next survey", lambda: worker.task(name)["gaps"], TIMEOUT, interval=1)
+    assert "public.t has left the publication" in last_gap(worker, name)
 
 
 def test_a_lost_slot_is_not_replaced_silently(worker, cluster, source, name):
@@ -332,9 +314,10 @@ def test_changes_that_are_older_than_the_catalog(worker, cluster, source, name):
     switch(worker, name, "resume")
     catch_up(worker, source, name)
     assert events(cluster, name) == [("c", 1, None, "sad"), ("u", 1, 5, "sad"), ("c", 2, 6)]
+    assert "public.gone was dropped" in last_gap(worker, name)
     keys = {topic: [change.key for change in changes] for topic, changes in read(cluster, name).items()}
     one = {"id": 1}
-    assert keys == {"public.t": [one, one, {"key": 2}], "public.gone": [one], "public.whole": [one]}
+    assert keys == {"public.t": [one, one, {"key": 2}], "public.gone": [one], "public.whole": [one, {"key": 1}]}
     expect_warnings(worker, name, "TRUNCATE of public.t was left out")
 
 
@@ -355,7 +338,7 @@ def test_a_new_key_does_not_get_another_rows_toast_values(worker, cluster, sourc
     skipping = {"message.key.columns": "public.t:other", "event.processing.failure.handling.mode": "warn"}
     reconfigure(worker, source, name, skipping)
     catch_up(worker, source, name)
-    assert worker.task(name)["gaps"] == 2 and "key column other" in last_gap(worker, name)
+    assert worker.log_text().count("skipped the change") == 2 and "public.t has another key" in last_gap(worker, name)
 
 
 def test_keys_that_rows_can_share(worker, cluster, source, name):
@@ -395,7 +378,7 @@ def test_unchanged_values_of_partitions_and_decimal_arrays(worker, cluster, sour
 
 
 @pytest.mark.long
-def test_signals_and_a_partitioned_tables_topic_get_warnings(worker, source, name):
+def test_an_unknown_signal_and_a_partitioned_tables_topic_get_warnings(worker, source, name):
     source.sql(f"{TABLE} CREATE TABLE p (LIKE t INCLUDING ALL) PARTITION BY RANGE (id)")
     source.sql("CREATE TABLE leaf PARTITION OF p DEFAULT")
     settings = {"signal.data.collection": "public.t", "signal.enabled.channels": "source,kafka"}
@@ -403,7 +386,7 @@ def test_signals_and_a_partitioned_tables_topic_get_warnings(worker, source, nam
     wait_for_offset(worker, name)
     source.sql("INSERT INTO t VALUES (2)")
     catch_up(worker, source, name)
-    expect_warnings(worker, name, "public.t was ignored", "channels has no effect", "public.p gets a snapshot")
+    expect_warnings(worker, name, "signal 2 was ignored", "channels has no effect", "public.p gets a snapshot")
 
 
 @pytest.mark.long

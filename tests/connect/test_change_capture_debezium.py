@@ -3,6 +3,7 @@
 import json
 import random
 import re
+from itertools import filterfalse
 
 import change_cases
 import pytest
@@ -110,6 +111,10 @@ def comparable(change, prefix):
     return record
 
 
+def is_incremental(change):
+    return bool(change.value) and change.value["payload"].get("source", {}).get("snapshot") == "incremental"
+
+
 def in_key_order(changes):
     """Debezium's snapshot has the order of the table's pages. The markers of the first and last rows stay in place."""
     count = sum(bool(change.value) and change.value["payload"].get("op") == "r" for change in changes)
@@ -157,7 +162,8 @@ def test_records_equal_debeziums(debezium, make_worker, cluster, database, mode)
         switch(worker, name, "stop")
 
     def records(name):
-        topics = read(cluster, name).items()
+        # After the alterations, only Vltava's connector reads the table again.
+        topics = [(topic, list(filterfalse(is_incremental, its))) for topic, its in read(cluster, name).items()]
         return {topic: [comparable(change, name) for change in in_key_order(changes)] for topic, changes in topics}
 
     ours, theirs = map(records, workers)

@@ -73,6 +73,7 @@ const SEMVER_CHECKS: &str = "cargo-semver-checks@0.51.0";
 
 const ACTIONLINT: &[&str] = &["actionlint=1.7.12", "shellcheck=0.11.0"];
 const KUBERNETES_CLIENTS: &[&str] = &["kubernetes-client=1.34.3", "kubernetes-helm=4.2.0", "kustomize=5.7.1"];
+const NEWEST_POSTGRES: &[&str] = &["postgresql=18.6"];
 const SEAWEEDFS: &[&str] = &["seaweedfs=4.18"];
 
 /// The options that give a short-lived JVM the least CPU time.
@@ -212,6 +213,11 @@ pub fn kubernetes_clients() -> anyhow::Result<PathBuf> {
 /// actionlint and ShellCheck; returns their directory.
 pub fn actionlint() -> anyhow::Result<PathBuf> {
     conda("actionlint", ACTIONLINT)
+}
+
+/// The newest PostgreSQL, which Debian lacks; returns the directory of its programs.
+pub fn newest_postgres() -> anyhow::Result<PathBuf> {
+    conda("postgresql", NEWEST_POSTGRES)
 }
 
 /// The S3 server SeaweedFS, unless `WEED` names one; returns the program.

@@ -178,7 +178,8 @@ pub fn schemas(selection: &Selection) -> anyhow::Result<()> {
 }
 
 pub fn connect(selection: &Selection) -> anyhow::Result<()> {
-    run(process_tests("connect", selection)?.env("CONNECT_CLASS_PATH", install::connect()?))
+    let mut tests = process_tests("connect", selection)?;
+    run(tests.env("CONNECT_CLASS_PATH", install::connect()?).env("NEWEST_POSTGRES", install::newest_postgres()?))
 }
 
 pub fn differential(selection: &Selection) -> anyhow::Result<Command> {

@@ -51,6 +51,10 @@ pub struct SourceBatch {
     #[doc(hidden)]
     pub warnings: Vec<String>,
     #[doc(hidden)]
+    pub withdrawn_warnings: Vec<String>,
+    #[doc(hidden)]
+    pub earlier_gaps: Option<(u64, i64, String)>,
+    #[doc(hidden)]
     pub positions: Positions,
 }
 
@@ -96,6 +100,17 @@ impl SourceBatch {
     /// The worker logs each warning once, and shows it in the status.
     pub fn warn(&mut self, warning: impl Into<String>) {
         self.warnings.push(warning.into());
+    }
+
+    /// Removes an earlier warning from the status.
+    pub fn withdraw_warning(&mut self, warning: impl Into<String>) {
+        self.withdrawn_warnings.push(warning.into());
+    }
+
+    /// Reports the gaps that the source has recorded in its offsets, so that the status keeps them across a restart of
+    /// the worker. `last_time_ms` counts from 1970.
+    pub fn recall_gaps(&mut self, count: u64, last_time_ms: i64, last: impl Into<String>) {
+        self.earlier_gaps = Some((count, last_time_ms, last.into()));
     }
 
     /// Gives the position of `records[index]`. The worker asks for few records. Without positions, an

@@ -126,7 +126,21 @@ impl SourceTask<'_> {
     }
 
     async fn deliver(&mut self, batch: SourceBatch) -> anyhow::Result<()> {
-        let SourceBatch { records, offsets, rejections, gaps, warnings, positions, .. } = batch;
+        let SourceBatch {
+            records,
+            offsets,
+            rejections,
+            gaps,
+            warnings,
+            withdrawn_warnings,
+            earlier_gaps,
+            positions,
+            ..
+        } = batch;
+        if let Some((count, time_ms, last)) = earlier_gaps {
+            self.context.status.on_earlier_gaps(count, time_ms, self.context.scrub(last));
+        }
+        withdrawn_warnings.into_iter().for_each(|it| self.context.status.withdraw_warning(&self.context.scrub(it)));
         gaps.into_iter().for_each(|gap| self.context.on_gap(gap));
         warnings.into_iter().for_each(|warning| self.context.status.on_warning(self.context.scrub(warning)));
         let (count, now, mut last_topic) = (records.len(), clock::now(), None);

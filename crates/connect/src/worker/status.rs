@@ -116,6 +116,18 @@ impl Status {
         }
     }
 
+    pub(super) fn withdraw_warning(&self, message: &str) {
+        self.update(|report| report.warnings.retain(|warning| warning != message));
+    }
+
+    /// The status may have counted some or all of them already.
+    pub(super) fn on_earlier_gaps(&self, count: u64, last_time_ms: i64, last: String) {
+        self.update(|report| {
+            report.gaps = report.gaps.max(count);
+            report.last_gap.get_or_insert((last_time_ms, last));
+        });
+    }
+
     pub(super) fn on_gap(&self, message: String) {
         tracing::warn!("gap in the data: {message}");
         self.update(|report| {

@@ -1,15 +1,15 @@
 //! Debezium's settings: those that work, those that are refused, and those that have no effect.
 
-use crate::Kind::{Boolean, List, Long, Password, String};
-use crate::Setting;
+use vltava_connect_api::Kind::{Boolean, List, Long, Password, String};
+use vltava_connect_api::Setting;
 
 const NO_PLUGINS: &str = "Java classes cannot be loaded";
-pub(super) const NO_SIGNALS: &str = "there are no signals or incremental snapshots";
 const RESTARTS: &str = "a failed task restarts with back-off";
 const FIXED_BATCHES: &str = "batches have a fixed size, and there is no queue";
 const ONE_READER: &str = "the snapshot reads one table after another, in one repeatable-read transaction";
 const CONFIRMS: &str = "the slot is confirmed in the background after each commit of offsets";
 const NO_HISTORY: &str = "PostgreSQL needs no schema history";
+const NO_WATERMARKS: &str = "an incremental snapshot writes nothing to the database";
 const NO_JMX: &str = "the worker's /metrics has the metrics";
 const NO_TIMEOUT: &str = "the task fails when the database stops answering";
 
@@ -129,7 +129,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         "connector",
         "connector or connector_and_driver, which work alike.",
     ),
-    Setting::optional("signal.data.collection", String, "A table of signals, which are ignored with a warning."),
+    Setting::optional("signal.data.collection", String, "The table of signals, as schema.table."),
+    Setting::with_default("signal.enabled.channels", List, "source", "Only source, the table of signals, is read."),
+    Setting::with_default("incremental.snapshot.chunk.size", Long, "1024", "The rows that one query reads."),
     Setting::unsupported("database.sslpassword", "", "decrypt the key with openssl pkcs8"),
     Setting::unsupported("database.sslfactory", "", NO_PLUGINS),
     Setting::unsupported("database.initial.statements", "", "use ALTER ROLE ... SET"),
@@ -183,9 +185,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::superseded("database.server.name", "topic.prefix has replaced it"),
     Setting::superseded("database.tcpKeepAlive", NO_TIMEOUT),
     Setting::superseded("database.query.timeout.ms", NO_TIMEOUT),
-    Setting::superseded("incremental.snapshot.chunk.size", NO_SIGNALS),
-    Setting::superseded("signal.enabled.channels", NO_SIGNALS),
-    Setting::superseded("read.only", NO_SIGNALS),
+    Setting::superseded("read.only", NO_WATERMARKS),
+    Setting::superseded("incremental.snapshot.watermarking.strategy", NO_WATERMARKS),
     Setting::superseded("custom.metric.tags", NO_JMX),
     Setting::superseded("topic.cache.size", "each table keeps its topic's name"),
 ];

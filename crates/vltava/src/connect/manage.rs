@@ -8,8 +8,8 @@ use vltava_cli::commands::report::{Format, Report};
 use vltava_cli::console::Console;
 use vltava_connect::TargetState;
 
-use super::read_connector;
 use super::rest_client::RestClient;
+use super::{read_connector, snapshot};
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -48,6 +48,13 @@ enum Action {
     Offsets { name: String },
     /// Delete a stopped connector's offsets, so that it starts from the beginning.
     ResetOffsets { name: String },
+    /// Have a change capture connector read tables again, while it goes on streaming.
+    Snapshot {
+        name: String,
+        /// Names or patterns, as schema.table.
+        #[arg(required = true)]
+        tables: Vec<String>,
+    },
     /// Show the connector classes of the worker.
     Plugins,
 }
@@ -123,6 +130,7 @@ async fn perform(action: Action, client: &RestClient) -> anyhow::Result<Outcome>
         Action::ResetOffsets { name } => {
             change(Method::DELETE, &name, &["offsets"], None, "reset the offsets of").await
         }
+        Action::Snapshot { name, tables } => snapshot::request(client, &name, &tables).await.map(Outcome::Done),
         Action::Plugins => Ok(table(&get(&["connector-plugins"]).await?, &["class", "type", "version"])),
     }
 }

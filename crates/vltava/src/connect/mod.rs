@@ -4,6 +4,7 @@ pub mod distributed;
 mod manage;
 mod process;
 mod rest_client;
+mod snapshot;
 mod standalone;
 
 use std::io::Read as _;

@@ -1,0 +1,291 @@
+//! Seeded histories of changes, migrations, edits of the settings, restores, failovers and kills. Each must end with
+//! equal tables, a gap that names the table, or a refusal that no retry clears.
+
+mod connector;
+mod database;
+
+use std::collections::BTreeSet;
+
+use self::connector::Connector;
+use self::database::{Database, Effect};
+use super::position::Lsn;
+use super::signal::Signal;
+use super::start::{Policy, SnapshotMode};
+use super::survey::ObservedPart;
+
+const SEEDS: u64 = 3000;
+const EVENTS: usize = 60;
+const KEYS: u32 = 8;
+
+const NAMES: [&str; 3] = ["orders", "items", "users"];
+
+/// Never captured.
+const STAGED: &str = "staged";
+
+struct History {
+    random: u64,
+    now_ms: i64,
+    database: Database,
+    connector: Connector,
+    /// With the connector's deliveries and new snapshots at that time.
+    backup: Option<(Database, u64, u64)>,
+    /// Whether events may happen that remove rows without a trace in the log.
+    allows_losses: bool,
+    /// Whether a restore or a failover has undone something that was delivered.
+    has_lost_deliveries: bool,
+    trace: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Ending {
+    Equal,
+    Gap,
+    Refusal,
+}
+
+#[test]
+fn histories_end_with_equal_tables_or_a_named_gap() {
+    let endings: Vec<_> = (0..SEEDS).map(|seed| History::new(seed).run()).collect();
+    let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / SEEDS as f64;
+    assert!(share(Ending::Equal) > 0.5 && share(Ending::Gap) > 0.1 && share(Ending::Refusal) > 0.01);
+}
+
+impl History {
+    fn new(seed: u64) -> Self {
+        let policy = Policy {
+            snapshot_mode: if seed.is_multiple_of(5) { SnapshotMode::WhenNeeded } else { SnapshotMode::Initial },
+            trusts_slot: false,
+            is_exactly_once: seed.is_multiple_of(2),
+            reports_transactions: false,
+            merges_topics: false,
+        };
+        let mut history = Self {
+            random: seed,
+            now_ms: 0,
+            database: Database::default(),
+            connector: Connector::new(policy, BTreeSet::from([NAMES[0]])),
+            backup: None,
+            allows_losses: seed % 4 >= 2,
+            has_lost_deliveries: false,
+            trace: vec![format!("seed {seed}")],
+        };
+        history.database.publication = Some(history.database.new_id());
+        for name in &NAMES[..2] {
+            let table = history.database.create(name);
+            (0..4).for_each(|_| history.write(table));
+        }
+        history.poll(1);
+        history
+    }
+
+    fn run(mut self) -> Ending {
+        for _ in 0..EVENTS {
+            self.event();
+            let steps = [0, 0, 1, 2, 4, 12][self.below(6) as usize];
+            self.poll(steps);
+        }
+        self.database.invisible = None;
+        if self.database.publication.is_none() {
+            self.database.publication = Some(self.database.new_id());
+        }
+        self.settle();
+        self.check()
+    }
+
+    /// SplitMix64.
+    fn below(&mut self, end: u32) -> u32 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        ((mixed ^ (mixed >> 31)) % u64::from(end)) as u32
+    }
+
+    fn poll(&mut self, steps: usize) {
+        for _ in 0..steps {
+            self.now_ms += i64::from(self.below(800));
+            self.connector.step(&mut self.database, self.now_ms);
+            if self.below(3) == 0 {
+                self.connector.commit(&mut self.database);
+            }
+        }
+    }
+
+    /// Until the connector has nothing left to do, also after a survey.
+    fn settle(&mut self) {
+        let mut idle_since_ms = self.now_ms;
+        for _ in 0..5000 {
+            self.poll(1);
+            let is_idle = self.connector.run.as_ref().map(|run| run.machine.offset()).is_some_and(|offset| {
+                offset.progress.end == self.database.end
+                    && offset.cursor.is_none()
+                    && offset.signals.is_empty()
+                    && offset.backfills.queue.is_empty()
+            });
+            if !is_idle {
+                idle_since_ms = self.now_ms;
+            }
+            if self.connector.refusal.is_some() || self.now_ms - idle_since_ms > 12_000 {
+                return self.connector.commit(&mut self.database);
+            }
+        }
+        panic!("the connector does not come to rest: {:?}", self.trace);
+    }
+
+    fn event(&mut self) {
+        let (name, kind) = (NAMES[self.below(3) as usize], self.below(if self.allows_losses { 106 } else { 100 }));
+        self.trace.push(format!("{kind} {name}"));
+        self.database.invisible = None;
+        // Every migration takes room in the log, as do other databases.
+        self.database.end.0 += 1;
+        let Some(table) = self.database.find(name) else {
+            self.database.create(name);
+            return;
+        };
+        let id = self.database.new_id();
+        let found = self.database.tables.get_mut(&table).unwrap();
+        match kind {
+            0..50 => self.write(table),
+            50..60 => {
+                let before = self.database.tables.clone();
+                self.write(table);
+                self.database.invisible = self
+                    .database
+                    .log
+                    .last()
+                    .filter(|_| self.database.publication.is_some())
+                    .map(|it| (it.commit.transaction, before));
+            }
+            60..62 => {
+                (found.rows, found.file) = (Default::default(), id);
+                self.commit(table, vec![Effect::Truncate]);
+            }
+            62..65 => {
+                (found.file, found.version) = (id, id);
+                found.rows.values_mut().for_each(|row| *row = (row.0 + 1, row.1 + 1));
+            }
+            65..67 => {
+                found.column = id;
+                found.rows.values_mut().for_each(|row| row.0 += 1);
+            }
+            // `VACUUM FULL`.
+            67..68 => found.file = id,
+            68..70 => {
+                found.partitions.push(ObservedPart { id, file: id, has_rows: true, link: id, was_attached: true });
+                found.rows.insert(KEYS + id, (id, id));
+            }
+            70..75 => self.commit(0, vec![Effect::Signal(Signal::execute(name.to_owned(), None))]),
+            75..79 => {
+                self.connector.captured.insert(name);
+                self.stop();
+            }
+            79..88 => self.connector.run = None,
+            88..92 => {
+                self.backup = Some((self.database.clone(), self.connector.deliveries, self.connector.new_snapshots))
+            }
+            92..100 => self.restore(kind.is_multiple_of(2)),
+            100 => {
+                let staged = self.database.create(STAGED);
+                self.write(staged);
+                self.poll(2);
+                self.database.tables.remove(&table);
+                self.database.tables.get_mut(&staged).unwrap().name = name;
+                self.database.end.0 += 1;
+            }
+            101 => _ = self.database.tables.remove(&table),
+            102 => {
+                if let Some(free) = NAMES.into_iter().find(|name| self.database.find(name).is_none()) {
+                    self.database.tables.get_mut(&table).unwrap().name = free;
+                    self.write(table);
+                }
+            }
+            103 => {
+                self.connector.captured.remove(name);
+                self.stop();
+            }
+            _ => {
+                self.database.publication = None;
+                self.write(table);
+                self.poll(kind as usize % 2 * 20);
+                self.database.publication = Some(self.database.new_id());
+                self.database.end.0 += 1;
+            }
+        }
+    }
+
+    fn write(&mut self, table: u32) {
+        let mut effects = Vec::new();
+        for _ in 0..=self.below(4) {
+            let (id, other, small, large, kind) =
+                (self.below(KEYS), self.below(KEYS), self.below(1000), self.below(1000), self.below(5));
+            let rows = &mut self.database.tables.get_mut(&table).unwrap().rows;
+            let earlier = rows.remove(&id);
+            let new = match (earlier, kind) {
+                (None, _) | (_, 0) => Some((id, small, Some(large))),
+                (_, 1) => None,
+                (_, 2 | 3) if !rows.contains_key(&other) => Some((other, small, None)),
+                _ => Some((id, small, None)),
+            };
+            rows.extend(new.map(|(id, small, large)| (id, (small, large.unwrap_or_else(|| earlier.unwrap().1)))));
+            effects.push(Effect::Row { old: earlier.map(|_| id), new });
+        }
+        self.commit(table, effects);
+    }
+
+    fn commit(&mut self, table: u32, effects: Vec<Effect>) {
+        self.now_ms += 1;
+        self.database.commit(table, effects, self.now_ms * 1000);
+    }
+
+    fn stop(&mut self) {
+        self.connector.commit(&mut self.database);
+        self.connector.run = None;
+    }
+
+    /// No offset can tell of records that were sent after it, nor of a snapshot that no captured commit has followed. So
+    /// the connector has caught up before, and the backup is not older than the last new snapshot.
+    fn restore(&mut self, is_failover: bool) {
+        let Some((mut backup, deliveries, new_snapshots)) = self.backup.take() else { return };
+        self.settle();
+        let is_harmless = deliveries == self.connector.deliveries && backup.log.len() == self.database.log.len();
+        let has_same_catalog = format!("{:?}", backup.survey(&NAMES.into()).captured)
+            == format!("{:?}", self.database.survey(&NAMES.into()).captured);
+        if new_snapshots != self.connector.new_snapshots || !(self.allows_losses || (is_harmless && has_same_catalog)) {
+            return;
+        }
+        self.stop();
+        self.trace.push(format!("back to {}", backup.end));
+        if is_failover {
+            backup.forks.push(backup.end);
+        }
+        self.database = backup;
+        self.has_lost_deliveries |= !is_harmless;
+        // The application may go on before the connector returns.
+        for _ in 0..self.below(3) * 10 {
+            if let Some(table) = self.database.find(NAMES[0]) {
+                self.write(table);
+            }
+        }
+    }
+
+    fn check(mut self) -> Ending {
+        if self.connector.refusal.is_some() {
+            assert!(self.has_lost_deliveries, "{:?} after {:?}", self.connector.refusal, self.trace);
+            self.database.end = Lsn(self.database.end.0 + 10_000);
+            self.poll(3);
+            return Ending::Refusal;
+        }
+        let Self { database, connector: Connector { captured, targets, gaps, stored, .. }, trace, .. } = &self;
+        assert!(self.allows_losses || gaps.is_empty(), "{gaps:?} after {trace:?}");
+        assert_eq!(stored.as_ref().unwrap().gaps.is_some(), !gaps.is_empty(), "{trace:?}");
+        for name in captured {
+            let rows = database.find(name).into_iter().flat_map(|table| &database.tables[&table].rows);
+            let mut target = targets.get(name).cloned().unwrap_or_default();
+            for (id, (small, large)) in rows {
+                assert_eq!(target.remove(id), Some((*small, Some(*large))), "row {id} of {name} after {trace:?}");
+            }
+            let is_named = gaps.iter().any(|gap| gap.contains(name) || gap.contains("a new snapshot follows"));
+            assert!(target.is_empty() || is_named, "{name} keeps {target:?}, with {gaps:?} after {trace:?}");
+        }
+        if gaps.is_empty() { Ending::Equal } else { Ending::Gap }
+    }
+}

@@ -1,0 +1,266 @@
+//! Keeps the offset's state for each table: turns surveys and signals into backfills and gaps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::backfill::Reader;
+use super::offset::{Offset, SharedTables};
+use super::position::Lsn;
+use super::signal::{Action, Selector, Signal};
+use super::survey::{Readability, Survey};
+use super::tables::{Difference, Finding, Tables};
+
+/// A message names at most this many tables.
+const MAX_NAMED_TABLES: usize = 20;
+
+pub(crate) const SNAPSHOT_COMMAND: &str = "vltava connect snapshot";
+
+pub(crate) struct Ledger {
+    pub(crate) offset: Offset,
+    pub(crate) reader: Reader,
+    pub(crate) notices: Vec<Notice>,
+    /// Counts the changes of the offset other than its progress.
+    pub(crate) revision: u64,
+    pub(crate) now_ms: i64,
+    /// Of the last survey's tables, those that are not [`Readability::Repeatable`].
+    restricted: BTreeMap<u32, Readability>,
+    /// What the stream says about tables before this position is known already.
+    known_end: Lsn,
+}
+
+/// For the operator.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Notice {
+    Progress(String),
+    Warning(String),
+    /// The offset records it too.
+    Gap(String),
+}
+
+/// A survey that waits for the stream to reach its position.
+pub(crate) struct PendingSurvey {
+    pub(crate) survey: Survey,
+    /// The tables that were streamed before it was taken. If it lacks one, that was dropped.
+    newcomers: BTreeSet<u32>,
+    /// How many signals had arrived before it was taken.
+    signals: usize,
+    /// The tables that the stream has truncated since. The survey may have their old files or their new ones.
+    pub(crate) truncated: BTreeSet<u32>,
+}
+
+impl Ledger {
+    pub(crate) fn new(offset: Offset, known_end: Lsn, now_ms: i64) -> Self {
+        let (reader, notices, restricted) = Default::default();
+        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end }
+    }
+
+    pub(crate) fn report_gap(&mut self, description: String) {
+        self.offset.record_gap(&description, self.now_ms);
+        self.notices.push(Notice::Gap(description));
+        self.revision += 1;
+    }
+
+    pub(crate) fn hold(&mut self, survey: Survey) -> PendingSurvey {
+        let restricted = survey.captured.iter().filter(|(_, table)| table.readability != Readability::Repeatable);
+        self.restricted = restricted.map(|(id, table)| (*id, table.readability)).collect();
+        let newcomers = self.offset.newcomers.keys().copied().collect();
+        PendingSurvey { survey, newcomers, signals: self.offset.signals.len(), truncated: BTreeSet::new() }
+    }
+
+    /// Takes the survey of a start. The tables in `added` have only now been published.
+    pub(crate) fn on_start(&mut self, survey: &Survey, added: &[u32]) {
+        let mut tables = self.offset.tables().cloned().unwrap_or_else(|| {
+            self.known_end = self.known_end.max(survey.position);
+            let mut tables = Tables::adopt(survey);
+            tables.by_id.retain(|id, _| !added.contains(id));
+            tables
+        });
+        tables.restrict(survey);
+        self.set_tables(tables);
+    }
+
+    /// The stream has reached the survey's position. If the offset has a cursor, the survey is that snapshot's.
+    pub(crate) fn apply(&mut self, pending: PendingSurvey) {
+        let PendingSurvey { survey, newcomers, signals, truncated } = pending;
+        let earlier = self.offset.tables.clone().expect("a start adopts the tables");
+        let (earlier, cursor) = (earlier.get(), self.offset.cursor.clone());
+        let is_read = |id| {
+            cursor.as_ref().is_some_and(|cursor| cursor.precedes(id))
+                && survey.captured.get(&id).is_some_and(|table| table.readability != Readability::Excluded)
+        };
+        let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, is_read);
+        truncated.into_iter().for_each(|id| tables.note_truncate(id));
+        let is_settled = |id: &u32, _: &mut _| survey.names.contains_key(id) || newcomers.contains(id);
+        for (id, newcomer) in self.offset.newcomers.extract_if(.., is_settled) {
+            findings.extend(newcomer.dropped(id).filter(|_| !survey.names.contains_key(&id)));
+            self.revision += 1;
+        }
+        if let Some((earlier, now)) = earlier.publication.zip(survey.publication)
+            && earlier.id == now.id
+            && earlier.version != now.version
+        {
+            self.report_gap(format!(
+                "the publication was altered, and changes that it left out for a time are lost; if there were any, run \
+                 {SNAPSHOT_COMMAND}"
+            ));
+        }
+        let streamed: BTreeSet<_> = tables.streamed().map(|(id, _)| id).collect();
+        self.set_tables(tables);
+        self.cancel(|id| !streamed.contains(&id));
+        self.settle(findings, |id| streamed.contains(&id) && !is_read(id));
+        for signal in self.offset.signals.drain(..signals).collect::<Vec<_>>() {
+            self.carry_out(&signal);
+        }
+    }
+
+    /// `shape` is `None` unless the table is captured. `commit` is the position of the describing transaction.
+    pub(crate) fn on_description(&mut self, id: u32, name: &str, shape: Option<u32>, commit: Lsn) {
+        let Some(tables) = self.offset.tables() else { return };
+        if let Some(newcomer) = tables.newcomer(id, name, shape, &self.offset.newcomers) {
+            self.offset.newcomers.insert(id, newcomer);
+            self.revision += 1;
+        } else if self.known_end <= commit && tables.is_unnoted_rename(id, name) {
+            let mut tables = tables.clone();
+            tables.note_rename(id);
+            self.set_tables(tables);
+        }
+    }
+
+    /// `empties_others` says that a target may take its records for a `TRUNCATE` of other tables too.
+    pub(crate) fn on_truncate(&mut self, truncated: &[u32], empties_others: bool) {
+        let Some(tables) = self.offset.tables() else { return };
+        let others = if empties_others { tables.lookalikes(truncated) } else { Vec::new() };
+        if truncated.iter().any(|id| tables.is_unnoted_truncate(*id)) {
+            let mut tables = tables.clone();
+            truncated.iter().for_each(|id| tables.note_truncate(*id));
+            self.set_tables(tables);
+        }
+        self.settle(others, |_| true);
+    }
+
+    pub(crate) fn name(&self, id: u32) -> String {
+        let state = self.offset.tables().and_then(|tables| tables.by_id.get(&id));
+        state.map_or_else(|| format!("with the OID {id}"), |state| state.name.clone())
+    }
+
+    /// Removes the first backfill, and returns the name of its table.
+    pub(crate) fn end_backfill(&mut self) -> String {
+        let backfill = self.offset.backfills.queue.pop_front().expect("a backfill is running");
+        (self.reader, self.revision) = (Reader::default(), self.revision + 1);
+        self.name(backfill.table)
+    }
+
+    fn set_tables(&mut self, tables: Tables) {
+        if self.offset.tables() != Some(&tables) {
+            self.offset.tables = Some(SharedTables::new(tables));
+            self.revision += 1;
+        }
+    }
+
+    /// Each finding becomes a backfill, a gap, or both. `needs_rows` is false for a table that a backfill would not help.
+    fn settle(&mut self, findings: Vec<Finding>, needs_rows: impl Fn(u32) -> bool) {
+        let mut groups = BTreeMap::<_, Vec<String>>::new();
+        for Finding { table, name, difference } in findings {
+            let readability = self.restricted.get(&table).copied().unwrap_or(Readability::Repeatable);
+            let remedy = match (readability, difference) {
+                _ if !difference.needs_backfill() || !needs_rows(table) => Remedy::None,
+                (Readability::Repeatable, _) | (Readability::Once, Difference::Added) => Remedy::Backfill,
+                (Readability::Excluded, Difference::Added) => Remedy::Unwanted,
+                _ => Remedy::Withheld,
+            };
+            if remedy == Remedy::Backfill {
+                self.request(table, None);
+            }
+            groups.entry((difference, remedy)).or_default().push(name);
+        }
+        for ((difference, remedy), names) in groups {
+            let mut text = format!("{} {}", subject(&names), difference.description());
+            text.extend(difference.damage().map(|damage| format!(": {damage}")));
+            text += &match remedy {
+                Remedy::None => String::new(),
+                Remedy::Backfill => "; an incremental snapshot reads it".to_owned(),
+                Remedy::Unwanted => "; the snapshot settings leave out its rows".to_owned(),
+                Remedy::Withheld => format!("; its topic lacks the present rows, which {SNAPSHOT_COMMAND} sends"),
+            };
+            match remedy {
+                _ if difference.damage().is_some() => self.report_gap(text),
+                Remedy::Withheld => self.report_gap(text),
+                Remedy::Backfill | Remedy::Unwanted => self.notices.push(Notice::Warning(text)),
+                Remedy::None => {}
+            }
+        }
+    }
+
+    fn carry_out(&mut self, signal: &Signal) {
+        self.revision += 1;
+        let texts = &signal.data.data_collections;
+        match signal.action {
+            Action::Execute => {
+                for (id, name) in self.select(texts) {
+                    self.request(id, signal.filter(&name));
+                }
+            }
+            Action::Stop => {
+                let selected = self.select(texts);
+                self.cancel(|id| texts.is_empty() || selected.contains_key(&id));
+            }
+            Action::Pause | Action::Resume => {
+                let backfills = &mut self.offset.backfills;
+                backfills.is_paused = signal.action == Action::Pause && !backfills.queue.is_empty();
+                self.reader = Reader::default();
+            }
+        }
+    }
+
+    /// The streamed tables that a signal names.
+    fn select(&mut self, texts: &[String]) -> BTreeMap<u32, String> {
+        let mut selected = BTreeMap::new();
+        for text in texts {
+            let (selector, streamed) =
+                (Selector::new(text), self.offset.tables().into_iter().flat_map(Tables::streamed));
+            let matches: Vec<_> = streamed.filter(|(_, state)| selector.matches(&state.name)).collect();
+            if matches.is_empty() {
+                let warning = format!("a signal names {text}, which matches no captured and published schema.table");
+                self.notices.push(Notice::Warning(warning));
+            }
+            selected.extend(matches.into_iter().map(|(id, state)| (id, state.name.clone())));
+        }
+        selected
+    }
+
+    fn request(&mut self, table: u32, filter: Option<String>) {
+        if self.offset.backfills.request(table, filter) {
+            self.reader = Reader::default();
+        }
+        self.revision += 1;
+    }
+
+    fn cancel(&mut self, is_cancelled: impl Fn(u32) -> bool) {
+        let count = self.offset.backfills.queue.len();
+        if self.offset.backfills.cancel(|backfill| is_cancelled(backfill.table)) {
+            self.reader = Reader::default();
+        }
+        self.revision += u64::from(self.offset.backfills.queue.len() != count);
+    }
+}
+
+/// What the connector does about the rows of a table that differs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Remedy {
+    None,
+    Backfill,
+    /// The settings ask only for its changes.
+    Unwanted,
+    /// A read might do harm, so the operator decides.
+    Withheld,
+}
+
+fn subject(names: &[String]) -> String {
+    match names {
+        [name] => format!("table {name}"),
+        _ if names.len() <= MAX_NAMED_TABLES => format!("each of the tables {}", names.join(", ")),
+        _ => {
+            let (named, others) = names.split_at(MAX_NAMED_TABLES);
+            format!("each of the tables {} and {} more", named.join(", "), others.len())
+        }
+    }
+}

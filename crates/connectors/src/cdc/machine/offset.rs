@@ -1,0 +1,89 @@
+//! Everything that a connector keeps between its runs. It is committed as one value, together with the records.
+//!
+//! Invariant: the topics hold the state at `progress` of exactly those rows that precede the snapshot's cursor. The
+//! exceptions are the tables that have a backfill or a gap, and migrations that no survey has shown yet.
+
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use super::backfill::Backfills;
+use super::cursor::Cursor;
+use super::position::{History, Lsn, Progress};
+use super::signal::Signal;
+use super::tables::{Newcomers, Tables};
+
+const MAX_GAP_BYTES: usize = 1000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Offset {
+    pub(crate) progress: Progress,
+    /// The rows that were read outside the snapshot are from before this position.
+    pub(crate) read_end: Lsn,
+    /// Present until the snapshot is complete.
+    pub(crate) cursor: Option<Cursor>,
+    /// Absent if Debezium wrote the offset.
+    pub(crate) history: Option<History>,
+    /// The events of the incomplete transaction for each table, if a replay might count others.
+    pub(crate) counts: Option<Vec<(String, i64)>>,
+    /// Absent before the first survey.
+    pub(crate) tables: Option<SharedTables>,
+    pub(crate) newcomers: Newcomers,
+    pub(crate) backfills: Backfills,
+    /// They are carried out at the next survey, which knows the tables that they name.
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) gaps: Option<Gaps>,
+    /// Why the database's log cannot be continued. The evidence vanishes as that log grows.
+    pub(crate) loss: Option<String>,
+}
+
+/// The tables and their stored form. Most offsets of a run have the same.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedTables(Arc<(Tables, OnceLock<String>)>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Gaps {
+    pub(crate) count: u64,
+    pub(crate) last_time_ms: i64,
+    pub(crate) last: String,
+}
+
+impl Offset {
+    /// The end of the log that the database must have for the topics to be right.
+    pub(crate) fn required_end(&self) -> Lsn {
+        let delivered = self.progress.delivered;
+        delivered.end.max(self.read_end).max(delivered.last.map_or(Lsn(0), |last| Lsn(last.lsn.0.saturating_add(1))))
+    }
+
+    pub(crate) fn tables(&self) -> Option<&Tables> {
+        self.tables.as_ref().map(SharedTables::get)
+    }
+
+    pub(crate) fn record_gap(&mut self, description: &str, time_ms: i64) {
+        let count = self.gaps.as_ref().map_or(0, |gaps| gaps.count).saturating_add(1);
+        let last = description[..description.floor_char_boundary(MAX_GAP_BYTES)].to_owned();
+        self.gaps = Some(Gaps { count, last_time_ms: time_ms, last });
+    }
+}
+
+impl SharedTables {
+    pub(crate) fn new(tables: Tables) -> Self {
+        Self(Arc::new((tables, OnceLock::new())))
+    }
+
+    pub(crate) fn get(&self) -> &Tables {
+        &self.0.0
+    }
+
+    pub(crate) fn encoded(&self, encode: impl FnOnce(&Tables) -> String) -> &str {
+        self.0.1.get_or_init(|| encode(self.get()))
+    }
+}
+
+impl PartialEq for SharedTables {
+    fn eq(&self, other: &Self) -> bool {
+        self.get() == other.get()
+    }
+}
+
+impl Eq for SharedTables {}

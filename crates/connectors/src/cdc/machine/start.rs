@@ -1,0 +1,183 @@
+//! Decides whether a stored offset can be continued on the database that the connector has reached.
+
+use super::cursor::Cursor;
+use super::offset::Offset;
+use super::position::{Commit, History, Lsn, Progress};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SnapshotMode {
+    Initial,
+    InitialOnly,
+    NoData,
+    Always,
+    WhenNeeded,
+}
+
+/// The settings that the machine's decisions depend on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Policy {
+    pub(crate) snapshot_mode: SnapshotMode,
+    /// Whether to continue from a slot that is ahead of the offset.
+    pub(crate) trusts_slot: bool,
+    pub(crate) is_exactly_once: bool,
+    /// Whether every transaction has records for its begin and its end.
+    pub(crate) reports_transactions: bool,
+    /// Whether a transform may send several tables to one topic.
+    pub(crate) merges_topics: bool,
+}
+
+pub(crate) struct Server {
+    pub(crate) history: History,
+    /// How far its log has the history of the stored offset's timeline.
+    pub(crate) shared_end: Lsn,
+    /// A standby may only be behind.
+    pub(crate) is_standby: bool,
+    pub(crate) slot: SlotPosition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SlotPosition {
+    Missing,
+    Invalidated,
+    /// Where the slot would start by itself.
+    At(Lsn),
+}
+
+/// Why the changes after an offset cannot be read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Loss {
+    #[error("the offset belongs to another database: {stored}, and this is {found}")]
+    OtherDatabase { stored: String, found: String },
+    #[error("the database was restored or replaced: its WAL has the offset's history up to {shared_end}, not {end}")]
+    ShortHistory { shared_end: Lsn, end: Lsn },
+    #[error("the database was restored or replaced: its WAL lacks the delivered commit at {}", .0.lsn)]
+    MissingCommit(Commit),
+    /// An earlier start has found one of the two above.
+    #[error("{0}")]
+    Recorded(String),
+    #[error("the changes after {0} cannot be read: the slot does not exist, as after a failover or an upgrade")]
+    SlotMissing(Lsn),
+    #[error("the changes after {0} cannot be read: the slot was invalidated, as by max_slot_wal_keep_size")]
+    SlotInvalidated(Lsn),
+    #[error("the changes after {end} cannot be read: the slot is at {slot}, as it was created anew or read by another")]
+    SlotAhead { end: Lsn, slot: Lsn },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error(transparent)]
+    Lost(Loss),
+    #[error("the snapshot is incomplete")]
+    IncompleteSnapshot,
+}
+
+pub(crate) enum Decision {
+    Run(Plan),
+    /// Commit this offset, which records a loss, and then decide again.
+    Record(Offset),
+}
+
+pub(crate) struct Plan {
+    /// Its cursor says where this run's snapshot starts, if it has one.
+    pub(crate) offset: Offset,
+    /// Whether the offset has a position. Otherwise it gets that of the snapshot or the slot.
+    pub(crate) continues: bool,
+    /// Whether Debezium wrote the stored offset.
+    pub(crate) is_taking_over: bool,
+    /// The stream must show this transaction again before anything is delivered.
+    pub(crate) unverified: Option<Commit>,
+    /// Earlier runs have seen the stream up to here. The offset may have been moved back since.
+    pub(crate) seen_end: Lsn,
+    /// A loss that the settings accept.
+    pub(crate) gap: Option<String>,
+}
+
+/// Only a setting allows a gap.
+pub(crate) fn decide(stored: Option<Offset>, server: &Server, policy: Policy) -> Result<Decision, Refusal> {
+    let history = Some(server.history.clone());
+    let Some(stored) = stored else {
+        return Ok(Decision::Run(Plan::anew(Offset { history, ..Offset::default() }, policy, policy.is_exactly_once)));
+    };
+    let mut plan = match (find_loss(&stored, server), server.slot) {
+        (Ok(slot), _) => Plan::continuing(stored, slot),
+        (Err(loss @ Loss::ShortHistory { .. }), _) if !server.is_standby => {
+            return Ok(Decision::Record(Offset { loss: Some(loss.to_string()), ..stored }));
+        }
+        (Err(loss), _) if matches!(policy.snapshot_mode, SnapshotMode::WhenNeeded | SnapshotMode::Always) => {
+            let gap = Some(format!("{loss}; a new snapshot follows, which lacks the deletes since then"));
+            let offset = Offset { history, gaps: stored.gaps, ..Offset::default() };
+            return Ok(Decision::Run(Plan { gap, ..Plan::anew(offset, policy, false) }));
+        }
+        (Err(loss @ Loss::SlotAhead { .. }), SlotPosition::At(slot)) if policy.trusts_slot => {
+            let gap = Some(format!("{loss}; the task continues there, because of offset.mismatch.strategy"));
+            let cursor = stored.cursor.as_ref().map(|_| Cursor::default());
+            Plan { gap, ..Plan::continuing(Offset { progress: Progress::at(slot), cursor, ..stored }, slot) }
+        }
+        (Err(loss), _) => return Err(Refusal::Lost(loss)),
+    };
+    plan.offset.history = history;
+    plan.offset.cursor = match plan.offset.cursor {
+        Some(_) if policy.snapshot_mode == SnapshotMode::NoData => return Err(Refusal::IncompleteSnapshot),
+        Some(cursor) => Some(Cursor { is_exact: cursor.is_exact && policy.is_exactly_once, ..cursor }),
+        None => (policy.snapshot_mode == SnapshotMode::Always).then(Cursor::default),
+    };
+    Ok(Decision::Run(plan))
+}
+
+/// The slot's position, if it can send everything after the offset.
+fn find_loss(stored: &Offset, server: &Server) -> Result<Lsn, Loss> {
+    let (end, shared_end) = (stored.progress.end, server.shared_end);
+    if let Some(history) = stored.history.as_ref().filter(|history| history.database != server.history.database) {
+        return Err(Loss::OtherDatabase { stored: history.database.clone(), found: server.history.database.clone() });
+    }
+    if let Some(loss) = &stored.loss {
+        return Err(Loss::Recorded(loss.clone()));
+    }
+    // A failover may lose the log after the last delivery, but only if the slot is from before the histories parted.
+    let has_older_slot = matches!(server.slot, SlotPosition::At(slot) if slot <= shared_end);
+    if shared_end < stored.required_end() || (shared_end < end && !has_older_slot) {
+        return Err(Loss::ShortHistory { shared_end, end });
+    }
+    server.slot.check(end)
+}
+
+impl SlotPosition {
+    /// Its position, if it can start at `end`.
+    pub(crate) fn check(self, end: Lsn) -> Result<Lsn, Loss> {
+        match self {
+            Self::Missing => Err(Loss::SlotMissing(end)),
+            Self::Invalidated => Err(Loss::SlotInvalidated(end)),
+            Self::At(slot) if end < slot => Err(Loss::SlotAhead { end, slot }),
+            Self::At(slot) => Ok(slot),
+        }
+    }
+}
+
+impl Plan {
+    /// For `initial_only`, which reads no log.
+    pub(crate) fn without_slot(stored: Option<Offset>) -> Self {
+        let continues = stored.is_some();
+        let offset = stored.unwrap_or_else(|| Offset { cursor: Some(Cursor::default()), ..Offset::default() });
+        Self { continues, ..Self::new(offset) }
+    }
+
+    const fn new(offset: Offset) -> Self {
+        Self { offset, continues: false, is_taking_over: false, unverified: None, seen_end: Lsn(0), gap: None }
+    }
+
+    fn anew(offset: Offset, policy: Policy, is_exact: bool) -> Self {
+        let cursor = (policy.snapshot_mode != SnapshotMode::NoData).then(|| Cursor { is_exact, ..Cursor::default() });
+        Self::new(Offset { cursor, ..offset })
+    }
+
+    /// A restored database may have written other transactions at positions that the offset has passed. A slot only
+    /// holds confirmations of its own history, so the log is trusted up to the slot, and read again from there.
+    fn continuing(mut offset: Offset, slot: Lsn) -> Self {
+        let (seen_end, progress) = (offset.progress.end, &mut offset.progress);
+        if progress.partial.is_none() {
+            progress.end = progress.delivered.end.max(slot);
+        }
+        let unverified = progress.delivered.last.filter(|last| slot <= last.lsn);
+        Self { is_taking_over: offset.history.is_none(), offset, continues: true, unverified, seen_end, gap: None }
+    }
+}

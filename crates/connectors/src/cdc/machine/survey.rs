@@ -1,0 +1,104 @@
+//! What the database's catalog says about the captured tables at one moment.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::position::Lsn;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Survey {
+    /// Every transaction that it saw has committed before this position.
+    pub(crate) position: Lsn,
+    pub(crate) publication: Option<PublicationVersion>,
+    /// A checksum of the settings that select columns.
+    pub(crate) selection: u32,
+    /// The highest id of a table or an enum's label. Those that are created later have higher ones.
+    pub(crate) newest: u32,
+    /// The names of all tables, captured or not.
+    pub(crate) names: BTreeMap<u32, String>,
+    pub(crate) captured: BTreeMap<u32, ObservedTable>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PublicationVersion {
+    pub(crate) id: u32,
+    /// Changes with its options.
+    pub(crate) version: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ObservedTable {
+    /// The captured ones.
+    pub(crate) columns: Vec<ObservedColumn>,
+    /// The highest number that a column has had.
+    pub(crate) last_column: i16,
+    /// The numbers of the key's columns.
+    pub(crate) key: Vec<i16>,
+    /// As [`shape`] gives it for the stream's description of the table.
+    pub(crate) shape: u32,
+    /// Changes with every `ALTER` of a captured column, and with a rewrite that may have changed rows.
+    pub(crate) version: u32,
+    /// Whether `version` stays as it is only in a rewrite that keeps the rows.
+    pub(crate) has_reliable_version: bool,
+    /// The reasons for which the publication has the table. Each lasts as long as it has held without a break.
+    pub(crate) memberships: Vec<u32>,
+    pub(crate) is_published_since_creation: bool,
+    /// The table itself, and its partitions.
+    pub(crate) parts: Vec<ObservedPart>,
+    pub(crate) readability: Readability,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ObservedColumn {
+    pub(crate) number: i16,
+    pub(crate) name: String,
+    /// Equal for types whose values have the same records.
+    pub(crate) type_id: u32,
+    /// Whether rows that are older than the column have a value in it.
+    pub(crate) fills_old_rows: bool,
+    /// Of an enum, with their ids.
+    pub(crate) labels: Vec<(u32, String)>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct ObservedPart {
+    pub(crate) id: u32,
+    /// Equals `id` until the part is rewritten or truncated.
+    pub(crate) file: u32,
+    /// False for a partitioned table, whose `file` stays.
+    pub(crate) has_rows: bool,
+    /// Changes when a partition is detached and attached again.
+    pub(crate) link: u32,
+    /// Whether it was a table of its own before it became a partition.
+    pub(crate) was_attached: bool,
+}
+
+/// Whether the connector may read a table without being asked to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Readability {
+    Repeatable,
+    /// A second record of a row would not replace the first: the table has no key, or is an outbox.
+    Once,
+    /// Only its own snapshot query says which rows are wanted.
+    OwnQuery,
+    /// The settings exclude it from snapshots.
+    Excluded,
+}
+
+/// A checksum of a table's name, and of the names and types of its published columns.
+pub(crate) fn shape<'a>(name: &str, columns: impl IntoIterator<Item = (&'a str, u32)>) -> u32 {
+    columns.into_iter().fold(crc32c::crc32c(name.as_bytes()), append)
+}
+
+impl ObservedColumn {
+    /// Leaves out the labels with higher ids than `newest`, since a new label changes no row.
+    pub(crate) fn checksum(&self, newest: u32) -> u32 {
+        let labels = self.labels.iter().filter(|(id, _)| *id <= newest).map(|(id, label)| (label.as_str(), *id));
+        labels.fold(append(0, (&self.name, self.type_id)), append)
+    }
+}
+
+fn append(checksum: u32, (text, number): (&str, u32)) -> u32 {
+    crc32c::crc32c_append(crc32c::crc32c_append(checksum, text.as_bytes()), &number.to_be_bytes())
+}

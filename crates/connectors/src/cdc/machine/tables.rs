@@ -1,0 +1,303 @@
+//! What the topics hold of each table, and how a survey differs from that.
+//!
+//! The stream says nothing about most migrations: a rewrite, a swap, an attached partition or a changed publication.
+//! They are found by comparing surveys. A survey is compared once the stream has reached its position, so the state
+//! here is never ahead of the offset, and what the stream did say about a table is known by then.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::survey::{ObservedPart, ObservedTable, PublicationVersion, Survey};
+
+/// Stands for a part's file after a `TRUNCATE` that the stream has reported.
+const TRUNCATED: u32 = 0;
+
+/// Stands for the key of a topic whose records have several.
+const UNKNOWN_COLUMN: i16 = -1;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tables {
+    pub(crate) publication: Option<PublicationVersion>,
+    selection: u32,
+    newest: u32,
+    pub(crate) by_id: BTreeMap<u32, TableState>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TableState {
+    pub(crate) name: String,
+    /// The number and the checksum of each captured column.
+    columns: Vec<(i16, u32)>,
+    last_column: i16,
+    key: Vec<i16>,
+    version: u32,
+    /// `None` while its topic has records, but gets no changes.
+    membership: Option<u32>,
+    /// The id, the file and the link of the table and of each partition.
+    parts: Vec<(u32, u32, u32)>,
+    /// Whether the stream has described it under another name.
+    was_renamed: bool,
+}
+
+/// What the stream has said about a table that no survey has shown yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Newcomer {
+    /// The first name under which its changes were captured.
+    name: Option<String>,
+    /// `None` unless all its changes were captured with this shape.
+    shape: Option<u32>,
+}
+
+pub(crate) type Newcomers = BTreeMap<u32, Newcomer>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Difference {
+    Added,
+    Rewritten,
+    ColumnsChanged,
+    PartitionAttached,
+    /// A router has merged its topic with that of a truncated table.
+    TruncatedWithOther,
+    Renamed,
+    KeyChanged,
+    Republished,
+    Unpublished,
+    Dropped,
+    PartitionRemoved,
+    PartitionTruncated,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) table: u32,
+    /// The name whose topic is affected.
+    pub(crate) name: String,
+    pub(crate) difference: Difference,
+}
+
+impl Tables {
+    /// Takes the topics to be right as of `survey`.
+    pub(crate) fn adopt(survey: &Survey) -> Self {
+        let state = |(id, table): (&u32, &ObservedTable)| (*id, TableState::new(*id, table, survey));
+        let Survey { publication, selection, newest, .. } = *survey;
+        Self { publication, selection, newest, by_id: survey.captured.iter().map(state).collect() }
+    }
+
+    /// The state after `survey`, and the differences. `is_read` says whether a snapshot is about to read a table.
+    pub(crate) fn compare(
+        &self,
+        survey: &Survey,
+        newcomers: &Newcomers,
+        is_read: impl Fn(u32) -> bool,
+    ) -> (Self, Vec<Finding>) {
+        let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
+        let mut find = |table, name: &str, difference| findings.push(Finding { table, name: name.into(), difference });
+        for (&id, state) in &self.by_id {
+            let Some(name) = survey.names.get(&id) else {
+                state.membership.inspect(|_| find(id, &state.name, Difference::Dropped));
+                continue;
+            };
+            if state.membership.is_some() && (*name != state.name || state.was_renamed) {
+                find(id, &state.name, Difference::Renamed);
+            }
+            let Some(table) = survey.captured.get(&id) else {
+                // Its topic will lack the deletes of this time if it is captured again.
+                let name = name.clone();
+                next.by_id.insert(id, TableState { name, membership: None, was_renamed: false, ..state.clone() });
+                continue;
+            };
+            self.differences(id, state, table, survey).into_iter().for_each(|difference| find(id, name, difference));
+        }
+        for (&id, newcomer) in newcomers {
+            if let Some((captured_as, name)) = newcomer.name.as_ref().zip(survey.names.get(&id))
+                && captured_as != name
+            {
+                find(id, captured_as, Difference::Renamed);
+            }
+        }
+        for (&id, table) in survey.captured.iter().filter(|(id, _)| !self.by_id.contains_key(id)) {
+            if table.memberships.is_empty() && !is_read(id) {
+                next.by_id.remove(&id);
+            } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
+                find(id, &survey.names[&id], Difference::Added);
+            }
+        }
+        (next, findings)
+    }
+
+    /// Forgets what edited settings no longer capture. The stream leaves that out at once, also if the settings are edited
+    /// back before it has reached `survey`.
+    pub(crate) fn restrict(&mut self, survey: &Survey) {
+        for (id, state) in &mut self.by_id {
+            match survey.captured.get(id) {
+                None if survey.names.get(id) == Some(&state.name) => state.membership = None,
+                None => {}
+                Some(table) => {
+                    state.columns.retain(|(number, _)| table.columns.iter().any(|column| column.number == *number));
+                    if state.key != table.key {
+                        state.key = vec![UNKNOWN_COLUMN];
+                    }
+                }
+            }
+        }
+    }
+
+    /// What to note about a table that the stream has described, if that is news. `shape` is `None` unless it is captured.
+    pub(crate) fn newcomer(&self, id: u32, name: &str, shape: Option<u32>, known: &Newcomers) -> Option<Newcomer> {
+        if self.by_id.contains_key(&id) || (shape.is_none() && id <= self.newest) {
+            return None;
+        }
+        let name = shape.map(|_| name.to_owned());
+        let Some(earlier) = known.get(&id) else { return Some(Newcomer { name, shape }) };
+        let merged = Newcomer { name: earlier.name.clone().or(name), shape: shape.filter(|_| shape == earlier.shape) };
+        (merged != *earlier).then_some(merged)
+    }
+
+    pub(crate) fn is_unnoted_rename(&self, id: u32, name: &str) -> bool {
+        self.by_id.get(&id).is_some_and(|state| state.name != name && !state.was_renamed)
+    }
+
+    pub(crate) fn note_rename(&mut self, id: u32) {
+        self.by_id.entry(id).and_modify(|state| state.was_renamed = true);
+    }
+
+    pub(crate) fn is_unnoted_truncate(&self, id: u32) -> bool {
+        self.by_id.get(&id).is_some_and(|state| state.parts.iter().any(|(_, file, _)| *file != TRUNCATED))
+    }
+
+    pub(crate) fn note_truncate(&mut self, id: u32) {
+        self.by_id.entry(id).and_modify(|state| state.parts.iter_mut().for_each(|(_, file, _)| *file = TRUNCATED));
+    }
+
+    /// The other streamed tables with the columns of a truncated one. Only those can share a target with it.
+    pub(crate) fn lookalikes(&self, truncated: &[u32]) -> Vec<Finding> {
+        let columns = |state: &TableState| state.columns.iter().map(|(_, checksum)| *checksum).collect::<BTreeSet<_>>();
+        let emptied: BTreeSet<_> = truncated.iter().filter_map(|id| self.by_id.get(id)).map(columns).collect();
+        let others = self.streamed().filter(|(id, state)| !truncated.contains(id) && emptied.contains(&columns(state)));
+        let difference = Difference::TruncatedWithOther;
+        others.map(|(table, state)| Finding { table, name: state.name.clone(), difference }).collect()
+    }
+
+    /// The tables whose topics get their changes.
+    pub(crate) fn streamed(&self) -> impl Iterator<Item = (u32, &TableState)> {
+        self.by_id.iter().filter(|(_, state)| state.membership.is_some()).map(|(id, state)| (*id, state))
+    }
+
+    /// Whether the stream has delivered every row that a new table has had, with its present name and columns.
+    fn is_fully_streamed(&self, id: u32, table: &ObservedTable, newcomer: Option<&Newcomer>) -> bool {
+        self.newest < id
+            && table.is_published_since_creation
+            && table.parts.iter().all(|part| part.file == part.id && (part.id == id || !part.was_attached))
+            && newcomer.is_none_or(|newcomer| newcomer.shape == Some(table.shape))
+    }
+
+    fn differences(&self, id: u32, state: &TableState, table: &ObservedTable, survey: &Survey) -> Vec<Difference> {
+        match state.membership {
+            None if table.memberships.is_empty() => return vec![],
+            Some(_) if table.memberships.is_empty() => return vec![Difference::Unpublished],
+            Some(membership) if table.memberships.contains(&membership) => {}
+            _ => return vec![Difference::Republished],
+        }
+        let has_changed_column = table.columns.iter().any(|column| {
+            match state.columns.iter().find(|(number, _)| *number == column.number) {
+                Some((_, checksum)) => *checksum != column.checksum(self.newest),
+                None => {
+                    column.number <= state.last_column || column.fills_old_rows || survey.selection != self.selection
+                }
+            }
+        });
+        let link = |part: &ObservedPart| if part.id == id { 0 } else { part.link };
+        let stored: BTreeMap<_, _> = state.parts.iter().map(|(id, file, link)| ((*id, *link), *file)).collect();
+        let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
+            table.parts.iter().partition(|it| stored.contains_key(&(it.id, link(it))));
+        let file = |part: &ObservedPart| stored.get(&(part.id, link(part))).copied().unwrap_or(part.id);
+        let is_altered = table.version != state.version;
+        let has_new_file = table.parts.iter().any(|part| file(part) != part.file);
+        let is_unexplained = |part: &ObservedPart| ![part.file, TRUNCATED].contains(&file(part));
+        let is_truncated = stored.values().all(|file| *file == TRUNCATED);
+        let is_silently_rewritten = table.parts.iter().any(|part| part.id == id && is_unexplained(part));
+        // The stream does not report the `TRUNCATE` of a partition that is published as its root.
+        let has_emptied_partition = kept.iter().any(|part| part.id != id && is_unexplained(part))
+            || (!is_truncated && added.iter().any(|part| !part.was_attached && part.file != part.id));
+        let is_rewritten_whole = is_altered && table.parts.iter().all(|part| !part.has_rows || file(part) != part.file);
+        [
+            (has_changed_column, Difference::ColumnsChanged),
+            (table.key != state.key, Difference::KeyChanged),
+            (added.iter().any(|part| part.was_attached), Difference::PartitionAttached),
+            (kept.len() < stored.len(), Difference::PartitionRemoved),
+            (
+                (has_new_file && is_altered) || (is_silently_rewritten && !table.has_reliable_version),
+                Difference::Rewritten,
+            ),
+            (has_emptied_partition && !is_rewritten_whole, Difference::PartitionTruncated),
+        ]
+        .into_iter()
+        .filter_map(|(is_found, difference)| is_found.then_some(difference))
+        .collect()
+    }
+}
+
+impl TableState {
+    fn new(id: u32, table: &ObservedTable, survey: &Survey) -> Self {
+        let part = |part: &ObservedPart| (part.id, part.file, if part.id == id { 0 } else { part.link });
+        Self {
+            name: survey.names[&id].clone(),
+            columns: table.columns.iter().map(|column| (column.number, column.checksum(survey.newest))).collect(),
+            last_column: table.last_column,
+            key: table.key.clone(),
+            version: table.version,
+            membership: table.memberships.first().copied(),
+            parts: table.parts.iter().map(part).collect(),
+            was_renamed: false,
+        }
+    }
+}
+
+impl Newcomer {
+    /// For a table that was gone before a survey could show it.
+    pub(crate) fn dropped(self, table: u32) -> Option<Finding> {
+        Some(Finding { table, name: self.name?, difference: Difference::Dropped })
+    }
+}
+
+impl Difference {
+    /// Whether the topic lacks rows or values that a read of the table supplies.
+    pub(crate) const fn needs_backfill(self) -> bool {
+        !matches!(self, Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated)
+    }
+
+    /// What no read can repair, since it does not tell which rows are gone.
+    pub(crate) const fn damage(self) -> Option<&'static str> {
+        match self {
+            Self::Added
+            | Self::Rewritten
+            | Self::ColumnsChanged
+            | Self::PartitionAttached
+            | Self::TruncatedWithOther => None,
+            Self::Renamed => Some("the topic of that name keeps its rows, and gets none of its changes"),
+            Self::KeyChanged => Some("targets keep its rows under their old keys"),
+            Self::Republished => Some("targets keep the rows that were deleted meanwhile"),
+            Self::Unpublished => Some("its changes are lost; give each connector its own publication.name"),
+            Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated => Some("targets keep the removed rows"),
+        }
+    }
+
+    /// Follows the table's name.
+    pub(crate) const fn description(self) -> &'static str {
+        match self {
+            Self::Added => "is newly captured",
+            Self::Rewritten => "was rewritten",
+            Self::ColumnsChanged => "has new or changed columns",
+            Self::PartitionAttached => "has an attached partition",
+            Self::TruncatedWithOther => "may share its target with a truncated table",
+            Self::Renamed => "was renamed",
+            Self::KeyChanged => "has another key",
+            Self::Republished => "was not captured or published all the time",
+            Self::Unpublished => "has left the publication",
+            Self::Dropped => "was dropped",
+            Self::PartitionRemoved => "has lost a partition",
+            Self::PartitionTruncated => "has a partition that was truncated or rewritten",
+        }
+    }
+}

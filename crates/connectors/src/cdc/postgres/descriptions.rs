@@ -1,0 +1,120 @@
+//! The tables as the stream has described them. `ALTER TABLE` itself sends nothing, but a table is described again before
+//! its next change.
+
+use std::collections::HashMap;
+
+use anyhow::Context as _;
+use vltava_connect_api::SourceBatch;
+
+use super::pgoutput::Relation;
+use super::session::Session;
+use super::{catalog, identity, server};
+use crate::cdc::machine::position::Lsn;
+use crate::cdc::machine::survey::shape;
+use crate::cdc::records::definition::Definition;
+use crate::cdc::records::options::Operation;
+use crate::cdc::records::table::{Table, Uniqueness, key_columns};
+
+#[derive(Default)]
+pub(crate) struct Descriptions {
+    by_oid: HashMap<u32, Described>,
+    /// The tables that the catalog did not show as they were described. They are read again in the next transaction.
+    unseen: HashMap<u32, Relation>,
+}
+
+#[derive(Default)]
+pub(crate) struct Described {
+    /// `None` if it is not captured.
+    pub(crate) table: Option<Table>,
+    pub(crate) has_signals: bool,
+    /// Whether it has `REPLICA IDENTITY FULL`, and a partition of it does not.
+    pub(crate) has_partial_old_rows: bool,
+    /// If its key has a new unique index, a position at which the index existed.
+    pub(crate) constrained_at: Option<Lsn>,
+}
+
+impl Descriptions {
+    pub(crate) fn get(&mut self, oid: u32) -> anyhow::Result<&mut Described> {
+        self.by_oid.get_mut(&oid).context("a changed table was not described")
+    }
+
+    pub(crate) async fn on_begin(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        for relation in std::mem::take(&mut self.unseen).values() {
+            self.describe(relation, session, batch).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn on_relation(
+        &mut self,
+        relation: &Relation,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let (name, columns) = (relation.name.to_string(), relation.columns.iter().map(|it| (&*it.name, it.type_oid)));
+        let shape = session.options.captures(&relation.name).then(|| shape(&name, columns));
+        session.machine.on_description(relation.oid, &name, shape);
+        self.describe(relation, session, batch).await
+    }
+
+    async fn describe(
+        &mut self,
+        relation: &Relation,
+        session: &mut Session,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<()> {
+        let Session { machine, options, database, sql, .. } = session;
+        let (name, is_full) = (&relation.name, relation.identity == 'f');
+        let needs_identity =
+            [Operation::Update, Operation::Delete].iter().any(|operation| !options.skipped.contains(operation));
+        if needs_identity && !is_full && !relation.columns.iter().any(|column| column.is_identity) {
+            batch.warn(identity::warning(name));
+        }
+        let described = self.by_oid.entry(relation.oid).or_default();
+        described.has_signals = options.is_signal_table(name);
+        if !options.captures(name) {
+            described.table = None;
+            return Ok(());
+        }
+        let is_visible = match machine.transaction() {
+            Some(commit) => server::wait_until_visible(sql, commit.transaction).await?,
+            None => true,
+        };
+        let previous = described.table.as_ref().map(|table| &table.definition);
+        let (definition, has_columns) = Definition::of_relation(sql, relation, previous).await?;
+        self.unseen.remove(&relation.oid);
+        if !is_visible && !has_columns {
+            self.unseen.insert(relation.oid, relation.clone());
+            if is_full && definition.key.is_empty() {
+                batch.report_gap(format!(
+                    "records of {name} may lack their key, because the transaction that defines it waits for this \
+                     connector; leave the connector out of synchronous_standby_names"
+                ));
+            }
+        }
+        let is_new_without_key = previous.is_none() && is_full && key_columns(&definition, options).is_empty();
+        if is_visible && !has_columns && is_new_without_key && catalog::table(sql, relation.oid).await?.is_none() {
+            batch.report_gap(format!("records of {name} may lack their key, because the table was dropped"));
+        }
+        described.has_partial_old_rows =
+            is_full && definition.is_partitioned && !definition.without_full_identity.is_empty();
+        if previous == Some(&definition) {
+            return Ok(());
+        }
+        let table = described.table.insert(Table::new(definition, options, batch)?);
+        if let Uniqueness::After(transaction) = table.uniqueness
+            && let Some(end) = database.slot.position_after(sql, transaction).await?
+        {
+            described.constrained_at = Some(end);
+        }
+        let identity = &table.definition.row_identity;
+        if needs_identity && !identity.is_empty() && table.key_names().any(|name| !identity.contains(name)) {
+            batch.warn(format!(
+                "a delete from {name} would lack its key, and stop the task, and a change of the key would leave the \
+                 old one in the targets; run {}",
+                table.identity_statement()
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! One run of the connector: takes the machine's next step, carries it out, and reports the offset.
+
+use anyhow::Context as _;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use vltava_connect_api::SourceBatch;
+use vltava_host::clock;
+
+use super::connection::ServerError;
+use super::monitor::Watchdog;
+use super::read::Read;
+use super::server;
+use super::session::{POLL_TIMEOUT, Session};
+use super::snapshot::Snapshot;
+use super::stream::{self, Stream};
+use super::survey::Surveyor;
+use crate::cdc::machine::offset::Offset;
+use crate::cdc::machine::position::Lsn;
+use crate::cdc::machine::{Checkpoint, Notice, Step};
+
+pub(crate) struct Run {
+    steps: Steps,
+    /// Absent without a slot.
+    watchdog: Option<Watchdog>,
+}
+
+/// The machine, and what its steps keep open.
+struct Steps {
+    session: Session,
+    snapshot: Option<Snapshot>,
+    stream: Option<Stream>,
+    /// A step that takes several batches. While it runs, it has the session's connection.
+    read: Option<Read>,
+    /// The end of the latest offset that the worker has committed in this run.
+    committed: Lsn,
+    /// Starts `source.sequence` until the first stream's first commit.
+    last_commit: Option<Lsn>,
+    heartbeat_at: Instant,
+    clock: Clock,
+}
+
+/// The time since 1970, which never goes back during a run.
+pub(crate) struct Clock {
+    started: Instant,
+    started_ms: i64,
+}
+
+impl Run {
+    pub(crate) fn new(
+        session: Session,
+        snapshot: Option<Snapshot>,
+        watchdog: Option<Watchdog>,
+        last_commit: Option<Lsn>,
+        clock: Clock,
+    ) -> Self {
+        let (committed, heartbeat_at) = (Lsn(0), Instant::now());
+        let steps = Steps { session, snapshot, stream: None, read: None, committed, last_commit, heartbeat_at, clock };
+        Self { steps, watchdog }
+    }
+
+    pub(crate) const fn offset(&self) -> &Offset {
+        self.steps.session.machine.offset()
+    }
+
+    /// Lets the server discard the transactions before `end`.
+    pub(crate) const fn on_commit(&mut self, end: Lsn) {
+        self.steps.committed = end;
+    }
+
+    pub(crate) async fn poll(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        match &mut self.watchdog {
+            None => self.steps.take(None, batch).await?,
+            Some(watchdog) => tokio::select! {
+                biased;
+                taken = self.steps.take(Some(watchdog.alive.clone()), batch) => taken?,
+                error = watchdog.failure() => return Err(error),
+            },
+        }
+        self.report(batch);
+        Ok(())
+    }
+
+    /// Completes a batch with the machine's notices and its offset.
+    pub(crate) fn report(&mut self, batch: &mut SourceBatch) {
+        let session = &mut self.steps.session;
+        batch.gaps.iter().for_each(|gap| session.machine.record_gap(gap));
+        for notice in session.machine.take_notices() {
+            match notice {
+                Notice::Progress(text) => tracing::info!("{text}"),
+                Notice::Warning(text) => batch.warn(text),
+                Notice::Gap(text) => batch.report_gap(text),
+            }
+        }
+        if let Some(checkpoint) = session.machine.checkpoint(!batch.records.is_empty()) {
+            batch.offsets = session.to_offsets(session.machine.offset());
+            batch.needs_commit = checkpoint == Checkpoint::Commit;
+        }
+    }
+}
+
+impl Steps {
+    async fn take(&mut self, alive: Option<watch::Receiver<()>>, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        let session = &mut self.session;
+        if let Some(stream) = self.stream.as_ref().filter(|_| session.machine.may_confirm()) {
+            stream.replication.confirm(self.committed);
+        }
+        if let Some(read) = self.read.take() {
+            self.read = read.poll(session, batch).await?;
+            return Ok(());
+        }
+        match session.machine.next(self.clock.now_ms()) {
+            Step::ReadSnapshot => {
+                // The snapshot may take longer than the server would keep an unread stream.
+                self.stream = None;
+                if self.snapshot.as_mut().expect("the plan has a snapshot").poll(session, batch).await? {
+                    self.snapshot = None;
+                }
+            }
+            Step::Stream => {
+                let stream = match &mut self.stream {
+                    Some(stream) => stream,
+                    None => {
+                        let opened = Stream::open(session, self.last_commit.take(), alive.expect("a slot is watched"));
+                        self.stream.insert(opened.await?)
+                    }
+                };
+                stream.poll(session, self.snapshot.as_mut(), batch).await?;
+                self.beat(batch).await?;
+            }
+            Step::Reread { table, keys, transaction } => {
+                let keyed = self.stream.as_mut().and_then(|stream| stream.changes.take_keyed(table));
+                let keyed = keyed.expect("the stream has noted the keys");
+                self.read = Read::keys(table, &keyed, &keys, transaction, session, batch).await?;
+            }
+            Step::CompleteTransaction => stream::complete_transaction(session, batch),
+            Step::Survey => {
+                let Session { options, database, sql, server_version, .. } = session;
+                let surveyor =
+                    Surveyor { options, publication: &database.publication, server_version: *server_version };
+                let survey = surveyor.attempt(sql, batch).await?;
+                session.machine.on_survey(survey, self.clock.now_ms());
+            }
+            Step::ListWriters(table) => session.machine.on_writers(server::writers(&mut session.sql, table).await?),
+            Step::ReadChunk(backfill, streamed) => {
+                self.read = Read::chunk(&backfill, &streamed, session, batch).await?
+            }
+            Step::Idle => sleep(POLL_TIMEOUT).await,
+        }
+        Ok(())
+    }
+
+    async fn beat(&mut self, batch: &mut SourceBatch) -> anyhow::Result<()> {
+        let session = &mut self.session;
+        let is_due = self.heartbeat_at <= Instant::now() && session.machine.is_settled();
+        let Some(interval) = session.options.heartbeat_interval.filter(|_| is_due) else { return Ok(()) };
+        self.heartbeat_at = Instant::now() + interval;
+        session.events.heartbeat(batch);
+        let Some(query) = &session.options.heartbeat_query else { return Ok(()) };
+        match session.sql.execute(query).await {
+            Err(error) if error.is::<ServerError>() => batch.warn(format!("heartbeat.action.query failed: {error}")),
+            outcome => outcome.context("cannot run heartbeat.action.query")?,
+        }
+        Ok(())
+    }
+}
+
+impl Clock {
+    pub(crate) fn start() -> Self {
+        Self { started: Instant::now(), started_ms: clock::now().0 }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.started_ms + self.started.elapsed().as_millis() as i64
+    }
+}

@@ -1,0 +1,99 @@
+//! What the steps of a run share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use vltava_connect_api::{Config, ConfigError, Offsets, Position, SourceBatch};
+
+use super::connection::Connection;
+use super::endpoint::Endpoint;
+use super::publication::Publication;
+use super::slot::Slot;
+use crate::cdc::machine::offset::Offset;
+use crate::cdc::machine::start::Policy;
+use crate::cdc::machine::{Machine, stored};
+use crate::cdc::records::events::Events;
+use crate::cdc::records::options::Options;
+
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(crate) struct Session {
+    pub(crate) machine: Machine,
+    pub(crate) policy: Policy,
+    pub(crate) options: Arc<Options>,
+    pub(crate) database: Database,
+    /// For the catalog and other short statements.
+    pub(crate) sql: Connection,
+    pub(crate) server_version: u32,
+    pub(crate) events: Events,
+}
+
+/// The settings that say where the changes come from.
+pub(crate) struct Database {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) slot: Slot,
+    pub(crate) publication: Publication,
+}
+
+/// Limits a batch's memory, and the time until the worker can commit or stop.
+#[derive(Default)]
+pub(crate) struct Budget {
+    messages: usize,
+    bytes: usize,
+}
+
+/// The source partition of a connector with this `topic.prefix`.
+pub(crate) fn partition(prefix: &str) -> Value {
+    json!({"server": prefix})
+}
+
+pub(crate) fn to_offsets(offset: &Offset, prefix: &str) -> Offsets {
+    let mut offsets = Offsets::default();
+    offsets.insert(partition(prefix), stored::encode(offset));
+    offsets
+}
+
+impl Session {
+    pub(crate) fn to_offsets(&self, offset: &Offset) -> Offsets {
+        to_offsets(offset, &self.options.naming.prefix)
+    }
+
+    /// A change or a row that cannot become a record.
+    pub(crate) fn reject(&self, position: Position, cause: &anyhow::Error, batch: &mut SourceBatch) {
+        if self.options.skips_invalid_events {
+            batch.report_gap(format!("skipped {}: {cause:#}", position.description));
+        } else {
+            batch.reject(position, cause);
+        }
+    }
+}
+
+impl Database {
+    pub(crate) fn new(config: &Config, options: &Options) -> Result<Self, ConfigError> {
+        let (endpoint, slot) = (Endpoint::new(config)?, Slot::new(config)?);
+        Ok(Self { endpoint, slot, publication: Publication::new(config, &options.skipped)? })
+    }
+}
+
+impl Budget {
+    const MAX_MESSAGES: usize = 1000;
+
+    /// About what a field takes in memory, apart from its value.
+    const FIELD_BYTES: usize = 64;
+
+    pub(crate) const fn spend(&mut self, bytes: usize, fields: usize) {
+        self.messages += 1;
+        self.bytes += bytes + fields * Self::FIELD_BYTES;
+    }
+
+    pub(crate) const fn is_used(&self) -> bool {
+        self.messages > 0
+    }
+
+    pub(crate) const fn is_spent(&self, batch: &SourceBatch) -> bool {
+        self.messages >= Self::MAX_MESSAGES
+            || batch.records.len() >= Self::MAX_MESSAGES
+            || self.bytes >= SourceBatch::MAX_BYTES
+    }
+}

@@ -1,0 +1,278 @@
+//! Reads from the catalog what the machine compares: each captured table's columns, files and publication.
+
+use std::collections::BTreeMap;
+
+use postgres_protocol::escape::escape_literal;
+use serde::Deserialize;
+use vltava_connect_api::SourceBatch;
+
+use super::catalog::{self, Listed};
+use super::connection::{BEGIN_SNAPSHOT, Connection, LOCK_NOT_AVAILABLE, ServerError, YIELD_LOCKS};
+use super::publication::{Publication, Published};
+use super::server;
+use crate::cdc::machine::position::Lsn;
+use crate::cdc::machine::start::SnapshotMode;
+use crate::cdc::machine::survey::{
+    ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, shape,
+};
+use crate::cdc::records::definition::TableName;
+use crate::cdc::records::options::Options;
+
+/// The first version that publishes schemas.
+const SCHEMAS_VERSION: u32 = 150_000;
+
+const TEXT_OID: u32 = 25;
+const VARCHAR_OID: u32 = 1043;
+
+/// What a survey needs to know of the connector.
+#[derive(Clone, Copy)]
+pub(crate) struct Surveyor<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) publication: &'a Publication,
+    pub(crate) server_version: u32,
+}
+
+#[derive(Deserialize)]
+struct Details {
+    oid: u32,
+    last_column: i16,
+    /// `VACUUM FULL` and `CLUSTER` keep a table's TOAST table, and `ALTER TABLE` replaces it. 0 if there is none.
+    toast: u32,
+    key: Option<Vec<String>>,
+    columns: Vec<Attribute>,
+}
+
+#[derive(Deserialize)]
+struct Attribute {
+    number: i16,
+    name: String,
+    type_id: u32,
+    /// The transaction that has last altered it.
+    version: u32,
+    is_generated: bool,
+    fills_old_rows: bool,
+    labels: Vec<(u32, String)>,
+}
+
+/// A table's place among partitions and schemas.
+#[derive(Deserialize)]
+struct Placement {
+    #[serde(flatten)]
+    part: ObservedPart,
+    parent: Option<u32>,
+    schema: u32,
+    /// The transaction that has moved it to its schema, or 0 if it was created there.
+    moved_by: u32,
+}
+
+#[derive(Default, Deserialize)]
+struct Members {
+    #[serde(flatten)]
+    publication: Option<PublicationVersion>,
+    has_all_tables: bool,
+    /// By the OID of a table or a schema, the OID of the catalog's row that publishes it.
+    entries: Vec<(u32, u32)>,
+}
+
+impl Surveyor<'_> {
+    /// Takes a survey in a transaction of its own.
+    pub(crate) async fn take(self, connection: &mut Connection, batch: &mut SourceBatch) -> anyhow::Result<Survey> {
+        self.take_after(BEGIN_SNAPSHOT, connection, batch).await
+    }
+
+    /// As [`Surveyor::take`], but gives up rather than hold up the stream.
+    pub(crate) async fn attempt(
+        self,
+        connection: &mut Connection,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Option<Survey>> {
+        match self.take_after(&format!("{BEGIN_SNAPSHOT}; {YIELD_LOCKS}"), connection, batch).await {
+            Err(error) if error.is::<ServerError>() => {
+                if ServerError::code(&error) != LOCK_NOT_AVAILABLE {
+                    batch.warn(format!("a check of the captured tables has failed, and is repeated: {error:#}"));
+                }
+                connection.execute("ROLLBACK").await.map(|()| None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    /// The catalog as the connection's open transaction sees it, which is before `position`.
+    pub(crate) async fn read(
+        self,
+        connection: &mut Connection,
+        position: Lsn,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Survey> {
+        if server::may_be_synchronous(connection).await? {
+            batch.warn(
+                "synchronous_standby_names matches this connector, so commits may wait for it instead of a standby; \
+                 name the standbys: ALTER SYSTEM SET synchronous_standby_names = '...'; SELECT pg_reload_conf();",
+            );
+        }
+        let (tables, published) =
+            (catalog::tables(connection).await?, self.publication.published(connection, None).await?);
+        self.publication.review(connection, self.options, &tables, &published, batch).await?;
+        let (placements, members) = (placements(connection).await?, self.members(connection).await?);
+        let entries: BTreeMap<_, _> = members.entries.iter().copied().collect();
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        for (oid, placement) in &placements {
+            lineage(&placements, *oid).for_each(|table| parts.entry(table.part.id).or_default().push(placement.part));
+        }
+        let is_captured = |table: &&Listed| self.options.captures(&table.name);
+        let names: BTreeMap<_, _> = tables.iter().filter(is_captured).map(|table| (table.oid, &table.name)).collect();
+        let mut captured = BTreeMap::new();
+        for details in details(connection, names.keys()).await? {
+            let (oid, published) = (details.oid, published.get(&details.oid));
+            let mut table = self.observe(names[&oid], details, published, batch);
+            table.parts = parts.remove(&oid).unwrap_or_default();
+            if published.is_some() {
+                let found = members.of(&entries, lineage(&placements, oid));
+                table.is_published_since_creation = found.iter().any(|(entry, link)| *entry < oid && *link == 0);
+                table.memberships = found.iter().map(|(entry, link)| entry ^ link).collect();
+            }
+            captured.insert(oid, table);
+        }
+        let newest_label: u32 = connection.value("SELECT coalesce(max(oid), 0) FROM pg_enum", 0).await?.parse()?;
+        Ok(Survey {
+            position,
+            publication: members.publication,
+            selection: self.options.selection,
+            newest: tables.last().map_or(0, |table| table.oid).max(newest_label),
+            names: tables.iter().map(|table| (table.oid, table.name.to_string())).collect(),
+            captured,
+        })
+    }
+
+    async fn take_after(
+        self,
+        begin: &str,
+        connection: &mut Connection,
+        batch: &mut SourceBatch,
+    ) -> anyhow::Result<Survey> {
+        connection.execute(begin).await?;
+        let survey = self.read(connection, Lsn(0), batch).await?;
+        connection.execute("COMMIT").await?;
+        Ok(Survey { position: server::visible_end(connection).await?, ..survey })
+    }
+
+    /// Without its parts and its memberships.
+    fn observe(
+        self,
+        name: &TableName,
+        Details { last_column, toast, key, columns, .. }: Details,
+        published: Option<&Published>,
+        batch: &mut SourceBatch,
+    ) -> ObservedTable {
+        let (options, key) = (self.options, key.unwrap_or_default());
+        let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));
+        let (sent, withheld): (Vec<_>, Vec<_>) = columns.into_iter().partition(is_sent);
+        for column in withheld.iter().filter(|it| it.is_generated && options.captures_column(name, &it.name)) {
+            batch.warn(format!("column {name}.{} is left out, because it is generated and not published", column.name));
+        }
+        let key = options.key_columns(name, sent.iter().map(|column| &column.name), &key);
+        let number = |name: &String| sent.iter().chain(&withheld).find(|it| it.name == *name).map(|it| it.number);
+        let readability = match options.snapshot_mode {
+            _ if !options.snapshots(name) => Readability::Excluded,
+            SnapshotMode::NoData => Readability::Excluded,
+            _ if options.queries.contains_key(&name.to_string()) => Readability::OwnQuery,
+            _ if key.is_empty() || options.is_outbox(sent.iter().map(|column| &column.name)) => Readability::Once,
+            _ => Readability::Repeatable,
+        };
+        let is_captured =
+            |column: &&Attribute| key.contains(&column.name) || options.captures_column(name, &column.name);
+        let versions = sent.iter().filter(is_captured).map(|column| column.version);
+        let column = |column: &Attribute| ObservedColumn {
+            number: column.number,
+            name: column.name.clone(),
+            type_id: if column.type_id == VARCHAR_OID { TEXT_OID } else { column.type_id },
+            fills_old_rows: column.fills_old_rows,
+            labels: column.labels.clone(),
+        };
+        ObservedTable {
+            columns: sent.iter().filter(is_captured).map(column).collect(),
+            last_column,
+            key: key.iter().filter_map(number).collect(),
+            shape: shape(&name.to_string(), sent.iter().map(|column| (column.name.as_str(), column.type_id))),
+            version: versions.fold(toast, |checksum, version| crc32c::crc32c_append(checksum, &version.to_be_bytes())),
+            has_reliable_version: toast != 0,
+            memberships: Vec::new(),
+            is_published_since_creation: false,
+            parts: Vec::new(),
+            readability,
+        }
+    }
+
+    async fn members(self, connection: &mut Connection) -> anyhow::Result<Members> {
+        let schemas = match self.server_version >= SCHEMAS_VERSION {
+            true => {
+                " UNION ALL SELECT json_build_array(pnnspid::int8, n.oid::int8) FROM pg_publication_namespace n \
+                WHERE pnpubid = p.oid"
+            }
+            false => "",
+        };
+        let query = format!(
+            "SELECT oid::int8 AS id, xmin::text::int8 AS version, puballtables AS has_all_tables, \
+                ARRAY(SELECT json_build_array(prrelid::int8, r.oid::int8) FROM pg_publication_rel r \
+                WHERE prpubid = p.oid{schemas}) AS entries \
+            FROM pg_publication p WHERE pubname = {}",
+            escape_literal(&self.publication.name)
+        );
+        Ok(connection.query(&query).await?.pop().unwrap_or_default())
+    }
+}
+
+impl Members {
+    /// The entries that publish a table. Each comes with a number for the moves that brought the table under it, which
+    /// is 0 if the table was created there.
+    fn of<'a>(&self, entries: &BTreeMap<u32, u32>, lineage: impl Iterator<Item = &'a Placement>) -> Vec<(u32, u32)> {
+        let mut found = Vec::from_iter(self.publication.filter(|_| self.has_all_tables).map(|it| (it.id, 0)));
+        let mut moves = 0_u32;
+        for Placement { part, schema, moved_by, .. } in lineage {
+            found.extend(entries.get(&part.id).map(|entry| (*entry, moves)));
+            found.extend(entries.get(schema).map(|entry| (*entry, moves.wrapping_add(*moved_by))));
+            moves = moves.wrapping_add(if part.was_attached { part.link } else { 0 });
+        }
+        found
+    }
+}
+
+/// A table, and then the partitioned tables above it.
+fn lineage(placements: &BTreeMap<u32, Placement>, oid: u32) -> impl Iterator<Item = &Placement> {
+    std::iter::successors(placements.get(&oid), |placement| placements.get(&placement.parent?))
+}
+
+/// One command writes the catalog's rows for a new table: those of its system columns, which stay as they are, those of
+/// its other columns, which `ATTACH PARTITION` updates, and the dependency that `SET SCHEMA` updates.
+async fn placements(connection: &mut Connection) -> anyhow::Result<BTreeMap<u32, Placement>> {
+    let query = "SELECT c.oid::int8 AS id, coalesce(nullif(relfilenode, 0), c.oid)::int8 AS file, \
+            relkind = 'r' AS has_rows, inhparent::int8 AS parent, coalesce(i.xmin::text::int8, 0) AS link, \
+            relispartition AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 \
+                AND NOT a.attisdropped AND a.xmin = s.xmin AND a.cmin = s.cmin) AS was_attached, \
+            relnamespace::int8 AS schema, \
+            coalesce((SELECT d.xmin::text::int8 FROM pg_depend d WHERE classid = 'pg_class'::regclass AND objid = c.oid \
+                AND refclassid = 'pg_namespace'::regclass AND NOT (d.xmin = s.xmin AND d.cmin = s.cmin) LIMIT 1), 0) \
+                AS moved_by \
+        FROM pg_class c JOIN pg_attribute s ON s.attrelid = c.oid AND s.attnum = -1 \
+            LEFT JOIN pg_inherits i ON inhrelid = c.oid AND relispartition \
+        WHERE relkind IN ('r', 'p') AND relpersistence <> 't'";
+    Ok(connection.query::<Placement>(query).await?.into_iter().map(|table| (table.part.id, table)).collect())
+}
+
+async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) -> anyhow::Result<Vec<Details>> {
+    let query = format!(
+        "SELECT t.oid::int8, relnatts AS last_column, reltoastrelid::int8 AS toast, \
+            (SELECT columns FROM ({}) i WHERE is_required LIMIT 1) AS key, \
+            ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_id', atttypid::int8, \
+                'version', a.xmin::text::int8, 'is_generated', attgenerated <> '', \
+                'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef), \
+                'labels', ARRAY(SELECT json_build_array(e.oid::int8, enumlabel) FROM pg_enum e \
+                WHERE enumtypid IN (atttypid, typelem, typbasetype) ORDER BY e.oid)) \
+                FROM pg_attribute a JOIN pg_type ON pg_type.oid = atttypid \
+                WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns \
+        FROM pg_class t WHERE t.oid = ANY ('{{{}}}'::oid[])",
+        catalog::unique_indexes("t.oid"),
+        oids.map(u32::to_string).collect::<Vec<_>>().join(",")
+    );
+    connection.query(&query).await
+}

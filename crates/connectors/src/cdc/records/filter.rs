@@ -1,0 +1,78 @@
+//! Debezium's lists of patterns. Each matches whole names, in upper or lower case.
+
+use vltava_connect_api::{Config, ConfigError};
+use vltava_pattern::Pattern;
+
+pub(crate) struct Patterns(Vec<Pattern>);
+
+/// A pair of `include.list` and `exclude.list`.
+pub(crate) struct Filter {
+    patterns: Patterns,
+    includes: bool,
+}
+
+impl Patterns {
+    /// Empty if the setting is absent.
+    pub(crate) fn new(config: &Config, name: &str) -> Result<Self, ConfigError> {
+        let items = split(config.get(name).unwrap_or_default());
+        items.iter().map(|item| pattern(config, name, item)).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|pattern| pattern.is_match(name))
+    }
+}
+
+impl Filter {
+    pub(crate) fn new(config: &Config, subject: &str) -> Result<Self, ConfigError> {
+        let (include, exclude) = (format!("{subject}.include.list"), format!("{subject}.exclude.list"));
+        let includes = config.get(&include).is_some();
+        if includes && config.get(&exclude).is_some() {
+            return Err(config.invalid(&exclude, format!("{include} is set too; use only one of them")));
+        }
+        Ok(Self { patterns: Patterns::new(config, if includes { &include } else { &exclude })?, includes })
+    }
+
+    pub(crate) fn allows(&self, name: &str) -> bool {
+        self.patterns.matches(name) == self.includes
+    }
+}
+
+/// One pattern of the setting `name`.
+pub(crate) fn pattern(config: &Config, name: &str, text: &str) -> Result<Pattern, ConfigError> {
+    Pattern::new(&format!("(?i){}", text.trim())).map_err(|error| config.invalid(name, error))
+}
+
+/// Splits at the commas that are neither escaped nor in brackets.
+fn split(text: &str) -> Vec<&str> {
+    let (mut depth, mut is_escaped) = (0_u32, false);
+    let is_separator = |character| {
+        match character {
+            _ if std::mem::take(&mut is_escaped) => {}
+            '\\' => is_escaped = true,
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth = depth.saturating_sub(1),
+            ',' => return depth == 0,
+            _ => {}
+        }
+        false
+    };
+    text.split(is_separator).filter(|item| !item.trim().is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names_in_any_case() {
+        let filter = Filter::new(&Config::parse(r"table.include.list=a\.b{1,2},c\,d,x|y"), "table").unwrap();
+        let allowed = ["A.BB", "c,d", "Y", "a.bbb", "xa.b"].map(|name| filter.allows(name));
+        assert_eq!(allowed, [true, true, true, false, false]);
+        assert!(Filter::new(&Config::parse(""), "table").unwrap().allows("any"));
+    }
+}

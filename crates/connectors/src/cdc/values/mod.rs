@@ -1,0 +1,10 @@
+//! Turns PostgreSQL's text format into Debezium's values and schemas.
+
+pub(crate) mod defaults;
+mod geometry;
+pub(crate) mod hex;
+mod numeric;
+pub(crate) mod schemas;
+pub(crate) mod temporal;
+mod text;
+pub(crate) mod types;

@@ -1,0 +1,201 @@
+//! Maps a column's type to Debezium's schema, and to the codec that reads its values.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use vltava_connect_api::{Config, ConfigError, Schema, Type};
+
+use super::geometry::Shape;
+use super::numeric::{DecimalMode, Numeric};
+use super::schemas::{documented, enumeration, map, optional, structure};
+use super::temporal::{Temporal, TimeMode};
+
+pub(crate) const JSON: &str = "io.debezium.data.Json";
+pub(crate) const UUID: &str = "io.debezium.data.Uuid";
+
+/// By OID. A type that has been dropped is missing.
+pub(crate) type Types = BTreeMap<u32, SqlType>;
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(crate) struct SqlType {
+    pub(crate) oid: u32,
+    pub(crate) name: String,
+    /// Whether it is PostgreSQL's or an extension's, and no enum, composite or domain with the same name.
+    pub(crate) is_native: bool,
+    /// Of a domain.
+    pub(crate) base: Option<u32>,
+    pub(crate) modifier: i32,
+    /// Of an array.
+    pub(crate) element: Option<u32>,
+    /// Of an enum.
+    pub(crate) labels: Option<Vec<String>>,
+    /// The decimal places that `lc_monetary` gives to `money`.
+    pub(crate) money_scale: u8,
+}
+
+/// The `handling.mode` settings.
+#[derive(Clone, Copy)]
+pub(crate) struct Modes {
+    decimal: DecimalMode,
+    time: TimeMode,
+    pub(crate) binary: Binary,
+    has_string_intervals: bool,
+    has_hstore_maps: bool,
+    money_scale: i16,
+    includes_unknown: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Binary {
+    Bytes,
+    Base64,
+    Base64UrlSafe,
+    Hex,
+}
+
+pub(crate) enum Codec {
+    Boolean,
+    Integer(Type),
+    Real,
+    Double,
+    /// The parameter is the most characters of `text`, `varchar` and `char`.
+    Characters(usize),
+    /// Any other type that stays as PostgreSQL prints it, with its logical name.
+    Text(Option<&'static str>),
+    Enum(Vec<String>),
+    Bits(i32),
+    Bytea(Binary),
+    /// The text of an unknown type, as bytes.
+    Unknown(Binary),
+    Numeric(Numeric),
+    Temporal(Temporal),
+    Geometry(Shape),
+    HstoreJson,
+    HstoreMap,
+    Vector,
+    HalfVector,
+    SparseVector,
+    Array(Box<Codec>),
+}
+
+impl Modes {
+    pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
+        let binary = [
+            ("bytes", Binary::Bytes),
+            ("base64", Binary::Base64),
+            ("base64-url-safe", Binary::Base64UrlSafe),
+            ("hex", Binary::Hex),
+        ];
+        Ok(Self {
+            decimal: config.choice("decimal.handling.mode", DecimalMode::NAMES)?,
+            time: config.choice("time.precision.mode", TimeMode::NAMES)?,
+            binary: config.choice("binary.handling.mode", &binary)?,
+            has_string_intervals: config.choice("interval.handling.mode", &[("numeric", false), ("string", true)])?,
+            has_hstore_maps: config.choice("hstore.handling.mode", &[("json", false), ("map", true)])?,
+            money_scale: config.number::<u8>("money.fraction.digits", 0)?.into(),
+            includes_unknown: config.flag("include.unknown.datatypes")?,
+        })
+    }
+
+    /// `None` if the column is left out.
+    pub(crate) fn codec(&self, types: &Types, oid: u32, modifier: i32) -> Option<Codec> {
+        // The type was dropped after the change was made. It was most likely an enum.
+        let Some(found) = types.get(&oid) else { return Some(Codec::Text(None)) };
+        match found {
+            SqlType { base: Some(base), .. } => self.codec(types, *base, found.modifier),
+            SqlType { labels: Some(labels), .. } => Some(Codec::Enum(labels.clone())),
+            SqlType { element: Some(element), .. } => {
+                // Only an array of boxes has another delimiter than the comma.
+                let is_box = |codec: &Codec| matches!(codec, Codec::Geometry(Shape::Box));
+                let element = self.codec(types, *element, modifier)?;
+                if is_box(&element) { self.unknown() } else { Some(Codec::Array(Box::new(element))) }
+            }
+            SqlType { is_native: true, .. } => self.native(found, modifier).or_else(|| self.unknown()),
+            _ => self.unknown(),
+        }
+    }
+
+    fn unknown(&self) -> Option<Codec> {
+        self.includes_unknown.then_some(Codec::Unknown(self.binary))
+    }
+
+    fn native(&self, found: &SqlType, modifier: i32) -> Option<Codec> {
+        let digits = u8::try_from(modifier).unwrap_or(6);
+        Some(match found.name.as_str() {
+            "bool" => Codec::Boolean,
+            "bit" | "varbit" if modifier == 1 => Codec::Boolean,
+            "bit" | "varbit" => Codec::Bits(if modifier < 0 { i32::MAX } else { modifier }),
+            "int2" => Codec::Integer(Type::Int16),
+            "int4" => Codec::Integer(Type::Int32),
+            "int8" | "oid" => Codec::Integer(Type::Int64),
+            "float4" => Codec::Real,
+            "float8" => Codec::Double,
+            "numeric" => Codec::Numeric(Numeric::new(self.decimal, modifier)),
+            "money" => Codec::Numeric(Numeric::money(self.decimal, self.money_scale, found.money_scale)),
+            "text" | "varchar" | "bpchar" => Codec::Characters(usize::try_from(modifier - 4).unwrap_or(usize::MAX)),
+            "char" | "name" | "citext" | "isbn" | "inet" | "cidr" | "macaddr" | "macaddr8" | "int4range"
+            | "int8range" | "numrange" | "tsrange" | "tstzrange" | "daterange" => Codec::Text(None),
+            "json" | "jsonb" => Codec::Text(Some(JSON)),
+            "uuid" => Codec::Text(Some(UUID)),
+            "xml" => Codec::Text(Some("io.debezium.data.Xml")),
+            "ltree" => Codec::Text(Some("io.debezium.data.Ltree")),
+            "tsvector" => Codec::Text(Some("io.debezium.data.Tsvector")),
+            "bytea" => Codec::Bytea(self.binary),
+            "date" => Codec::Temporal(self.time.date()),
+            "time" => Codec::Temporal(self.time.time(digits)),
+            "timestamp" => Codec::Temporal(self.time.timestamp(digits)),
+            "timestamptz" => Codec::Temporal(Temporal::ZonedTimestamp { digits }),
+            "timetz" => Codec::Temporal(Temporal::ZonedTime),
+            "interval" if self.has_string_intervals => Codec::Temporal(Temporal::Interval),
+            "interval" => Codec::Temporal(Temporal::Duration),
+            "hstore" if self.has_hstore_maps => Codec::HstoreMap,
+            "hstore" => Codec::HstoreJson,
+            "vector" => Codec::Vector,
+            "halfvec" => Codec::HalfVector,
+            "sparsevec" => Codec::SparseVector,
+            name => Codec::Geometry(Shape::named(name)?),
+        })
+    }
+}
+
+impl Codec {
+    pub(crate) fn schema(&self) -> Schema {
+        let array = |kind| Type::Array(Arc::new(Schema::new(kind)));
+        match self {
+            Self::Boolean => Schema::new(Type::Boolean),
+            Self::Integer(kind) => Schema::new(kind.clone()),
+            Self::Real => Schema::new(Type::Float32),
+            Self::Double => Schema::new(Type::Float64),
+            Self::Characters(_) | Self::Text(None) => Schema::new(Type::String),
+            Self::Text(Some(name)) => Schema::logical(Type::String, name),
+            Self::Enum(labels) => enumeration(&labels.join(",")),
+            Self::Bits(length) => {
+                Schema::logical(Type::Bytes, "io.debezium.data.Bits").with_parameter("length", length)
+            }
+            Self::Bytea(binary) | Self::Unknown(binary) => binary.schema(),
+            Self::Numeric(numeric) => numeric.schema(),
+            Self::Temporal(temporal) => temporal.schema(),
+            Self::Geometry(shape) => shape.schema(),
+            Self::HstoreJson => Schema::logical(Type::String, JSON),
+            Self::HstoreMap => Schema::new(map(Type::String, optional(Type::String))),
+            Self::Vector => Schema::logical(array(Type::Float64), "io.debezium.data.DoubleVector"),
+            Self::HalfVector => Schema::logical(array(Type::Float32), "io.debezium.data.FloatVector"),
+            Self::SparseVector => {
+                let vector = Schema::new(map(Type::Int16, Schema::new(Type::Float64)));
+                let fields = [("dimensions", Schema::new(Type::Int16)), ("vector", vector)];
+                documented(structure("io.debezium.data.SparseDoubleVector", fields), "Sparse double vector")
+            }
+            Self::Array(element) => {
+                let is_optional = !matches!(**element, Self::Enum(_) | Self::Unknown(_));
+                Schema::new(Type::Array(Arc::new(element.schema().with_optional(is_optional))))
+            }
+        }
+    }
+}
+
+impl Binary {
+    pub(crate) fn schema(self) -> Schema {
+        Schema::new(if self == Self::Bytes { Type::Bytes } else { Type::String })
+    }
+}

@@ -1,0 +1,228 @@
+"""The state for each table: new tables, migrations and incremental snapshots."""
+
+import json
+import subprocess
+
+import pytest
+from changes import (
+    PLAIN_JSON,
+    capture,
+    catch_up,
+    events,
+    expect_failure,
+    expect_warnings,
+    offset,
+    read,
+    reconfigure,
+    stop,
+    switch,
+    wait_for_offset,
+)
+from copies import compare, expect_copy, gaps
+
+from harness.connect import TIMEOUT, DistributedWorker, group_settings
+from harness.processes import binary, wait_for
+
+SETTINGS = {"offset.flush.interval.ms": 100, **PLAIN_JSON}
+
+PLAIN = "CREATE TABLE t (id int PRIMARY KEY, price int)"
+PARTITIONED = f"""{PLAIN} PARTITION BY RANGE (id); CREATE TABLE t_1 PARTITION OF t FOR VALUES FROM (0) TO (10);
+    CREATE TABLE t_2 PARTITION OF t FOR VALUES FROM (10) TO (20)"""
+STAGED = "CREATE TABLE n (LIKE t INCLUDING ALL); INSERT INTO n VALUES (25, 9);"
+ROOT = {"publish.via.partition.root": "true"}
+ROUTER = {
+    "table.include.list": "public.t_.*",
+    "transforms": "r",
+    "transforms.r.type": "io.debezium.transforms.ByLogicalTableRouter",
+    "transforms.r.topic.regex": r"(.*)_\d",
+    "transforms.r.topic.replacement": "$1",
+    "transforms.r.key.enforce.uniqueness": "false",
+}
+SIGNALS = "CREATE TABLE signals (id text PRIMARY KEY, type text NOT NULL, data text)"
+
+#: The table with the rows 1 and 11, the settings, the migration, and the rows that the copy keeps with a gap.
+MIGRATIONS = {
+    "swap": (PLAIN, {}, f"{STAGED} DROP TABLE t; ALTER TABLE n RENAME TO t", [1, 11]),
+    "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
+    "values": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
+    "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
+    "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
+    "unlogged": (PLAIN, {}, "ALTER TABLE t SET UNLOGGED; INSERT INTO t VALUES (5); ALTER TABLE t SET LOGGED", []),
+    "label": (
+        "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
+        {},
+        "ALTER TYPE mood RENAME VALUE 'sad' TO 'glad'",
+        [],
+    ),
+    "attach": (PARTITIONED, ROOT, f"{STAGED} ALTER TABLE t ATTACH PARTITION n FOR VALUES FROM (20) TO (30)", []),
+    "detach": (PARTITIONED, ROOT, "ALTER TABLE t DETACH PARTITION t_2", [11]),
+    "emptied": (PARTITIONED, ROOT, "TRUNCATE t_2", [11]),
+    "routed": (PARTITIONED, ROUTER, "TRUNCATE t_2", []),
+}
+
+
+@pytest.fixture
+def worker(make_worker):
+    return make_worker(SETTINGS).start()
+
+
+@pytest.fixture
+def source(database, name):
+    return database.create(name)
+
+
+def signal(source, kind, data=None):
+    text = "NULL" if data is None else f"$${json.dumps(data)}$$"
+    source.sql(f"INSERT INTO signals VALUES (gen_random_uuid(), '{kind}', {text})")
+
+
+def test_a_table_that_enters_the_list_is_read(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)")
+    for tables in ("t", "public.t", "public.t,public.u"):
+        reconfigure(worker, source, name, {"table.include.list": tables})
+        catch_up(worker, source, name)
+    assert [expect_copy(worker, cluster, source, name, table) for table in "tu"] == [[], []]
+    assert events(cluster, name) == [("r", 1, None)] and not worker.task(name)["gaps"]
+
+
+def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
+    sources = {f"migration_{case}": database.create(f"migration_{case}") for case in MIGRATIONS}
+    cases = [(*pair, *case) for pair, case in zip(sources.items(), MIGRATIONS.values(), strict=True)]
+    for name, source, table, settings, _, _ in cases:
+        source.sql(f"{table}; INSERT INTO t VALUES (1, 1), (11, 2)")
+        worker.create(capture(source, name, {"table.include.list": "public.t", "skipped.operations": "none"} | settings))
+    for name, source, _, _, migration, _ in cases:
+        wait_for_offset(worker, name)
+        source.sql(f"BEGIN; {migration}; COMMIT; INSERT INTO t VALUES (2, 3)")
+    for name, source, _, _, _, kept in cases:
+        assert expect_copy(worker, cluster, source, name) == kept, name
+        assert bool(worker.task(name)["gaps"]) == bool(kept), worker.task(name)
+
+    worker.kill()
+    worker.start(capture(sources["migration_swap"], "migration_swap", {"table.include.list": "public.t"}))
+    gap = wait_for("the recorded gap", lambda: worker.task("migration_swap").get("last_gap"), TIMEOUT)
+    assert "public.t was dropped" in gap["message"]
+
+
+@pytest.mark.long
+def test_what_changes_no_row_reads_no_table(worker, cluster, source, name):
+    source.sql(f"""{PARTITIONED}; INSERT INTO t VALUES (1); CREATE TYPE mood AS ENUM ('sad'); {SIGNALS};
+        CREATE TABLE u (id int PRIMARY KEY, a varchar(5), b int, m mood); INSERT INTO u VALUES (1)""")
+    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.[tuv]"}
+    reconfigure(worker, source, name, ROOT | settings | {"skipped.operations": "none"})
+    wait_for_offset(worker, name)
+    source.sql("""TRUNCATE t; CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);
+        CREATE TABLE v (id int PRIMARY KEY); INSERT INTO v VALUES (1); VACUUM FULL u; ALTER TYPE mood ADD VALUE 'a'""")
+    for statement in ("ALTER TABLE u ALTER a TYPE text, DROP b, ADD c int; ANALYZE", "CREATE INDEX ON u (a)"):
+        # A signal is carried out at a survey.
+        signal(source, "stop-snapshot")
+        catch_up(worker, source, name)
+        source.sql(statement)
+    operations = {topic: [it.value["op"] for it in changes] for topic, changes in read(cluster, name).items()}
+    assert operations == {"public.t": ["r", "t", "c"], "public.u": ["r"], "public.v": ["c"]}
+    assert not worker.task(name)["gaps"]
+
+
+def test_signals_start_pause_and_stop_incremental_snapshots(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; {SIGNALS}; INSERT INTO t SELECT n, n FROM generate_series(1, 10) n")
+    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.t", "snapshot.mode": "no_data"}
+    settings |= {"publication.autocreate.mode": "filtered", "incremental.snapshot.chunk.size": "3"}
+    reconfigure(worker, source, name, settings)
+    wait_for_offset(worker, name)
+
+    def execute(condition):
+        conditions = [{"data-collection": "public.t", "filter": condition}]
+        signal(source, "execute-snapshot", {"data-collections": ["public.t", "t"], "additional-conditions": conditions})
+
+    execute("price > 3")
+    catch_up(worker, source, name)
+    assert events(cluster, name) == [("r", n, n) for n in range(4, 11)]
+    assert {it.value["source"]["snapshot"] for it in read(cluster, name)["public.t"]} == {"incremental"}
+    expect_warnings(worker, name, "a signal names t, which matches no")
+
+    # The snapshot waits for the table's open writer, and the stream goes on.
+    with source.session() as session:
+        session.stdin.write("BEGIN; INSERT INTO t VALUES (20, 0); SELECT 1;\n")
+        session.stdin.flush()
+        session.stdout.readline()
+        execute("id = 1")
+        signal(source, "stop-snapshot", {"data-collections": ["public.*"]})
+        execute("id = 2")
+        signal(source, "pause-snapshot")
+        source.sql("INSERT INTO t VALUES (11, 0)")
+        wait_for("the pause", lambda: '"is_paused":true' in offset(worker, name).get("vltava_backfills", ""), TIMEOUT)
+    signal(source, "resume-snapshot")
+    catch_up(worker, source, name)
+    assert events(cluster, name)[7:] == [("c", 11, 0), ("r", 2, 2)]
+
+    for condition, cause in [("1 / (id - 1) > 0", "division by zero"), ("unknown", '"unknown" does not exist')]:
+        execute(condition)
+        catch_up(worker, source, name)
+        assert cause in gaps(worker, name)
+    assert worker.task(name)["last_error"] is None
+
+
+@pytest.mark.parametrize("kind", ["standalone", pytest.param("distributed", marks=pytest.mark.long)])
+def test_the_command_starts_a_snapshot_that_continues_after_a_failure(make_worker, cluster, database, kind):
+    name, source = f"command_{kind}", database.create(f"command_{kind}")
+    if kind == "distributed":
+        worker = make_worker(SETTINGS | group_settings(name), DistributedWorker).start()
+    else:
+        worker = make_worker(SETTINGS).start()
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, n numeric(1), note text);
+        ALTER TABLE t ALTER note SET STORAGE EXTERNAL;
+        INSERT INTO t SELECT n, CASE n WHEN 5 THEN 'NaN'::numeric END, repeat(n::text, 3000)
+            FROM generate_series(1, 8) n""")
+    reconfigure(worker, source, name, {"snapshot.mode": "no_data", "incremental.snapshot.chunk.size": 2})
+    wait_for_offset(worker, name)
+    subprocess.run([binary(), "connect", "snapshot", name, "public.t", "--url", worker.url], check=True)
+    expect_failure(worker, name, "a row that was read from public.t")
+    # An unread row moves to a key that was passed, and the stream lacks its note.
+    source.sql("DELETE FROM t WHERE id = 5; UPDATE t SET id = 0 WHERE id = 8")
+    worker.call("POST", f"/connectors/{name}/tasks/0/restart")
+    catch_up(worker, source, name)
+    assert compare(cluster, source, name, "t") == ([], [])
+    assert [event[1] for event in events(cluster, name) if event[0] == "r"] == [1, 2, 3, 4, 0, 6, 7]
+    assert len(worker.call("GET", f"/connectors/{name}/offsets")[1]["offsets"]) == 1
+
+
+def test_generated_columns_are_those_of_the_stream(worker, cluster, source, name):
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, card text, digits text GENERATED ALWAYS AS (card || '') STORED);
+        CREATE TABLE u (id int, a text, b text GENERATED ALWAYS AS (lower(a)) STORED, PRIMARY KEY (id, b));
+        INSERT INTO t VALUES (1, 'x'); CREATE PUBLICATION dbz_publication FOR TABLE t (id), u""")
+    reconfigure(worker, source, name, {})
+    expect_failure(worker, name, "key column public.u.b is not published")
+    reconfigure(worker, source, name, {"table.exclude.list": "public.u"})
+    catch_up(worker, source, name)
+    assert set(events(cluster, name)) == {("r", 1)}
+
+    reconfigure(worker, source, f"{name}_2", {"snapshot.mode": "no_data"})
+    wait_for_offset(worker, f"{name}_2")
+    source.sql("INSERT INTO u VALUES (1, 'A'), (1, 'B')")
+    expect_failure(worker, f"{name}_2", "key column public.u.b is not published")
+
+
+def test_a_value_that_a_partition_did_not_log_is_not_a_null_key(worker, source, name):
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, code int) PARTITION BY RANGE (id);
+        CREATE TABLE leaf PARTITION OF t DEFAULT; ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 7)""")
+    reconfigure(worker, source, name, ROOT | {"message.key.columns": "public.t:code"})
+    wait_for_offset(worker, name)
+    source.sql("DELETE FROM t")
+    expect_failure(worker, name, "key column code is not in the replica identity")
+
+
+@pytest.mark.long
+def test_a_table_that_leaves_the_list_for_a_while_is_a_gap(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1), (2)")
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    stop(worker, source, name)
+    source.sql("DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (3)")
+    reconfigure(worker, source, name, {"table.exclude.list": "public.t"})
+    switch(worker, name, "resume")
+    catch_up(worker, source, name)
+    confirmed = f"SELECT confirmed_flush_lsn - '0/0' FROM pg_replication_slots WHERE slot_name = '{name}'"
+    end = offset(worker, name)["lsn"]
+    wait_for("the slot", lambda: int(source.sql(confirmed)) >= end, TIMEOUT, interval=0.2)
+    reconfigure(worker, source, name, {})
+    assert expect_copy(worker, cluster, source, name) == [1]
