@@ -5,6 +5,7 @@
 
 mod avro_in;
 mod avro_out;
+mod failure;
 mod given;
 mod json_in;
 mod json_merge;
@@ -32,19 +33,15 @@ use vltava_schema::wire::{self, Part, SchemaId};
 use vltava_schema::{Format, Level, Model};
 use vltava_schema_client::{Ambiguity, Client, Error, Serializer, Version};
 
+pub use failure::RegistryFailure;
 use given::Given;
 use options::{Mapping, Selection, Strategy};
 pub(crate) use options::{PREFIXES, SETTINGS};
+use protobuf_out::TimeNames;
 use subject::Subject;
 
 /// Each cache is emptied at this size.
 const MAX_CACHED: usize = 1000;
-
-/// Marks an error that valid records would meet too, such as an unreachable registry or a refused schema.
-/// It restarts the task, whatever `errors.tolerance` says.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct RegistryFailure(String);
 
 type TopicAndDerivedSchema = (Arc<str>, Option<Arc<str>>);
 
@@ -191,7 +188,9 @@ impl RegistryConverter {
                 )?;
                 let subject = Subject { client, name: &subject, normalizes };
                 let found = async {
-                    let derived = subject.renumbered(derived, schema, &self.mapping).await?;
+                    // Another id would change the bytes of a key, and with them its partition.
+                    let keeps_id = self.part == Part::Key || !registers;
+                    let derived = subject.fitted(derived, schema, &self.mapping, keeps_id).await?;
                     let id =
                         if registers { subject.register(&derived).await? } else { subject.look_up(&derived).await? };
                     client.check_readers(id, subject.name, &readers).await?;
@@ -222,7 +221,7 @@ impl RegistryConverter {
 fn describe(schema: &Schema, mapping: &Mapping) -> anyhow::Result<String> {
     match mapping.format {
         Format::Avro => Ok(avro_out::schema(schema, mapping)?.to_string()),
-        Format::Protobuf => protobuf_out::schema(schema, &[], mapping),
+        Format::Protobuf => protobuf_out::schema(schema, &[], TimeNames::Written, mapping),
         Format::Json => Ok(json_out::schema(schema, mapping)?.to_string()),
     }
 }

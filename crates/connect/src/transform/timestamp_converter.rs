@@ -9,8 +9,8 @@ use vltava_connect_api::time::{self, DateFormat, Meaning, NANOS_PER_MILLI, NANOS
 use vltava_connect_api::{Field, Kind, Record, Schema, SchemaCache, Setting, Type, Value};
 use vltava_host::clock;
 
-use super::fields::{fields, with_fields};
-use super::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::interface::{Arguments, Built, REPLACE_NULL, Target, Transform};
+use super::structs::{fields, with_fields};
 
 const FORMS: &[(&str, Form)] = &[
     ("string", Form::String),
@@ -128,7 +128,7 @@ impl Conversion {
 
     /// The unit of `target.type=unix`. As in Kafka, the default precision leaves a plain integer as it is.
     fn written_unit_ns(&self, from: Option<&Schema>) -> i64 {
-        match TimeType::of(from) {
+        match TimeType::of(from).filter(|time| *time != TimeType::DATE) {
             Some(time) if self.unix_unit_ns == NANOS_PER_MILLI && Temporal::of(from).is_none() => time.unit_nanos,
             _ => self.unix_unit_ns,
         }
