@@ -77,7 +77,7 @@ def test_publishing_breaks_no_table(worker, cluster, source, name):
     expect_failure(worker, name, "REPLICA IDENTITY FULL")
     source.sql('UPDATE "no key" SET a = 3; INSERT INTO t VALUES (2)')
     reconfigure(worker, source, name, filtered | {"replica.identity.autoset.values": "public.no.*:FULL"})
-    catch_up(worker, source, name)
+    wait_for("the added table", lambda: events(cluster, name, "public.no_key"), TIMEOUT)
     source.sql('UPDATE "no key" SET a = 4')
     catch_up(worker, source, name)
     assert events(cluster, name) == [("r", 1), ("c", 2)]
@@ -314,6 +314,7 @@ def test_changes_that_are_older_than_the_catalog(worker, cluster, source, name):
     switch(worker, name, "resume")
     catch_up(worker, source, name)
     assert events(cluster, name) == [("c", 1, None, "sad"), ("u", 1, 5, "sad"), ("c", 2, 6)]
+    wait_for("the renamed column", lambda: len(events(cluster, name, "public.whole")) == 2, TIMEOUT)
     assert "public.gone was dropped" in last_gap(worker, name)
     keys = {topic: [change.key for change in changes] for topic, changes in read(cluster, name).items()}
     one = {"id": 1}
@@ -338,7 +339,8 @@ def test_a_new_key_does_not_get_another_rows_toast_values(worker, cluster, sourc
     skipping = {"message.key.columns": "public.t:other", "event.processing.failure.handling.mode": "warn"}
     reconfigure(worker, source, name, skipping)
     catch_up(worker, source, name)
-    assert worker.log_text().count("skipped the change") == 2 and "public.t has another key" in last_gap(worker, name)
+    assert worker.log_text().count("skipped the change") == 2
+    wait_for("the gap", lambda: "public.t has another key" in last_gap(worker, name), TIMEOUT)
 
 
 def test_keys_that_rows_can_share(worker, cluster, source, name):

@@ -39,7 +39,7 @@ def test_rows_that_share_a_deferrable_key_are_kept(make_worker, cluster, databas
         catch_up(worker, source, name)
         applied = [row | {"extra": None} for row in apply(read(cluster, name)["public.t"], False)]
         assert applied == [row | {"extra": None} for row in sorted(rows(source, "t"), key=json.dumps)]
-        assert "shared" not in worker.log_text().partition("gap in the data")[2]
+        assert "shared or changed a key" not in worker.log_text()
 
     transact("UPDATE t SET id = id + 1")
     shuffle()

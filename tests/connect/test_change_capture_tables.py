@@ -90,7 +90,7 @@ def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
     cases = [(*pair, *case) for pair, case in zip(sources.items(), MIGRATIONS.values(), strict=True)]
     for name, source, table, settings, _, _ in cases:
         source.sql(f"{table}; INSERT INTO t VALUES (1, 1), (11, 2)")
-        worker.create(capture(source, name, {"table.include.list": "public.t", "skipped.operations": "none"} | settings))
+        reconfigure(worker, source, name, {"table.include.list": "public.t", "skipped.operations": "none"} | settings)
     for name, source, _, _, migration, _ in cases:
         wait_for_offset(worker, name)
         source.sql(f"BEGIN; {migration}; COMMIT; INSERT INTO t VALUES (2, 3)")
@@ -125,9 +125,9 @@ def test_what_changes_no_row_reads_no_table(worker, cluster, source, name):
 
 def test_signals_start_pause_and_stop_incremental_snapshots(worker, cluster, source, name):
     source.sql(f"{PLAIN}; {SIGNALS}; INSERT INTO t SELECT n, n FROM generate_series(1, 10) n")
-    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.t", "snapshot.mode": "no_data"}
+    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.t"}
     settings |= {"publication.autocreate.mode": "filtered", "incremental.snapshot.chunk.size": "3"}
-    reconfigure(worker, source, name, settings)
+    reconfigure(worker, source, name, settings | {"snapshot.mode": "no_data"})
     wait_for_offset(worker, name)
 
     def execute(condition):

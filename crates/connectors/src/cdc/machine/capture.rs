@@ -15,7 +15,7 @@ use super::survey::Survey;
 use super::transactions::{Admission, StreamError, Transactions};
 use super::unread::{ChangeFacts, MustRepeat, Omits, Omitted, Unread};
 
-/// An offset that advances without records is reported this often, so that other databases' WAL costs few commits.
+/// An offset that changes without records is reported this often, so that other databases' WAL costs few commits.
 const IDLE_OFFSET_INTERVAL_MS: i64 = 1000;
 
 /// A large offset is reported less often, by a millisecond for each of these.
@@ -227,6 +227,7 @@ impl Machine {
             (Some(Task::Finish), _) => {
                 let name = self.ledger.end_backfill();
                 self.ledger.notices.push(Notice::Progress(format!("the incremental snapshot of {name} is complete")));
+                self.reported.needs_commit = true;
                 self.next(now_ms)
             }
             _ => Step::Stream,
@@ -242,11 +243,13 @@ impl Machine {
         if !is_covered || (self.transactions.is_resuming() && !has_advanced && !has_records) {
             return None;
         }
-        let interval_ms = IDLE_OFFSET_INTERVAL_MS + (stored::tables_bytes(offset) / IDLE_OFFSET_BYTES_PER_MS) as i64;
-        let is_due = has_advanced && reported.time_ms + interval_ms <= self.ledger.now_ms;
+        let has_changed = has_advanced || reported.revision != self.ledger.revision;
+        let overdue_ms = self.ledger.now_ms - reported.time_ms - IDLE_OFFSET_INTERVAL_MS;
+        let is_due =
+            || overdue_ms >= 0 && overdue_ms >= (stored::tables_bytes(offset) / IDLE_OFFSET_BYTES_PER_MS) as i64;
         let checkpoint = match reported.needs_commit {
             true => Checkpoint::Commit,
-            false if has_records || is_due || reported.revision != self.ledger.revision => Checkpoint::Cover,
+            false if has_records || (has_changed && is_due()) => Checkpoint::Cover,
             false => return None,
         };
         let (progress, revision, time_ms) = (offset.progress, self.ledger.revision, self.ledger.now_ms);
@@ -367,8 +370,11 @@ impl Machine {
     /// The stream has described a table, before a change of it. `shape` is `None` unless the table is captured.
     pub(crate) fn on_description(&mut self, table: u32, name: &str, shape: Option<u32>) {
         let commit = self.transaction().map_or(self.ledger.offset.progress.end, |commit| commit.lsn);
+        let revision = self.ledger.revision;
         self.ledger.on_description(table, name, shape, commit);
         if shape.is_some() {
+            // The next run must know which topics have records, whatever its settings are.
+            self.reported.needs_commit |= self.ledger.revision != revision;
             self.schedule.due_ms = self.schedule.earliest_ms;
         }
     }

@@ -74,7 +74,7 @@ impl Ledger {
             tables.by_id.retain(|id, _| !added.contains(id));
             tables
         });
-        tables.restrict(survey);
+        tables.restrict(survey, &self.offset.newcomers);
         self.set_tables(tables);
     }
 
@@ -158,7 +158,7 @@ impl Ledger {
 
     /// Each finding becomes a backfill, a gap, or both. `needs_rows` is false for a table that a backfill would not help.
     fn settle(&mut self, findings: Vec<Finding>, needs_rows: impl Fn(u32) -> bool) {
-        let mut groups = BTreeMap::<_, Vec<String>>::new();
+        let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
         for Finding { table, name, difference } in findings {
             let readability = self.restricted.get(&table).copied().unwrap_or(Readability::Repeatable);
             let remedy = match (readability, difference) {
@@ -170,10 +170,10 @@ impl Ledger {
             if remedy == Remedy::Backfill {
                 self.request(table, None);
             }
-            groups.entry((difference, remedy)).or_default().push(name);
+            groups.entry((difference, remedy)).or_default().insert(name);
         }
         for ((difference, remedy), names) in groups {
-            let mut text = format!("{} {}", subject(&names), difference.description());
+            let mut text = format!("{} {}", subject(&Vec::from_iter(names)), difference.description());
             text.extend(difference.damage().map(|damage| format!(": {damage}")));
             text += &match remedy {
                 Remedy::None => String::new(),

@@ -22,9 +22,11 @@ pub(crate) struct Tables {
     selection: u32,
     newest: u32,
     pub(crate) by_id: BTreeMap<u32, TableState>,
+    /// The names of tables that were dropped or renamed while they were not streamed. Their topics still have rows.
+    retired: BTreeSet<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TableState {
     pub(crate) name: String,
     /// The number and the checksum of each captured column.
@@ -81,7 +83,13 @@ impl Tables {
     pub(crate) fn adopt(survey: &Survey) -> Self {
         let state = |(id, table): (&u32, &ObservedTable)| (*id, TableState::new(*id, table, survey));
         let Survey { publication, selection, newest, .. } = *survey;
-        Self { publication, selection, newest, by_id: survey.captured.iter().map(state).collect() }
+        Self {
+            publication,
+            selection,
+            newest,
+            by_id: survey.captured.iter().map(state).collect(),
+            retired: BTreeSet::new(),
+        }
     }
 
     /// The state after `survey`, and the differences. `is_read` says whether a snapshot is about to read a table.
@@ -93,7 +101,11 @@ impl Tables {
     ) -> (Self, Vec<Finding>) {
         let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
         let mut find = |table, name: &str, difference| findings.push(Finding { table, name: name.into(), difference });
+        next.retired = self.retired.clone();
         for (&id, state) in &self.by_id {
+            if state.membership.is_none() && survey.names.get(&id) != Some(&state.name) {
+                next.retired.insert(state.name.clone());
+            }
             let Some(name) = survey.names.get(&id) else {
                 state.membership.inspect(|_| find(id, &state.name, Difference::Dropped));
                 continue;
@@ -117,10 +129,20 @@ impl Tables {
             }
         }
         for (&id, table) in survey.captured.iter().filter(|(id, _)| !self.by_id.contains_key(id)) {
-            if table.memberships.is_empty() && !is_read(id) {
+            let has_records = newcomers.get(&id).is_some_and(|newcomer| newcomer.name.is_some());
+            if has_records && table.memberships.is_empty() {
+                find(id, &survey.names[&id], Difference::Unpublished);
+            } else if has_records && self.publication.map(|it| it.id) != survey.publication.map(|it| it.id) {
+                find(id, &survey.names[&id], Difference::Republished);
+            } else if table.memberships.is_empty() && !is_read(id) {
                 next.by_id.remove(&id);
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
+            }
+        }
+        for (&id, state) in next.by_id.iter().filter(|(_, state)| state.membership.is_some()) {
+            if next.retired.remove(&state.name) {
+                find(id, &state.name, Difference::Republished);
             }
         }
         (next, findings)
@@ -128,7 +150,12 @@ impl Tables {
 
     /// Forgets what edited settings no longer capture. The stream leaves that out at once, also if the settings are edited
     /// back before it has reached `survey`.
-    pub(crate) fn restrict(&mut self, survey: &Survey) {
+    pub(crate) fn restrict(&mut self, survey: &Survey, newcomers: &Newcomers) {
+        for (id, newcomer) in newcomers.iter().filter(|(id, _)| !survey.captured.contains_key(id)) {
+            if let Some(name) = newcomer.name.clone().filter(|name| survey.names.get(id) == Some(name)) {
+                self.by_id.insert(*id, TableState { name, ..TableState::default() });
+            }
+        }
         for (id, state) in &mut self.by_id {
             match survey.captured.get(id) {
                 None if survey.names.get(id) == Some(&state.name) => state.membership = None,

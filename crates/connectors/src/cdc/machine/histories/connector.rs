@@ -247,6 +247,9 @@ impl Run {
                 let is_captured = captured.contains(change.name);
                 if stream.described.insert(change.table, change.shape) != Some(change.shape) {
                     self.machine.on_description(change.table, change.name, is_captured.then_some(change.shape));
+                    // The description is a message of its own.
+                    stream.messages.push_front(Message::Change(index, change));
+                    return Ok(());
                 }
                 self.on_change(index, change, is_captured)
             }

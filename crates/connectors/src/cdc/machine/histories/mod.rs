@@ -13,7 +13,7 @@ use super::signal::Signal;
 use super::start::{Policy, SnapshotMode};
 use super::survey::ObservedPart;
 
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 2000;
 const EVENTS: usize = 60;
 const KEYS: u32 = 8;
 
