@@ -46,6 +46,7 @@ MIGRATIONS = {
     "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
     "values": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
     "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
+    "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b", []),
     "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
     "unlogged": (PLAIN, {}, "ALTER TABLE t SET UNLOGGED; INSERT INTO t VALUES (5); ALTER TABLE t SET LOGGED", []),
     "label": (

@@ -368,10 +368,11 @@ impl Machine {
     }
 
     /// The stream has described a table, before a change of it. `shape` is `None` unless the table is captured.
-    pub(crate) fn on_description(&mut self, table: u32, name: &str, shape: Option<u32>) {
+    /// `columns` are the checksums of the captured ones.
+    pub(crate) fn on_description(&mut self, table: u32, name: &str, shape: Option<u32>, columns: &[u32]) {
         let commit = self.transaction().map_or(self.ledger.offset.progress.end, |commit| commit.lsn);
         let revision = self.ledger.revision;
-        self.ledger.on_description(table, name, shape, commit);
+        self.ledger.on_description(table, name, shape, columns, commit);
         if shape.is_some() {
             // The next run must know which topics have records, whatever its settings are.
             self.reported.needs_commit |= self.ledger.revision != revision;

@@ -113,14 +113,16 @@ impl Ledger {
     }
 
     /// `shape` is `None` unless the table is captured. `commit` is the position of the describing transaction.
-    pub(crate) fn on_description(&mut self, id: u32, name: &str, shape: Option<u32>, commit: Lsn) {
+    pub(crate) fn on_description(&mut self, id: u32, name: &str, shape: Option<u32>, columns: &[u32], commit: Lsn) {
         let Some(tables) = self.offset.tables() else { return };
         if let Some(newcomer) = tables.newcomer(id, name, shape, &self.offset.newcomers) {
             self.offset.newcomers.insert(id, newcomer);
             self.revision += 1;
-        } else if self.known_end <= commit && tables.is_unnoted_rename(id, name) {
+        } else if self.known_end <= commit
+            && let Some(state) = tables.described(id, name, columns)
+        {
             let mut tables = tables.clone();
-            tables.note_rename(id);
+            tables.by_id.insert(id, state);
             self.set_tables(tables);
         }
     }

@@ -91,11 +91,16 @@ pub(crate) fn shape<'a>(name: &str, columns: impl IntoIterator<Item = (&'a str, 
     columns.into_iter().fold(crc32c::crc32c(name.as_bytes()), append)
 }
 
+/// Identifies a column by what the stream says about it.
+pub(crate) fn column_checksum(name: &str, type_id: u32) -> u32 {
+    append(0, (name, type_id))
+}
+
 impl ObservedColumn {
     /// Leaves out the labels with higher ids than `newest`, since a new label changes no row.
     pub(crate) fn checksum(&self, newest: u32) -> u32 {
         let labels = self.labels.iter().filter(|(id, _)| *id <= newest).map(|(id, label)| (label.as_str(), *id));
-        labels.fold(append(0, (&self.name, self.type_id)), append)
+        labels.fold(column_checksum(&self.name, self.type_id), append)
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::{ObservedPart, ObservedTable, PublicationVersion, Survey};
+use super::survey::{ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum};
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
 const TRUNCATED: u32 = 0;
@@ -40,6 +40,9 @@ pub(crate) struct TableState {
     parts: Vec<(u32, u32, u32)>,
     /// Whether the stream has described it under another name.
     was_renamed: bool,
+    /// The checksums of columns that the stream has described and no survey has shown, each with whether a survey has
+    /// missed it. One survey may be older than a column. After a second, the column was renamed, and so has other records.
+    unseen_columns: BTreeMap<u32, bool>,
 }
 
 /// What the stream has said about a table that no survey has shown yet.
@@ -119,6 +122,14 @@ impl Tables {
                 next.by_id.insert(id, TableState { name, membership: None, was_renamed: false, ..state.clone() });
                 continue;
             };
+            let is_shown = |checksum| table.columns.iter().any(|it| column_checksum(&it.name, it.type_id) == checksum);
+            for (&checksum, &was_missed) in state.unseen_columns.iter().filter(|(checksum, _)| !is_shown(**checksum)) {
+                if was_missed {
+                    find(id, name, Difference::ColumnsChanged);
+                } else {
+                    next.by_id.entry(id).and_modify(|state| _ = state.unseen_columns.insert(checksum, true));
+                }
+            }
             self.differences(id, state, table, survey).into_iter().for_each(|difference| find(id, name, difference));
         }
         for (&id, newcomer) in newcomers {
@@ -181,12 +192,14 @@ impl Tables {
         (merged != *earlier).then_some(merged)
     }
 
-    pub(crate) fn is_unnoted_rename(&self, id: u32, name: &str) -> bool {
-        self.by_id.get(&id).is_some_and(|state| state.name != name && !state.was_renamed)
-    }
-
-    pub(crate) fn note_rename(&mut self, id: u32) {
-        self.by_id.entry(id).and_modify(|state| state.was_renamed = true);
+    /// A known table's state after the stream has described it, if that is news.
+    pub(crate) fn described(&self, id: u32, name: &str, columns: &[u32]) -> Option<TableState> {
+        let earlier = self.by_id.get(&id)?;
+        let mut state = TableState { was_renamed: earlier.was_renamed || earlier.name != name, ..earlier.clone() };
+        for column in columns.iter().filter(|column| earlier.columns.iter().all(|(_, known)| known != *column)) {
+            state.unseen_columns.entry(*column).or_default();
+        }
+        (state != *earlier).then_some(state)
     }
 
     pub(crate) fn is_unnoted_truncate(&self, id: u32) -> bool {
@@ -277,6 +290,7 @@ impl TableState {
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),
             was_renamed: false,
+            unseen_columns: BTreeMap::new(),
         }
     }
 }

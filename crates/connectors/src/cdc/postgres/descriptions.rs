@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use anyhow::Context as _;
 use vltava_connect_api::SourceBatch;
 
-use super::pgoutput::Relation;
+use super::pgoutput::{Relation, RelationColumn};
 use super::session::Session;
-use super::{catalog, identity, server};
+use super::{catalog, identity, server, survey};
 use crate::cdc::machine::position::Lsn;
-use crate::cdc::machine::survey::shape;
+use crate::cdc::machine::survey::{column_checksum, shape};
 use crate::cdc::records::definition::Definition;
 use crate::cdc::records::options::Operation;
 use crate::cdc::records::table::{Table, Uniqueness, key_columns};
@@ -53,7 +53,11 @@ impl Descriptions {
     ) -> anyhow::Result<()> {
         let (name, columns) = (relation.name.to_string(), relation.columns.iter().map(|it| (&*it.name, it.type_oid)));
         let shape = session.options.captures(&relation.name).then(|| shape(&name, columns));
-        session.machine.on_description(relation.oid, &name, shape);
+        let is_captured =
+            |column: &&RelationColumn| shape.is_some() && session.options.captures_column(&relation.name, &column.name);
+        let checksum = |column: &RelationColumn| column_checksum(&column.name, survey::type_id(column.type_oid));
+        let columns: Vec<_> = relation.columns.iter().filter(is_captured).map(checksum).collect();
+        session.machine.on_description(relation.oid, &name, shape, &columns);
         self.describe(relation, session, batch).await
     }
 

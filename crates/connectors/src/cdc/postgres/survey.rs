@@ -185,7 +185,7 @@ impl Surveyor<'_> {
         let column = |column: &Attribute| ObservedColumn {
             number: column.number,
             name: column.name.clone(),
-            type_id: if column.type_id == VARCHAR_OID { TEXT_OID } else { column.type_id },
+            type_id: type_id(column.type_id),
             fills_old_rows: column.fills_old_rows,
             labels: column.labels.clone(),
         };
@@ -235,6 +235,11 @@ impl Members {
         }
         found
     }
+}
+
+/// `text` and `varchar` have the same records.
+pub(crate) const fn type_id(oid: u32) -> u32 {
+    if oid == VARCHAR_OID { TEXT_OID } else { oid }
 }
 
 /// A table, and then the partitioned tables above it.

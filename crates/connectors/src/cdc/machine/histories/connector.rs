@@ -246,7 +246,7 @@ impl Run {
             Some(Message::Change(index, change)) => {
                 let is_captured = captured.contains(change.name);
                 if stream.described.insert(change.table, change.shape) != Some(change.shape) {
-                    self.machine.on_description(change.table, change.name, is_captured.then_some(change.shape));
+                    self.machine.on_description(change.table, change.name, is_captured.then_some(change.shape), &[]);
                     // The description is a message of its own.
                     stream.messages.push_front(Message::Change(index, change));
                     return Ok(());
