@@ -9,7 +9,6 @@ from changes import (
     catch_up,
     events,
     expect_failure,
-    offset,
     reconfigure,
     stop,
     switch,
@@ -74,7 +73,7 @@ def test_a_failover_that_loses_nothing_captured_goes_on(worker, cluster, make_se
     catch_up(worker, server, name)
     server.restore(is_promoted=True)
     server.sql("INSERT INTO t VALUES (3)")
-    wait_for("the new timeline", lambda: offset(worker, name)["vltava_timeline"] == 2, TIMEOUT)
+    wait_for("the row", lambda: len(events(cluster, name)) > 2, TIMEOUT)
     catch_up(worker, server, name)
     assert events(cluster, name) == [("r", 1), ("c", 2), ("c", 3)] and not worker.task(name)["gaps"]
 

@@ -24,18 +24,23 @@ pub(crate) const MAY_BE_SYNCHRONOUS: &str = "current_setting('synchronous_standb
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
 const VISIBILITY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// A standby can move to another timeline during a run. Its offsets name none, and only their last commit is verified.
+const ANY_TIMELINE: u32 = 0;
+
 /// `stored` is the history of the stored offset.
 pub(crate) async fn identify(
     replication: &mut Connection,
     stored: Option<&History>,
     slot: SlotPosition,
 ) -> anyhow::Result<Server> {
+    // First, so that a promotion cannot come between the timeline and this answer.
+    let is_standby = replication.value("SELECT pg_is_in_recovery()", 0).await? == "t";
     let row = replication.row("IDENTIFY_SYSTEM").await?.unwrap_or_default();
     let [Some(system), Some(timeline), Some(wal_end), ..] = &row[..] else { bail!("IDENTIFY_SYSTEM failed") };
     let oid = replication.value("SELECT oid FROM pg_database WHERE datname = current_database()", 0).await?;
     let history = History { database: format!("{system}/{oid}"), timeline: timeline.parse()? };
     let mut shared_end = wal_end.parse()?;
-    if let Some(stored) = stored.filter(|stored| stored.timeline != history.timeline) {
+    if let Some(stored) = stored.filter(|stored| ![ANY_TIMELINE, history.timeline].contains(&stored.timeline)) {
         let forks = match history.timeline {
             1 => String::new(),
             timeline => replication.value(&format!("TIMELINE_HISTORY {timeline}"), 1).await?,
@@ -44,7 +49,7 @@ pub(crate) async fn identify(
         let fork = forks.lines().find_map(|line| line.strip_prefix(&parent)?.split('\t').next());
         shared_end = fork.map_or(Ok(Lsn(0)), str::parse)?;
     }
-    let is_standby = replication.value("SELECT pg_is_in_recovery()", 0).await? == "t";
+    let history = History { timeline: if is_standby { ANY_TIMELINE } else { history.timeline }, ..history };
     Ok(Server { history, shared_end, is_standby, slot })
 }
 
