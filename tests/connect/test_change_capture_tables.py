@@ -48,6 +48,9 @@ MIGRATIONS = {
     "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
     "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b", []),
     "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
+    "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT", []),
+    "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
+    "shifted": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
     "unlogged": (PLAIN, {}, "ALTER TABLE t SET UNLOGGED; INSERT INTO t VALUES (5); ALTER TABLE t SET LOGGED", []),
     "label": (
         "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
@@ -103,6 +106,55 @@ def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
     worker.start(capture(sources["migration_swap"], "migration_swap", {"table.include.list": "public.t"}))
     gap = wait_for("the recorded gap", lambda: worker.task("migration_swap").get("last_gap"), TIMEOUT)
     assert "public.t was dropped" in gap["message"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("migration", ["ALTER id TYPE text", "RENAME id TO code"])
+def test_another_form_of_the_key_is_a_gap(worker, database, migration):
+    name = f"key_{migration.split()[0].lower()}"
+    source = database.create(name)
+    source.sql(f"{PLAIN}; INSERT INTO t VALUES (1, 1)")
+    reconfigure(worker, source, name, {})
+    wait_for_offset(worker, name)
+    source.sql(f"ALTER TABLE t {migration}")
+    wait_for("the gap", lambda: "public.t has another key" in gaps(worker, name), TIMEOUT)
+
+
+@pytest.mark.long
+def test_a_new_table_that_gets_its_key_after_its_rows_is_read(worker, cluster, source, name):
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    worker.call("PUT", f"/connectors/{name}/stop")
+    wait_for("the stop", lambda: not worker.call("GET", f"/connectors/{name}/status")[1]["tasks"], TIMEOUT)
+    source.sql("CREATE TABLE t (id int); INSERT INTO t VALUES (1)")
+    source.sql("ALTER TABLE t ADD PRIMARY KEY (id)")
+    worker.call("PUT", f"/connectors/{name}/resume")
+    wait_for("the keyed row", lambda: {"id": 1} in [it.key for it in read(cluster, name).get("public.t", [])], TIMEOUT)
+
+
+@pytest.mark.long
+def test_autovacuum_does_not_keep_a_table_from_being_published(worker, cluster, source, name):
+    source.sql("""CREATE TABLE t (id int PRIMARY KEY, note text)
+            WITH (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1);
+        INSERT INTO t SELECT n, repeat('x', 500) FROM generate_series(1, 20000) n; DELETE FROM t WHERE id > 1""")
+    source.sql("ALTER SYSTEM SET autovacuum_naptime = 1")
+    source.sql("SELECT pg_reload_conf()")
+    try:
+        running = "SELECT count(*) FROM pg_stat_progress_vacuum WHERE relid = 't'::regclass"
+        wait_for("autovacuum", lambda: int(source.sql(running)), 2 * TIMEOUT, interval=0.5)
+        reconfigure(worker, source, name, {"publication.autocreate.mode": "filtered"})
+        assert expect_copy(worker, cluster, source, name) == []
+    finally:
+        source.sql("ALTER SYSTEM RESET autovacuum_naptime")
+        source.sql("SELECT pg_reload_conf()")
+
+
+def test_the_tables_of_a_sink_are_not_captured(worker, cluster, source, name):
+    source.sql(f"""{PLAIN}; CREATE TABLE vltava_moved_rows (LIKE t INCLUDING ALL);
+        INSERT INTO t VALUES (1); INSERT INTO vltava_moved_rows VALUES (1)""")
+    reconfigure(worker, source, name, {})
+    catch_up(worker, source, name)
+    assert set(read(cluster, name)) == {"public.t"}
 
 
 @pytest.mark.long

@@ -37,7 +37,7 @@ mod source;
 mod sql;
 mod statement;
 mod storage;
-mod tables;
+pub(crate) mod tables;
 pub(crate) mod tls;
 mod zones;
 

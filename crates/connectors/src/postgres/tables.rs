@@ -18,7 +18,7 @@ const LIST_TABLES: &str = "SELECT current_database()::text, n.nspname::text, c.r
     AND n.nspname <> 'information_schema' AND n.nspname !~ '^pg_' ORDER BY 2, 3";
 
 /// The tables in which a sink keeps its own state.
-const SINK_TABLES: [&str; 2] = ["vltava_moved_rows", "vltava_sink_tasks"];
+pub(crate) const SINK_TABLES: [&str; 2] = ["vltava_moved_rows", "vltava_sink_tasks"];
 
 pub(super) struct Selection {
     query: Option<String>,

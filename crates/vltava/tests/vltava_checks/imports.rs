@@ -22,12 +22,9 @@ fn the_brokers_request_handlers_and_share_partitions_have_no_import_cycle() {
 /// An item counts for the file that defines it, so a `mod.rs` cannot hold what the modules that it uses need.
 #[test]
 fn the_files_of_connect_have_no_import_cycle() {
-    const EXEMPT: [&str; 1] = ["cdc"];
     for name in ["connect-api", "connect-converters", "connectors", "connect"] {
         let source = Crate::read(name);
-        let is_checked = |module: &ItemPath| module.first().is_none_or(|first| !EXEMPT.contains(&first.as_str()));
-        let uses = source.uses().filter(|(module, _)| is_checked(module));
-        assert_no_cycle(name, uses.filter_map(|(module, used)| Some((module.clone(), source.definer(used)?))));
+        assert_no_cycle(name, source.uses().filter_map(|(module, used)| Some((module.clone(), source.definer(used)?))));
     }
 }
 

@@ -181,7 +181,7 @@ impl Ledger {
                 Remedy::None => String::new(),
                 Remedy::Backfill => "; an incremental snapshot reads it".to_owned(),
                 Remedy::Unwanted => "; the snapshot settings leave out its rows".to_owned(),
-                Remedy::Withheld => format!("; its topic lacks the present rows, which {SNAPSHOT_COMMAND} sends"),
+                Remedy::Withheld => format!("; its topic may lack the present rows, which {SNAPSHOT_COMMAND} sends"),
             };
             match remedy {
                 _ if difference.damage().is_some() => self.report_gap(text),

@@ -1,6 +1,6 @@
 //! What the database's catalog says about the captured tables at one moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,8 @@ pub(crate) struct ObservedTable {
     pub(crate) shape: u32,
     /// Changes with every `ALTER` of a captured column, and with a rewrite that may have changed rows.
     pub(crate) version: u32,
+    /// Changes with every `ALTER` of a column of the key.
+    pub(crate) key_version: u32,
     /// Whether `version` stays as it is only in a rewrite that keeps the rows.
     pub(crate) has_reliable_version: bool,
     /// The reasons for which the publication has the table. Each lasts as long as it has held without a break.
@@ -86,9 +88,14 @@ pub(crate) enum Readability {
     Excluded,
 }
 
-/// A checksum of a table's name, and of the names and types of its published columns.
-pub(crate) fn shape<'a>(name: &str, columns: impl IntoIterator<Item = (&'a str, u32)>) -> u32 {
-    columns.into_iter().fold(crc32c::crc32c(name.as_bytes()), append)
+/// A checksum of a table's name, the names and types of its published columns, and the names in its records' keys.
+pub(crate) fn shape<'a>(
+    name: &str,
+    columns: impl IntoIterator<Item = (&'a str, u32)>,
+    key: impl IntoIterator<Item = &'a String>,
+) -> u32 {
+    let key = BTreeSet::from_iter(key).into_iter().map(|column| (column.as_str(), 0));
+    columns.into_iter().chain(key).fold(crc32c::crc32c(name.as_bytes()), append)
 }
 
 /// Identifies a column by what the stream says about it.
@@ -97,6 +104,11 @@ pub(crate) fn column_checksum(name: &str, type_id: u32) -> u32 {
 }
 
 impl ObservedColumn {
+    /// Short, because the offset has one for each column. A collision costs only a read of the table.
+    pub(crate) fn name_checksum(&self) -> u16 {
+        crc32c::crc32c(self.name.as_bytes()) as u16
+    }
+
     /// Leaves out the labels with higher ids than `newest`, since a new label changes no row.
     pub(crate) fn checksum(&self, newest: u32) -> u32 {
         let labels = self.labels.iter().filter(|(id, _)| *id <= newest).map(|(id, label)| (label.as_str(), *id));

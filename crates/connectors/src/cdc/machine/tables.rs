@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::{ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum};
+use super::survey::{ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum};
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
 const TRUNCATED: u32 = 0;
@@ -32,7 +32,10 @@ pub(crate) struct TableState {
     /// The number and the checksum of each captured column.
     columns: Vec<(i16, u32)>,
     last_column: i16,
+    /// The checksums of the names that its columns have had. Records keep the values of a dropped column.
+    column_names: BTreeSet<u16>,
     key: Vec<i16>,
+    key_version: u32,
     version: u32,
     /// `None` while its topic has records, but gets no changes.
     membership: Option<u32>,
@@ -122,6 +125,7 @@ impl Tables {
                 next.by_id.insert(id, TableState { name, membership: None, was_renamed: false, ..state.clone() });
                 continue;
             };
+            next.by_id.entry(id).and_modify(|next| next.column_names.extend(&state.column_names));
             let is_shown = |checksum| table.columns.iter().any(|it| column_checksum(&it.name, it.type_id) == checksum);
             for (&checksum, &was_missed) in state.unseen_columns.iter().filter(|(checksum, _)| !is_shown(**checksum)) {
                 if was_missed {
@@ -239,14 +243,16 @@ impl Tables {
             Some(membership) if table.memberships.contains(&membership) => {}
             _ => return vec![Difference::Republished],
         }
-        let has_changed_column = table.columns.iter().any(|column| {
-            match state.columns.iter().find(|(number, _)| *number == column.number) {
-                Some((_, checksum)) => *checksum != column.checksum(self.newest),
-                None => {
-                    column.number <= state.last_column || column.fills_old_rows || survey.selection != self.selection
-                }
+        let is_changed = |column: &ObservedColumn| match state.columns.iter().find(|(it, _)| *it == column.number) {
+            Some((_, checksum)) => *checksum != column.checksum(self.newest),
+            None => {
+                column.number <= state.last_column
+                    || column.fills_old_rows
+                    || state.column_names.contains(&column.name_checksum())
+                    || survey.selection != self.selection
             }
-        });
+        };
+        let has_changed_key_column = table.columns.iter().any(|it| table.key.contains(&it.number) && is_changed(it));
         let link = |part: &ObservedPart| if part.id == id { 0 } else { part.link };
         let stored: BTreeMap<_, _> = state.parts.iter().map(|(id, file, link)| ((*id, *link), *file)).collect();
         let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
@@ -261,9 +267,10 @@ impl Tables {
         let has_emptied_partition = kept.iter().any(|part| part.id != id && is_unexplained(part))
             || (!is_truncated && added.iter().any(|part| !part.was_attached && part.file != part.id));
         let is_rewritten_whole = is_altered && table.parts.iter().all(|part| !part.has_rows || file(part) != part.file);
+        let has_rewritten_key = table.key_version != state.key_version && table.parts.iter().any(is_unexplained);
         [
-            (has_changed_column, Difference::ColumnsChanged),
-            (table.key != state.key, Difference::KeyChanged),
+            (table.columns.iter().any(is_changed), Difference::ColumnsChanged),
+            (table.key != state.key || has_changed_key_column || has_rewritten_key, Difference::KeyChanged),
             (added.iter().any(|part| part.was_attached), Difference::PartitionAttached),
             (kept.len() < stored.len(), Difference::PartitionRemoved),
             (
@@ -285,7 +292,9 @@ impl TableState {
             name: survey.names[&id].clone(),
             columns: table.columns.iter().map(|column| (column.number, column.checksum(survey.newest))).collect(),
             last_column: table.last_column,
+            column_names: table.columns.iter().map(ObservedColumn::name_checksum).collect(),
             key: table.key.clone(),
+            key_version: table.key_version,
             version: table.version,
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),
@@ -317,10 +326,11 @@ impl Difference {
             | Self::PartitionAttached
             | Self::TruncatedWithOther => None,
             Self::Renamed => Some("the topic of that name keeps its rows, and gets none of its changes"),
-            Self::KeyChanged => Some("targets keep its rows under their old keys"),
+            Self::KeyChanged => Some("targets may keep its rows under their old keys"),
             Self::Republished => Some("targets keep the rows that were deleted meanwhile"),
             Self::Unpublished => Some("its changes are lost; give each connector its own publication.name"),
-            Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated => Some("targets keep the removed rows"),
+            Self::Dropped | Self::PartitionRemoved => Some("targets keep the removed rows"),
+            Self::PartitionTruncated => Some("targets keep any rows that were removed"),
         }
     }
 

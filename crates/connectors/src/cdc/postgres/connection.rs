@@ -30,6 +30,9 @@ pub(crate) const LOCK_NOT_AVAILABLE: &str = "55P03";
 /// Shorter than `deadlock_timeout`, so that the connector gives way before the server ends an application's transaction.
 pub(crate) const YIELD_LOCKS: &str = "SET LOCAL lock_timeout = '500ms'";
 
+/// For a lock that blocks no reads or writes. Autovacuum gives way only to a session that has waited for `deadlock_timeout`.
+pub(crate) const OUTWAIT_AUTOVACUUM: &str = "SELECT set_config('lock_timeout', (setting::int8 * 3 / 2)::text, true) FROM pg_settings WHERE name = 'deadlock_timeout'";
+
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}

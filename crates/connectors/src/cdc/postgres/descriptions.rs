@@ -40,7 +40,7 @@ impl Descriptions {
 
     pub(crate) async fn on_begin(&mut self, session: &mut Session, batch: &mut SourceBatch) -> anyhow::Result<()> {
         for relation in std::mem::take(&mut self.unseen).values() {
-            self.describe(relation, session, batch).await?;
+            self.on_relation(relation, session, batch).await?;
         }
         Ok(())
     }
@@ -51,14 +51,15 @@ impl Descriptions {
         session: &mut Session,
         batch: &mut SourceBatch,
     ) -> anyhow::Result<()> {
+        self.describe(relation, session, batch).await?;
         let (name, columns) = (relation.name.to_string(), relation.columns.iter().map(|it| (&*it.name, it.type_oid)));
-        let shape = session.options.captures(&relation.name).then(|| shape(&name, columns));
+        let shape = self.get(relation.oid)?.table.as_ref().map(|table| shape(&name, columns, table.key_names()));
         let is_captured =
             |column: &&RelationColumn| shape.is_some() && session.options.captures_column(&relation.name, &column.name);
         let checksum = |column: &RelationColumn| column_checksum(&column.name, survey::type_id(column.type_oid));
         let columns: Vec<_> = relation.columns.iter().filter(is_captured).map(checksum).collect();
         session.machine.on_description(relation.oid, &name, shape, &columns);
-        self.describe(relation, session, batch).await
+        Ok(())
     }
 
     async fn describe(

@@ -10,7 +10,7 @@ use vltava_connect_api::{Config, ConfigError, SourceBatch};
 use vltava_pattern::Pattern;
 
 use super::catalog::Listed;
-use super::connection::{Connection, LOCK_NOT_AVAILABLE, ServerError, YIELD_LOCKS};
+use super::connection::{Connection, LOCK_NOT_AVAILABLE, OUTWAIT_AUTOVACUUM, ServerError, YIELD_LOCKS};
 use crate::cdc::records::definition::{MAX_NAMED_TABLES, TableName, identity_statements};
 use crate::cdc::records::filter::pattern;
 use crate::postgres::names::quote;
@@ -91,10 +91,13 @@ pub(crate) async fn run_harmlessly(
     role: &str,
 ) -> anyhow::Result<()> {
     let before = broken_tables(connection, publication).await?;
-    if let Err(error) = connection.execute(&format!("BEGIN; {YIELD_LOCKS}; {statements}")).await {
+    let timeout = if publication.is_some() { OUTWAIT_AUTOVACUUM } else { YIELD_LOCKS };
+    if let Err(error) = connection.execute(&format!("BEGIN; {timeout}; {statements}")).await {
         let is_locked = ServerError::code(&error) == LOCK_NOT_AVAILABLE;
         return Err(error).context(match is_locked {
-            true => format!("an open transaction has a table locked, so the start waits to run {statements}"),
+            true => {
+                format!("an open transaction or a vacuum has a table locked, so the start waits to run {statements}")
+            }
             false => format!("cannot prepare the database; as {role}, run {statements}"),
         });
     }
@@ -103,7 +106,7 @@ pub(crate) async fn run_harmlessly(
     ensure!(
         broken.is_empty(),
         "the connector did not run {statements} That would make every UPDATE and DELETE fail {}. Or leave such tables out \
-         with publication.autocreate.mode=filtered",
+         with table.exclude.list and publication.autocreate.mode=filtered",
         describe(&broken)
     );
     connection.execute("COMMIT").await

@@ -181,7 +181,7 @@ impl Surveyor<'_> {
         };
         let is_captured =
             |column: &&Attribute| key.contains(&column.name) || options.captures_column(name, &column.name);
-        let versions = sent.iter().filter(is_captured).map(|column| column.version);
+        let add_version = |checksum, column: &Attribute| crc32c::crc32c_append(checksum, &column.version.to_be_bytes());
         let column = |column: &Attribute| ObservedColumn {
             number: column.number,
             name: column.name.clone(),
@@ -193,8 +193,9 @@ impl Surveyor<'_> {
             columns: sent.iter().filter(is_captured).map(column).collect(),
             last_column,
             key: key.iter().filter_map(number).collect(),
-            shape: shape(&name.to_string(), sent.iter().map(|column| (column.name.as_str(), column.type_id))),
-            version: versions.fold(toast, |checksum, version| crc32c::crc32c_append(checksum, &version.to_be_bytes())),
+            shape: shape(&name.to_string(), sent.iter().map(|column| (column.name.as_str(), column.type_id)), &key),
+            version: sent.iter().filter(is_captured).fold(toast, add_version),
+            key_version: sent.iter().filter(|column| key.contains(&column.name)).fold(0, add_version),
             has_reliable_version: toast != 0,
             memberships: Vec::new(),
             is_published_since_creation: false,
@@ -270,12 +271,17 @@ async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) 
             (SELECT columns FROM ({}) i WHERE is_required LIMIT 1) AS key, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_id', atttypid::int8, \
                 'version', a.xmin::text::int8, 'is_generated', attgenerated <> '', \
-                'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef), \
+                'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef) \
+                    OR attname = ANY (filled_in_partitions), \
                 'labels', ARRAY(SELECT json_build_array(e.oid::int8, enumlabel) FROM pg_enum e \
                 WHERE enumtypid IN (atttypid, typelem, typbasetype) ORDER BY e.oid)) \
                 FROM pg_attribute a JOIN pg_type ON pg_type.oid = atttypid \
                 WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns \
-        FROM pg_class t WHERE t.oid = ANY ('{{{}}}'::oid[])",
+        FROM pg_class t, LATERAL (WITH RECURSIVE part(oid) AS (SELECT t.oid WHERE t.relkind = 'p' \
+                UNION SELECT inhrelid FROM part JOIN pg_inherits ON inhparent = part.oid) \
+            SELECT coalesce(array_agg(DISTINCT attname), '{{}}') AS filled_in_partitions \
+            FROM part JOIN pg_attribute ON attrelid = part.oid WHERE atthasmissing) p \
+        WHERE t.oid = ANY ('{{{}}}'::oid[])",
         catalog::unique_indexes("t.oid"),
         oids.map(u32::to_string).collect::<Vec<_>>().join(",")
     );

@@ -12,6 +12,7 @@ use super::naming::Naming;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::values::hex::from_hex;
 use crate::cdc::values::types::Modes;
+use crate::postgres::tables::SINK_TABLES;
 
 /// The most asterisks of a mask.
 const MAX_MASK_CHARACTERS: usize = 65_536;
@@ -151,9 +152,12 @@ impl Options {
         self.signal_tables.contains(&table.to_string())
     }
 
-    /// PostGIS's own table is never captured.
+    /// The tables of PostGIS and of the sink are never captured.
     pub(crate) fn captures(&self, table: &TableName) -> bool {
-        table.name != "spatial_ref_sys" && self.schemas.allows(&table.schema) && self.tables.allows(&table.to_string())
+        table.name != "spatial_ref_sys"
+            && !SINK_TABLES.contains(&table.name.as_str())
+            && self.schemas.allows(&table.schema)
+            && self.tables.allows(&table.to_string())
     }
 
     pub(crate) fn snapshots(&self, table: &TableName) -> bool {

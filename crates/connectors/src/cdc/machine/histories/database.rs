@@ -128,6 +128,7 @@ impl Database {
                 key: vec![0],
                 shape: table.shape(),
                 version: table.version,
+                key_version: 0,
                 has_reliable_version: true,
                 memberships: Vec::from_iter(self.publication),
                 is_published_since_creation: self.publication.is_some_and(|publication| publication < id),
@@ -149,6 +150,6 @@ impl Database {
 
 impl Table {
     fn shape(&self) -> u32 {
-        shape(self.name, [("", self.column)])
+        shape(self.name, [("", self.column)], [])
     }
 }
