@@ -20,13 +20,19 @@ VALUE_SIZES = [100, 100, 100, 10_000, 600_000]
 
 
 class PoweredCluster(Cluster):
-    """Each broker has its own disk."""
+    """Each broker has its own disk, and with `has_journal_disk` a second one."""
 
-    def __init__(self, directory, brokers, file_system, stack):
+    def __init__(self, directory, brokers, file_system, stack, has_journal_disk):
         super().__init__(directory, brokers, log_cleaner_backoff_ms="200", log_roll_ms="1000",
                          offsets_topic_num_partitions="1", transaction_state_log_num_partitions="1",
                          **replicated_on(brokers))
-        self.disks = {broker: stack.enter_context(closing(Disk(broker.data, file_system))) for broker in self.brokers}
+        self.disks = {}
+        for broker in self.brokers:
+            paths = [broker.data]
+            if has_journal_disk:
+                paths.append(broker.directory / "second" / "journals")
+                broker.settings["vltava.journal.dir"] = str(paths[1])
+            self.disks[broker] = [stack.enter_context(closing(Disk(path, file_system))) for path in paths]
         self.client = {"bootstrap.servers": self.bootstrap, "log_level": 0, **EAGER}
         stack.callback(self.destroy)
 
@@ -34,11 +40,13 @@ class PoweredCluster(Cluster):
         # A machine without power cannot react to the errors of its disk.
         for broker in brokers:
             broker.signal(signal.SIGSTOP)
-        for broker in brokers:
-            self.disks[broker].cut_power()
+        disks = [disk for broker in brokers for disk in self.disks[broker]]
+        for disk in disks:
+            disk.cut_power()
         for broker in brokers:
             broker.kill()
-            self.disks[broker].restore_power()
+        for disk in disks:
+            disk.restore_power()
         self.start()
 
     def create(self, topic, *configs):
@@ -52,8 +60,8 @@ def start(request, tmp_path):
     name = request.param
     assert is_available(name), f"needs mkfs.{name} and the loaded kernel module, or TEST_WITHOUT={name}"
     with ExitStack() as stack:
-        def start(brokers, sync_ms=0):
-            cluster = PoweredCluster(tmp_path, brokers, name, stack)
+        def start(brokers, sync_ms=0, has_journal_disk=False):
+            cluster = PoweredCluster(tmp_path, brokers, name, stack, has_journal_disk)
             if sync_ms:
                 disks = SlowDisks(tmp_path, cluster.brokers)
                 for broker in cluster.brokers:
@@ -107,8 +115,9 @@ class Transactions:
 
 
 @pytest.mark.parametrize("brokers, victims", [(1, 1), (3, 1), (3, 3)], ids=["single", "one-of-three", "all-three"])
-def test_nothing_acknowledged_is_lost(start, request, brokers, victims):
-    cluster = start(brokers)
+@pytest.mark.parametrize("has_journal_disk", [False, True], ids=["one-disk", "journal-disk"])
+def test_nothing_acknowledged_is_lost(start, request, brokers, victims, has_journal_disk):
+    cluster = start(brokers, has_journal_disk=has_journal_disk)
     cluster.create("events")
     producer = RunningProducer(cluster.bootstrap, "events", per_second=500, log_level=0).start()
     request.addfinalizer(producer.stopping.set)
