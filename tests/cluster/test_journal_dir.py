@@ -204,3 +204,20 @@ def test_a_wrong_volume_is_refused_and_then_repaired_from_the_other_replicas(new
     assert values(cluster) == written
     cluster.stop()
     assert assert_replicas_identical(cluster, TOPIC, 1) > 0
+
+
+def test_a_volume_that_lacks_only_the_last_record_of_a_sole_replica_is_refused(new_cluster, tmp_path):
+    journals, written = tmp_path / "journals", []
+    cluster = new_cluster(1, **{SETTING: str(journals)}).start()
+    create_topic(cluster, TOPIC, replicas=1)
+    write_until_journaled(cluster, written)
+    shutil.copytree(journals, tmp_path / "snapshot")
+    write_until_journaled(cluster, written)
+    cut_power(cluster)
+    journals.rename(tmp_path / "right")
+    (tmp_path / "snapshot").rename(journals)
+    assert "is missing, unreadable or outdated" in refusal(cluster.brokers[0])
+
+    shutil.rmtree(journals)
+    (tmp_path / "right").rename(journals)
+    assert values(cluster.start()) == written

@@ -69,9 +69,18 @@ pub struct Flush {
     pub(crate) tail_resets: Option<u64>,
     /// Whether acknowledgements wait for the log's flushes.
     pub(crate) is_awaited: bool,
+    pub(crate) is_sole_copy: bool,
 }
 
 impl Flush {
+    /// Says whether the records are acknowledged without another replica. Only this broker can then tell that a
+    /// journal on another volume has lost them, so their commit also records the journal's end.
+    #[must_use]
+    pub const fn with_sole_copy(mut self, is_sole_copy: bool) -> Self {
+        self.is_sole_copy = is_sole_copy;
+        self
+    }
+
     /// The end of what this flush makes durable, exclusive.
     #[must_use]
     pub const fn up_to(&self) -> Offset {

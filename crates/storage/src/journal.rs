@@ -35,8 +35,8 @@
 //! A crash during a commit can leave torn entries, which were never acknowledged. Replay skips them. It cannot tell
 //! them from acknowledged entries that the disk corrupted, so every log of the directory is then marked as possibly
 //! incomplete. So it is if a file is missing or outdated (see [`live_files`]), or if an intact entry does not fit into its
-//! segment (see [`target`]). Such entries are set aside. A journal on another volume can be outdated by a moment without
-//! a trace, so it never shows that the logs are complete.
+//! segment (see [`target`]). Such entries are set aside. A journal on another volume can lack its last commits without
+//! a trace, unless they hold a sole copy (see [`Flush::with_sole_copy`]). So it never shows that the logs are complete.
 
 mod contents;
 mod file;
@@ -203,7 +203,7 @@ impl Journal {
     pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {
         let active = self.active.load(Ordering::Relaxed);
         for index in [active, 1 - active] {
-            let commit = self.files[index].commit(flushes, &self.releases)?;
+            let commit = self.commit_to(index, flushes)?;
             self.on_commit(commit, flushes);
             if commit != Commit::NoSpace {
                 self.active.store(index, Ordering::Relaxed);
@@ -219,9 +219,25 @@ impl Journal {
         if !self.has_spare_file() {
             return Ok(Commit::Stale);
         }
-        let commit = self.files[1 - self.active.load(Ordering::Relaxed)].commit(flushes, &self.releases)?;
+        let commit = self.commit_to(1 - self.active.load(Ordering::Relaxed), flushes)?;
         self.on_commit(commit, flushes);
         Ok(if commit == Commit::NoSpace { Commit::Stale } else { commit })
+    }
+
+    fn commit_to(&self, index: usize, flushes: &[Flush]) -> Result<Commit, StorageError> {
+        let commit = self.files[index].commit(flushes, &self.releases)?;
+        if commit != Commit::Durable || !self.needs_recorded_end(flushes) {
+            return Ok(commit);
+        }
+        // Not beside the commit: a recorded end that is ahead of the journal must prove that the journal is outdated.
+        match self.record_ends() {
+            Err(error) if error.is_full() => Ok(Commit::NoSpace),
+            recorded => recorded.map(|()| commit),
+        }
+    }
+
+    fn needs_recorded_end(&self, flushes: &[Flush]) -> bool {
+        self.volume.get().is_some() && flushes.iter().any(|flush| flush.is_sole_copy)
     }
 
     pub(crate) fn has_spare_file(&self) -> bool {
@@ -236,6 +252,9 @@ impl Journal {
         ring: &mut Ring,
         flushes: &mut [Flush],
     ) -> Result<Option<Commit>, StorageError> {
+        if self.needs_recorded_end(flushes) {
+            return Ok(None);
+        }
         let active = self.active.load(Ordering::Relaxed);
         let commit = self.files[active].commit_on(ring, flushes, &self.releases).await?;
         Ok(commit.inspect(|commit| self.on_commit(*commit, flushes)))
@@ -335,13 +354,13 @@ impl Journal {
             self.has_committed.notified().await;
             tokio::time::sleep(END_RECORD_DELAY).await;
             let journal = Arc::clone(self);
-            task::blocking(move || journal.record_ends()).await?;
+            task::blocking(move || ignore_if_full(journal.record_ends())).await?;
         }
         Ok(())
     }
 
     fn record_ends(&self) -> Result<(), StorageError> {
-        let ends = self.files.each_ref().map(JournalFile::end);
+        // Also keeps an earlier end from overwriting a later one.
         let _maintenance = self.maintenance.lock();
         if self.is_closed.load(Ordering::Acquire) {
             return Ok(());
@@ -353,7 +372,7 @@ impl Journal {
                 "the journal's directory is gone, so a crash could lose records; stop the node cleanly and restore it"
             );
         }
-        ignore_if_full(live_files::record_ends(&self.log_dir, ends))
+        live_files::record_ends(&self.log_dir, self.files.each_ref().map(JournalFile::end))
     }
 
     /// Waits until [`Journal::maintain`] has work.

@@ -4,8 +4,8 @@
 //! recorded after its header is durable and before the first commit. The file is emptied before the journal is removed.
 //! It stays, so that it also overwrites its earlier version in a copy of the directory.
 //!
-//! For a journal on another volume, a salt and a position follow for each file. Its entries reached at least that far a
-//! moment ago, which shows that a file is from a snapshot of that volume.
+//! For a journal on another volume, a salt and a position follow for each file. Its entries have reached at least that
+//! far, which shows that a file is from a snapshot of that volume.
 
 use std::io::ErrorKind;
 use std::path::Path;

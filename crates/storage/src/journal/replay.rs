@@ -46,6 +46,13 @@ impl Journal {
         }
         // Another volume may be a snapshot that lacks only the commits since the ends were last recorded.
         let was_elsewhere = contents.files.iter().any(|path| !path.starts_with(log_dir));
+        if was_elsewhere && contents.lost_files.is_empty() {
+            tracing::warn!(
+                log_dir = %log_dir.display(),
+                "the journal's last second is verified only against other replicas; records may be lost if the \
+                 journal volumes of all replicas were restored from snapshots"
+            );
+        }
         Ok(is_complete && contents.corrupt_files.is_empty() && !was_elsewhere)
     }
 

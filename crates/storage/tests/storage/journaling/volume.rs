@@ -1,6 +1,6 @@
 //! A journal outside its log directory.
 
-use vltava_storage::{LastJournalDir, MetaProperties};
+use vltava_storage::{Journal, LastJournalDir, MetaProperties};
 use vltava_types::{BrokerId, DirectoryId};
 
 use super::*;
@@ -74,6 +74,24 @@ async fn a_snapshot_that_lacks_only_the_last_commit_does_not_pass_for_complete()
     fs::write(segment(&disks.data), b"").expect("written");
     fs::write(file, snapshot).expect("written");
     assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), true));
+}
+
+#[tokio::test]
+async fn a_snapshot_that_lacks_only_the_last_commit_of_a_sole_copy_is_outdated() {
+    for commit in [Journal::commit, Journal::commit_beside] {
+        let (disks, log_dir, mut log) = Disks::running().await;
+        let files =
+            [0, 1].map(|index| fs::read_link(disks.data.join(format!("vltava-journal-{index}"))).expect("a link"));
+        let snapshots = files.each_ref().map(|file| fs::read(file).expect("read"));
+        append(&mut log, 1, 0);
+        let flush = log.begin_flush().expect("an append").with_sole_copy(true);
+        assert_eq!(commit(log_dir.journal(), &mut [flush]).expect("committed"), Commit::Durable);
+        drop((log, log_dir));
+        let lacks_journal = || LastJournalDir::of(&disks.data, Some(&disks.journals)).expect("recorded").lacks_journal;
+        assert!(!lacks_journal());
+        files.iter().zip(snapshots).for_each(|(file, snapshot)| fs::write(file, snapshot).expect("written"));
+        assert!(lacks_journal());
+    }
 }
 
 #[tokio::test]
