@@ -1,6 +1,7 @@
 """A sample of seeded histories on real servers. The state machine's own tests run thousands on a model."""
 
 import random
+import re
 import threading
 from contextlib import ExitStack
 
@@ -124,7 +125,7 @@ def test_a_history_ends_with_equal_tables_or_a_named_gap(
     wait_for_offset(worker, name)
     front = stack.enter_context(pooler(server, 2)) if is_pooled else server
     copy = PooledCopy(make_worker, front, name) if is_pooled else None
-    application, may_have_gaps = Application(front, name), False
+    application, removes_any = Application(front, name), False
     events = ["migration"] * 4 + ["public.[ab]", "kill", "kill", "crash", "failover"]
     generator.shuffle(events)
     application.start()
@@ -132,7 +133,7 @@ def test_a_history_ends_with_equal_tables_or_a_named_gap(
         for step, event in enumerate([*events, "public.[abc]"]):
             if event == "migration":
                 statements, removes_rows = migration(generator, step)
-                may_have_gaps |= removes_rows
+                removes_any |= removes_rows
                 with application.pause:
                     server.sql(f"BEGIN; {statements}; COMMIT")
             elif event == "kill":
@@ -160,10 +161,12 @@ def test_a_history_ends_with_equal_tables_or_a_named_gap(
         application.join()
     catch_up(worker, server, name)
     for table in TABLES:
-        expect_copy(worker, cluster, server, name, table)
+        assert expect_copy(worker, cluster, server, name, table) == [] or removes_any
         if copy:
             copy.expect(cluster, table)
-    assert application.errors == [] and (may_have_gaps or not gaps(worker, name))
+    # A rewrite and a restart of the database can hide a loss, so their gaps need no other cause.
+    certain = [gap for gap in gaps(worker, name).splitlines() if not re.search("been unlogged|if it was restored", gap)]
+    assert application.errors == [] and (removes_any or not certain)
 
     # A restore that undoes a delivered change stops the task, however far the WAL grows.
     server.back_up()

@@ -86,7 +86,7 @@ def test_a_restore_that_undoes_only_records_beyond_the_offset_is_reported(make_w
 
     def outcome():
         task = worker.task(name)
-        return "if it was restored" in "".join(task.get("warnings", [])) or "restored or" in task.get("trace", "")
+        return "if it was restored" in gaps(worker, name) or "restored or" in task.get("trace", "")
 
     wait_for("a report", outcome, TIMEOUT)
 

@@ -38,25 +38,32 @@ ROUTER = {
     "transforms.r.topic.replacement": "$1",
     "transforms.r.key.enforce.uniqueness": "false",
 }
+#: Its tables cannot become unlogged.
+FILTERED = {"publication.autocreate.mode": "filtered"}
+TOASTED = "CREATE TABLE t (id int PRIMARY KEY, price int, note text)"
+UNLOGGED = "ALTER TABLE t SET UNLOGGED; UPDATE t SET id = id + 4; ALTER TABLE t SET LOGGED"
+RELOAD = "TRUNCATE t; INSERT INTO t VALUES (3), (12);"
 SIGNALS = "CREATE TABLE signals (id text PRIMARY KEY, type text NOT NULL, data text)"
 
 #: The table with the rows 1 and 11, the settings, the migration, and the rows that the copy keeps with a gap.
 MIGRATIONS = {
     "swap": (PLAIN, {}, f"{STAGED} DROP TABLE t; ALTER TABLE n RENAME TO t", [1, 11]),
-    "type": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
-    "values": (PLAIN, {}, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
+    "type": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE bigint USING price * 100", []),
+    "values": (PLAIN, FILTERED, "ALTER TABLE t ALTER price TYPE int USING price * 100", []),
     "column": (PLAIN, {}, "ALTER TABLE t RENAME price TO cost", []),
     "filled": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t RENAME a TO b", []),
     "default": (PLAIN, {}, "ALTER TABLE t ADD n int DEFAULT 7", []),
     "django": (PARTITIONED, ROOT, "ALTER TABLE t ADD n int DEFAULT 7; ALTER TABLE t ALTER n DROP DEFAULT", []),
     "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
     "shifted": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
-    "unlogged": (
-        "CREATE TABLE t (id int PRIMARY KEY, price int, note text)",
-        {},
-        "ALTER TABLE t SET UNLOGGED; UPDATE t SET id = id + 4; ALTER TABLE t SET LOGGED",
-        [1, 11],
-    ),
+    "unlogged": (TOASTED, {}, UNLOGGED, [1, 11]),
+    "untoasted": (PLAIN, {}, UNLOGGED, [1, 11]),
+    "both": (TOASTED, {}, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
+    "reloaded": (PLAIN, {}, RELOAD, []),
+    "reloaded_unlogged": (PLAIN, {}, f"{RELOAD} {UNLOGGED}", [3, 12]),
+    "reloaded_shifted": (PLAIN, FILTERED, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
+    "reloaded_emptied": (PARTITIONED, ROOT, f"{RELOAD} TRUNCATE t_2", [12]),
+    "emptied_altered": (PARTITIONED, ROOT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
     "truncated": (PLAIN, {"skipped.operations": ""}, "TRUNCATE t", [1, 11]),
     "label": (
         "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
@@ -172,11 +179,11 @@ def test_the_tables_of_a_sink_are_not_captured(worker, cluster, source, name):
 def test_what_changes_no_row_reads_no_table(worker, cluster, source, name):
     source.sql(f"""{PARTITIONED}; INSERT INTO t VALUES (1); CREATE TYPE mood AS ENUM ('sad'); {SIGNALS};
         CREATE TABLE u (id int PRIMARY KEY, a varchar(5), b int, m mood, note text, n numeric(5, 2), at time(6));
-        INSERT INTO u VALUES (1)""")
-    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.[tuv]"}
+        INSERT INTO u VALUES (1); CREATE TABLE w (id int PRIMARY KEY); INSERT INTO w VALUES (1)""")
+    settings = {"signal.data.collection": "public.signals", "table.include.list": "public.[tuvw]"}
     reconfigure(worker, source, name, ROOT | settings | {"skipped.operations": "none"})
     wait_for_offset(worker, name)
-    source.sql("""TRUNCATE t; CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);
+    source.sql("""TRUNCATE w; CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);
         CREATE TABLE v (id int PRIMARY KEY); INSERT INTO v VALUES (1); VACUUM FULL u; ALTER TYPE mood ADD VALUE 'a'""")
     widen = "ALTER TABLE u ALTER n TYPE numeric(9, 2), ALTER at TYPE time"
     for statement in ("ALTER TABLE u ALTER a TYPE text, DROP b, ADD c int; ANALYZE", widen, "CREATE INDEX ON u (a)"):
@@ -185,7 +192,7 @@ def test_what_changes_no_row_reads_no_table(worker, cluster, source, name):
         catch_up(worker, source, name)
         source.sql(statement)
     operations = {topic: [it.value["op"] for it in changes] for topic, changes in read(cluster, name).items()}
-    assert operations == {"public.t": ["r", "t", "c"], "public.u": ["r"], "public.v": ["c"]}
+    assert operations == {"public.t": ["r", "c"], "public.u": ["r"], "public.v": ["c"], "public.w": ["r", "t"]}
     assert not worker.task(name)["gaps"]
 
 

@@ -142,7 +142,7 @@ pub(crate) enum Checkpoint {
 
 impl Machine {
     pub(crate) fn new(policy: Policy, plan: Plan, opened: Opened, now_ms: i64) -> Result<Self, MustRepeat> {
-        let Plan { mut offset, continues, is_taking_over, unverified, seen_end, sent_end, notice, .. } = plan;
+        let Plan { mut offset, continues, is_taking_over, unverified, seen_end, sent_end, gap, .. } = plan;
         if !continues {
             offset.progress = Progress::at(opened.position);
         }
@@ -167,10 +167,7 @@ impl Machine {
         // Before the first record, so that a restart knows from where the records' changes must be replayed.
         let reported = Reported { progress: offset.progress, revision: 0, time_ms: now_ms, needs_commit: true };
         let mut ledger = Ledger::new(offset, seen_end, now_ms);
-        match notice {
-            Some(Notice::Gap(gap)) => ledger.report_gap(gap),
-            notice => ledger.notices.extend(notice),
-        }
+        gap.into_iter().for_each(|gap| ledger.report_gap(gap));
         if let Some(survey) = &opened.survey {
             ledger.on_start(survey, if continues { &opened.added } else { &[] });
         }
@@ -420,7 +417,8 @@ impl Machine {
 
     /// Follows a truncate that was admitted for writing. `has_records` says whether it has become records.
     pub(crate) fn on_truncate(&mut self, tables: &[u32], has_records: bool) {
-        self.ledger.on_truncate(tables, has_records && self.policy.merges_topics);
+        let transaction = self.transaction().expect("a truncate is part of a transaction").transaction;
+        self.ledger.on_truncate(tables, transaction, has_records && self.policy.merges_topics);
         self.survey.iter_mut().for_each(|survey| survey.truncated.extend(tables));
     }
 

@@ -7,7 +7,7 @@ use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
 use super::signal::{Action, Selector, Signal};
 use super::survey::{Readability, Survey};
-use super::tables::{Difference, Finding, Tables};
+use super::tables::{Difference, Finding, Tables, Truncations};
 
 /// A message names at most this many tables.
 pub(crate) const MAX_NAMED_TABLES: usize = 20;
@@ -25,6 +25,8 @@ pub(crate) struct Ledger {
     restricted: BTreeMap<u32, Readability>,
     /// What the stream says about tables before this position is known already.
     known_end: Lsn,
+    /// By table, the transaction of the last `TRUNCATE` that this run has streamed and no survey has settled.
+    truncated_by: BTreeMap<u32, u32>,
 }
 
 /// For the operator.
@@ -49,8 +51,8 @@ pub(crate) struct PendingSurvey {
 
 impl Ledger {
     pub(crate) fn new(offset: Offset, known_end: Lsn, now_ms: i64) -> Self {
-        let (reader, notices, restricted) = Default::default();
-        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end }
+        let (reader, notices, restricted, truncated_by) = Default::default();
+        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, truncated_by }
     }
 
     pub(crate) fn report_gap(&mut self, description: String) {
@@ -96,7 +98,9 @@ impl Ledger {
             cursor.as_ref().is_some_and(|cursor| cursor.precedes(id))
                 && survey.captured.get(&id).is_some_and(|table| table.readability != Readability::Excluded)
         };
-        let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, is_read);
+        let truncations = Truncations { transactions: &self.truncated_by, unsettled: &truncated };
+        let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, truncations, is_read);
+        self.truncated_by.retain(|id, _| truncated.contains(id));
         truncated.into_iter().for_each(|id| tables.note_truncate(id));
         let is_settled = |id: &u32, _: &mut _| survey.names.contains_key(id) || newcomers.contains(id);
         for (id, newcomer) in self.offset.newcomers.extract_if(.., is_settled) {
@@ -137,7 +141,8 @@ impl Ledger {
     }
 
     /// `empties_others` says that a target may take its records for a `TRUNCATE` of other tables too.
-    pub(crate) fn on_truncate(&mut self, truncated: &[u32], empties_others: bool) {
+    pub(crate) fn on_truncate(&mut self, truncated: &[u32], transaction: u32, empties_others: bool) {
+        self.truncated_by.extend(truncated.iter().map(|id| (*id, transaction)));
         let Some(tables) = self.offset.tables() else { return };
         let others = if empties_others { tables.lookalikes(truncated) } else { Vec::new() };
         if truncated.iter().any(|id| tables.is_unnoted_truncate(*id)) {
@@ -195,8 +200,8 @@ impl Ledger {
             match remedy {
                 _ if difference.damage().is_some() => self.report_gap(text),
                 Remedy::Withheld => self.report_gap(text),
-                Remedy::None if !difference.hides_removals() => {}
-                Remedy::None | Remedy::Backfill | Remedy::Unwanted => self.notices.push(Notice::Warning(text)),
+                Remedy::None => {}
+                Remedy::Backfill | Remedy::Unwanted => self.notices.push(Notice::Warning(text)),
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Decides whether a stored offset can be continued on the database that the connector has reached.
 
 use super::cursor::Cursor;
-use super::ledger::Notice;
 use super::offset::{Offset, SENDING};
 use super::position::{Commit, History, LogicalMessage, Lsn, Progress};
 
@@ -99,10 +98,10 @@ pub(crate) struct Plan {
     /// The offset's `sent_end` after a stop in good order. An earlier run may have sent more than this one.
     pub(crate) sent_end: Lsn,
     /// A loss that the settings accept, or one that cannot be ruled out.
-    pub(crate) notice: Option<Notice>,
+    pub(crate) gap: Option<String>,
 }
 
-/// Only a setting allows a gap.
+/// Only a setting allows a gap that is certain.
 pub(crate) fn decide(stored: Option<Offset>, server: &Server, policy: Policy) -> Result<Decision, Refusal> {
     let mut decision = choose(stored, server, policy)?;
     if let Decision::Run(Plan { offset, .. }) = &mut decision {
@@ -119,22 +118,21 @@ fn choose(stored: Option<Offset>, server: &Server, policy: Policy) -> Result<Dec
         return Ok(Decision::Run(Plan::anew(Offset::default(), policy, policy.is_exactly_once)));
     };
     let mut plan = match (find_loss(&stored, server), server.slot) {
-        (Ok(slot), _) => Plan { notice: check_restart(&mut stored, server, slot), ..Plan::continuing(stored, slot) },
+        (Ok(slot), _) => Plan { gap: check_restart(&mut stored, server, slot), ..Plan::continuing(stored, slot) },
         (Err(loss @ Loss::ShortHistory { .. }), _) if !server.is_standby => {
             return Ok(Decision::Record(Offset { loss: Some(loss.to_string()), ..stored }));
         }
         (Err(loss), _) if matches!(policy.snapshot_mode, SnapshotMode::WhenNeeded | SnapshotMode::Always) => {
-            let notice =
-                Some(Notice::Gap(format!("{loss}; a new snapshot follows, which lacks the deletes since then")));
+            let gap = Some(format!("{loss}; a new snapshot follows, which lacks the deletes since then"));
             let offset = Offset { gaps: stored.gaps, ..Offset::default() };
-            return Ok(Decision::Run(Plan { notice, ..Plan::anew(offset, policy, false) }));
+            return Ok(Decision::Run(Plan { gap, ..Plan::anew(offset, policy, false) }));
         }
         (Err(loss @ Loss::SlotAhead { .. }), SlotPosition::At(slot)) if policy.trusts_slot => {
             let gap = format!("{loss}; the task continues there, because of offset.mismatch.strategy");
             let cursor = stored.cursor.as_ref().map(|_| Cursor::default());
             let offset =
                 Offset { progress: Progress::at(slot), sent_end: Lsn(0), server_start_us: None, cursor, ..stored };
-            Plan { notice: Some(Notice::Gap(gap)), ..Plan::continuing(offset, slot) }
+            Plan { gap: Some(gap), ..Plan::continuing(offset, slot) }
         }
         (Err(loss), _) => return Err(Refusal::Lost(loss)),
     };
@@ -163,9 +161,9 @@ fn find_loss(stored: &Offset, server: &Server) -> Result<Lsn, Loss> {
     server.slot.check(end)
 }
 
-/// A restore can look like a restart, and the log can be verified only up to the slot or the last delivered commit. This
-/// reports once if the topics depend on more.
-fn check_restart(stored: &mut Offset, server: &Server, slot: Lsn) -> Option<Notice> {
+/// A restore can look like a restart, and the log can be verified only up to the slot or the last delivered commit. It is
+/// a gap if the topics depend on more.
+fn check_restart(stored: &mut Offset, server: &Server, slot: Lsn) -> Option<String> {
     const CAUSE: &str =
         "the database has restarted or failed over, and nothing shows that it has all that was read from it";
     const REMEDY: &str = "if it was restored or has lost transactions, reset the offsets and empty the targets";
@@ -178,10 +176,10 @@ fn check_restart(stored: &mut Offset, server: &Server, slot: Lsn) -> Option<Noti
     stored.sent_end = Lsn(0);
     if delivered.last.is_none() && slot < delivered.end {
         let gap = format!("{CAUSE}, so changes before {} may be skipped; {REMEDY}", delivered.end);
-        return stored.gaps.as_ref().is_none_or(|gaps| gaps.last != gap).then_some(Notice::Gap(gap));
+        return stored.gaps.as_ref().is_none_or(|gaps| gaps.last != gap).then_some(gap);
     }
     let is_read_ahead = slot.max(delivered.last.map_or(Lsn(0), |last| last.lsn)) < stored.read_end;
-    (is_sent_ahead || is_read_ahead).then(|| Notice::Warning(format!("{CAUSE}; {REMEDY}")))
+    (is_sent_ahead || is_read_ahead).then(|| format!("{CAUSE}, so targets may keep undone changes; {REMEDY}"))
 }
 
 impl SlotPosition {
@@ -213,7 +211,7 @@ impl Plan {
             unverified: None,
             seen_end: Lsn(0),
             sent_end: Lsn(0),
-            notice: None,
+            gap: None,
         }
     }
 

@@ -39,10 +39,8 @@ pub(crate) struct ObservedTable {
     pub(crate) shape: u32,
     /// Changes with every `ALTER` of a captured column, and with a rewrite that may have changed rows.
     pub(crate) version: u32,
-    /// Changes with every `ALTER` of a column of the key.
+    /// Changes with every `ALTER` of a column of the key, and is 0 before the first.
     pub(crate) key_version: u32,
-    /// Changes with every `ALTER` of any column, and with no rewrite.
-    pub(crate) columns_version: u32,
     /// Whether its changes can be kept out of the log for a time without a break in its memberships.
     pub(crate) may_be_unlogged: bool,
     /// Whether `version` stays as it is only in a rewrite that keeps the rows.
@@ -72,6 +70,8 @@ pub(crate) struct ObservedPart {
     pub(crate) id: u32,
     /// Equals `id` until the part is rewritten or truncated.
     pub(crate) file: u32,
+    /// The transaction that has last changed its catalog entry, if that was its first change. Otherwise 0.
+    pub(crate) first_changed_by: u32,
     /// False for a partitioned table, whose `file` stays.
     pub(crate) has_rows: bool,
     /// Changes when a partition is detached and attached again.

@@ -36,8 +36,6 @@ pub(crate) struct TableState {
     column_names: BTreeSet<u16>,
     key: Vec<i16>,
     key_version: u32,
-    #[serde(default)]
-    columns_version: u32,
     version: u32,
     /// `None` while its topic has records, but gets no changes.
     membership: Option<u32>,
@@ -61,11 +59,20 @@ pub(crate) struct Newcomer {
 
 pub(crate) type Newcomers = BTreeMap<u32, Newcomer>;
 
+/// What this run has streamed. A `TRUNCATE` gives a table a new file, and so can hide a later rewrite.
+#[derive(Clone, Copy)]
+pub(crate) struct Truncations<'a> {
+    /// By table, the transaction of the last one.
+    pub(crate) transactions: &'a BTreeMap<u32, u32>,
+    /// The survey may be older than the last one of these tables, so the next survey judges their files.
+    pub(crate) unsettled: &'a BTreeSet<u32>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Difference {
     Added,
     Rewritten,
-    /// Rewritten although no column was altered, as by `SET UNLOGGED` and `SET LOGGED`.
+    /// Rewritten, and nothing shows that `SET UNLOGGED` and `SET LOGGED` were not among the rewrites.
     PossiblyUnlogged,
     ColumnsChanged,
     PartitionAttached,
@@ -78,8 +85,6 @@ pub(crate) enum Difference {
     Dropped,
     PartitionRemoved,
     PartitionTruncated,
-    /// With all its partitions, which hides a later `TRUNCATE` of one.
-    Truncated,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -109,6 +114,7 @@ impl Tables {
         &self,
         survey: &Survey,
         newcomers: &Newcomers,
+        truncations: Truncations,
         is_read: impl Fn(u32) -> bool,
     ) -> (Self, Vec<Finding>) {
         let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
@@ -140,7 +146,9 @@ impl Tables {
                     next.by_id.entry(id).and_modify(|state| _ = state.unseen_columns.insert(checksum, true));
                 }
             }
-            self.differences(id, state, table, survey).into_iter().for_each(|difference| find(id, name, difference));
+            for difference in self.differences(id, state, table, survey, truncations) {
+                find(id, name, difference);
+            }
         }
         for (&id, newcomer) in newcomers {
             if let Some((captured_as, name)) = newcomer.name.as_ref().zip(survey.names.get(&id))
@@ -157,8 +165,8 @@ impl Tables {
                 find(id, &survey.names[&id], Difference::Republished);
             } else if table.memberships.is_empty() && !is_read(id) {
                 next.by_id.remove(&id);
-            } else if has_records && table.parts.iter().any(|part| part.file != part.id) {
-                find(id, &survey.names[&id], Difference::Rewritten);
+            } else if has_records && table.parts.iter().any(|part| part.file != part.id && !truncations.explain(part)) {
+                rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
             }
@@ -244,7 +252,14 @@ impl Tables {
             && newcomer.is_none_or(|newcomer| newcomer.shape == Some(table.shape))
     }
 
-    fn differences(&self, id: u32, state: &TableState, table: &ObservedTable, survey: &Survey) -> Vec<Difference> {
+    fn differences(
+        &self,
+        id: u32,
+        state: &TableState,
+        table: &ObservedTable,
+        survey: &Survey,
+        truncations: Truncations,
+    ) -> Vec<Difference> {
         match state.membership {
             None if table.memberships.is_empty() => return vec![],
             Some(_) if table.memberships.is_empty() => return vec![Difference::Unpublished],
@@ -266,34 +281,47 @@ impl Tables {
         let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
             table.parts.iter().partition(|it| stored.contains_key(&(it.id, link(it))));
         let file = |part: &ObservedPart| stored.get(&(part.id, link(part))).copied().unwrap_or(part.id);
-        let is_altered = table.version != state.version;
-        let has_new_file = table.parts.iter().any(|part| file(part) != part.file);
-        let is_unexplained = |part: &ObservedPart| ![part.file, TRUNCATED].contains(&file(part));
-        let is_truncated = stored.values().all(|file| *file == TRUNCATED);
-        let is_silently_rewritten = table.parts.iter().any(|part| part.id == id && is_unexplained(part));
-        // The stream does not report the `TRUNCATE` of a partition that is published as its root.
-        let has_emptied_partition = kept.iter().any(|part| part.id != id && is_unexplained(part))
-            || (!is_truncated && added.iter().any(|part| !part.was_attached && part.file != part.id));
-        let is_rewritten_whole = is_altered && table.parts.iter().all(|part| !part.has_rows || file(part) != part.file);
-        let has_rewritten_key = table.key_version != state.key_version && table.parts.iter().any(is_unexplained);
-        let is_rewritten = (has_new_file && is_altered) || (is_silently_rewritten && !table.has_reliable_version);
-        // Without a reliable version, `VACUUM FULL` looks the same, and is far more likely.
-        let is_rewritten_unaltered =
-            is_silently_rewritten && is_altered && table.columns_version == state.columns_version;
-        let may_be_unlogged = is_rewritten_unaltered && table.has_reliable_version && table.may_be_unlogged;
+        let has_new_file = |part: &ObservedPart| file(part) != part.file;
+        let is_unexplained = |part: &ObservedPart| match file(part) {
+            TRUNCATED => !truncations.unsettled.contains(&id) && !truncations.explain(part),
+            file => file != part.file,
+        };
+        let own = table.parts.iter().find(|part| part.id == id && part.has_rows);
+        let may_be_unlogged = own.is_some() && table.may_be_unlogged;
+        let (is_altered, is_moved) = (table.version != state.version, table.parts.iter().any(has_new_file));
+        // Without a reliable version, `SET UNLOGGED` looks like `VACUUM FULL`.
+        let is_rewritten = (is_moved && is_altered)
+            || (may_be_unlogged && !table.has_reliable_version && own.is_some_and(is_unexplained));
+        let has_rewritten_key = is_moved && table.key_version != state.key_version;
+        // The stream does not report the `TRUNCATE` of a partition that is published as its root. One that follows a
+        // `TRUNCATE` of the root leaves no trace at all.
+        let mut partitions = kept.iter().chain(added.iter().filter(|part| !part.was_attached));
+        let has_emptied_partition = partitions.any(|part| part.id != id && part.has_rows && is_unexplained(part));
         [
             (table.columns.iter().any(is_changed), Difference::ColumnsChanged),
             (table.key != state.key || has_changed_key_column || has_rewritten_key, Difference::KeyChanged),
             (added.iter().any(|part| part.was_attached), Difference::PartitionAttached),
             (kept.len() < stored.len(), Difference::PartitionRemoved),
             (is_rewritten, if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
-            (has_emptied_partition && !is_rewritten_whole, Difference::PartitionTruncated),
-            (is_truncated && stored.len() > 1, Difference::Truncated),
+            (has_emptied_partition, Difference::PartitionTruncated),
         ]
         .into_iter()
         .filter_map(|(is_found, difference)| is_found.then_some(difference))
         .collect()
     }
+}
+
+/// What the rewrite of a table that no survey has shown before may have done to its streamed rows.
+fn rewrites_of_newcomer(id: u32, table: &ObservedTable) -> impl Iterator<Item = Difference> {
+    let has_new_file = |is_own| table.parts.iter().any(|part| part.file != part.id && (part.id == id) == is_own);
+    let may_be_unlogged = table.may_be_unlogged && has_new_file(true);
+    [
+        Some(if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
+        has_new_file(false).then_some(Difference::PartitionTruncated),
+        (table.key_version != 0).then_some(Difference::KeyChanged),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 impl TableState {
@@ -306,13 +334,19 @@ impl TableState {
             column_names: table.columns.iter().map(ObservedColumn::name_checksum).collect(),
             key: table.key.clone(),
             key_version: table.key_version,
-            columns_version: table.columns_version,
             version: table.version,
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),
             was_renamed: false,
             unseen_columns: BTreeMap::new(),
         }
+    }
+}
+
+impl Truncations<'_> {
+    /// Whether the part has the file that the streamed `TRUNCATE` of the part itself gave it.
+    fn explain(self, part: &ObservedPart) -> bool {
+        self.transactions.get(&part.id) == Some(&part.first_changed_by)
     }
 }
 
@@ -326,15 +360,7 @@ impl Newcomer {
 impl Difference {
     /// Whether the topic lacks rows or values that a read of the table supplies.
     pub(crate) const fn needs_backfill(self) -> bool {
-        !matches!(
-            self,
-            Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated | Self::Truncated
-        )
-    }
-
-    /// Whether it has erased the evidence of any removal of rows since the last survey.
-    pub(crate) const fn hides_removals(self) -> bool {
-        matches!(self, Self::Rewritten | Self::Truncated)
+        !matches!(self, Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated)
     }
 
     /// What no read can repair, since it does not tell which rows are gone.
@@ -344,15 +370,16 @@ impl Difference {
             | Self::Rewritten
             | Self::ColumnsChanged
             | Self::PartitionAttached
-            | Self::Truncated
             | Self::TruncatedWithOther => None,
-            Self::PossiblyUnlogged => Some("targets keep any rows that were deleted during that time"),
+            Self::PossiblyUnlogged => Some("only if it was, targets keep the rows that were deleted during that time"),
             Self::Renamed => Some("the topic of that name keeps its rows, and gets none of its changes"),
             Self::KeyChanged => Some("targets may keep its rows under their old keys"),
             Self::Republished => Some("targets keep the rows that were deleted meanwhile"),
             Self::Unpublished => Some("its changes are lost; give each connector its own publication.name"),
             Self::Dropped | Self::PartitionRemoved => Some("targets keep the removed rows"),
-            Self::PartitionTruncated => Some("targets keep any rows that were removed"),
+            Self::PartitionTruncated => {
+                Some("only if a single partition was truncated or unlogged, targets lack its changes")
+            }
         }
     }
 
@@ -360,10 +387,7 @@ impl Difference {
     pub(crate) const fn description(self) -> &'static str {
         match self {
             Self::Added => "is newly captured",
-            Self::Rewritten => {
-                "was rewritten (if it was also unlogged, or a partition was truncated, targets keep the rows removed then)"
-            }
-            Self::Truncated => "was truncated (if one partition was truncated again soon after, targets keep its rows)",
+            Self::Rewritten => "was rewritten",
             Self::PossiblyUnlogged => "was rewritten, and may have been unlogged for a time",
             Self::ColumnsChanged => "has new or changed columns",
             Self::PartitionAttached => "has an attached partition",

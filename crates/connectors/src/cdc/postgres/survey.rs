@@ -55,7 +55,7 @@ struct Attribute {
     name: String,
     type_oid: u32,
     modifier: i32,
-    /// The transaction that has last altered it.
+    /// The transaction that has last altered it, or 0 if it is as the table was created.
     version: u32,
     is_generated: bool,
     fills_old_rows: bool,
@@ -208,8 +208,10 @@ impl Surveyor<'_> {
                 &key,
             ),
             version: sent.iter().filter(is_captured).fold(toast, add_version),
-            key_version: sent.iter().filter(|column| key.contains(&column.name)).fold(0, add_version),
-            columns_version: sent.iter().chain(&withheld).fold(last_column as u32, add_version),
+            key_version: sent
+                .iter()
+                .filter(|column| key.contains(&column.name) && column.version != 0)
+                .fold(0, add_version),
             may_be_unlogged: false,
             has_reliable_version: toast != 0,
             memberships: Vec::new(),
@@ -275,6 +277,7 @@ fn lineage(placements: &BTreeMap<u32, Placement>, oid: u32) -> impl Iterator<Ite
 /// its other columns, which `ATTACH PARTITION` updates, and the dependency that `SET SCHEMA` updates.
 async fn placements(connection: &mut Connection) -> anyhow::Result<BTreeMap<u32, Placement>> {
     let query = "SELECT c.oid::int8 AS id, coalesce(nullif(relfilenode, 0), c.oid)::int8 AS file, \
+            CASE c.cmin::text WHEN '0' THEN c.xmin::text::int8 ELSE 0 END AS first_changed_by, \
             relkind = 'r' AS has_rows, inhparent::int8 AS parent, coalesce(i.xmin::text::int8, 0) AS link, \
             relispartition AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 \
                 AND NOT a.attisdropped AND a.xmin = s.xmin AND a.cmin = s.cmin) AS was_attached, \
@@ -293,14 +296,16 @@ async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) 
         "SELECT t.oid::int8, relnatts AS last_column, reltoastrelid::int8 AS toast, \
             (SELECT columns FROM ({}) i WHERE is_required LIMIT 1) AS key, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8, 'modifier', atttypmod, \
-                'version', a.xmin::text::int8, 'is_generated', attgenerated <> '', \
+                'version', CASE WHEN a.xmin = s.xmin AND a.cmin = s.cmin THEN 0 ELSE a.xmin::text::int8 END, \
+                'is_generated', attgenerated <> '', \
                 'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef) \
                     OR attname = ANY (filled_in_partitions), \
                 'labels', ARRAY(SELECT json_build_array(e.oid::int8, enumlabel) FROM pg_enum e \
                 WHERE enumtypid IN (atttypid, typelem, typbasetype) ORDER BY e.oid)) \
                 FROM pg_attribute a JOIN pg_type ON pg_type.oid = atttypid \
                 WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum) AS columns \
-        FROM pg_class t, LATERAL (WITH RECURSIVE part(oid) AS (SELECT t.oid WHERE t.relkind = 'p' \
+        FROM pg_class t, LATERAL (SELECT xmin, cmin FROM pg_attribute WHERE attrelid = t.oid AND attnum = -1) s, \
+            LATERAL (WITH RECURSIVE part(oid) AS (SELECT t.oid WHERE t.relkind = 'p' \
                 UNION SELECT inhrelid FROM part JOIN pg_inherits ON inhparent = part.oid) \
             SELECT coalesce(array_agg(DISTINCT attname), '{{}}') AS filled_in_partitions \
             FROM part JOIN pg_attribute ON attrelid = part.oid WHERE atthasmissing) p \

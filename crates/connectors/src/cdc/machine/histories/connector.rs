@@ -21,8 +21,6 @@ pub(super) struct Connector {
     pub(super) run: Option<Run>,
     pub(super) refusal: Option<Refusal>,
     pub(super) gaps: Vec<String>,
-    /// Gaps and warnings.
-    pub(super) reports: Vec<String>,
     /// By topic and key. A large value is `None` if no record has had it.
     pub(super) targets: BTreeMap<&'static str, BTreeMap<u32, (u32, Option<u32>)>>,
     /// Counts the reads and the stream's records, on which the targets depend.
@@ -67,7 +65,7 @@ struct Record {
 impl Connector {
     pub(super) fn new(policy: Policy, captured: BTreeSet<&'static str>) -> Self {
         let (stored, run, refusal, gaps, targets, applied) = Default::default();
-        Self { policy, captured, stored, run, refusal, gaps, targets, deliveries: 0, reports: vec![], applied }
+        Self { policy, captured, stored, run, refusal, gaps, targets, deliveries: 0, applied }
     }
 
     pub(super) fn step(&mut self, database: &mut Database, now_ms: i64) {
@@ -169,9 +167,8 @@ impl Connector {
     fn report(&mut self, has_records: bool, database: &mut Database) {
         let run = self.run.as_mut().unwrap();
         for notice in run.machine.take_notices() {
-            if let Notice::Gap(text) | Notice::Warning(text) = &notice {
-                self.gaps.extend(matches!(notice, Notice::Gap(_)).then(|| text.clone()));
-                self.reports.push(text.clone());
+            if let Notice::Gap(text) = notice {
+                self.gaps.push(text);
             }
         }
         let checkpoint = run.machine.checkpoint(has_records);

@@ -24,6 +24,9 @@ pub(super) struct Database {
     /// A transaction that is in the log, and the tables as queries still see them.
     pub(super) invisible: Option<(u32, BTreeMap<u32, Table>)>,
     pub(super) start_us: i64,
+    /// Whether the publication is for all tables, which lets them become unlogged.
+    pub(super) publishes_all: bool,
+    pub(super) has_toast_tables: bool,
     last_id: u32,
 }
 
@@ -33,7 +36,8 @@ pub(super) struct Table {
     pub(super) column: u32,
     pub(super) file: u32,
     pub(super) version: u32,
-    pub(super) columns_version: u32,
+    /// The transaction of the `TRUNCATE` that has given it its file, or 0.
+    pub(super) truncated_by: u32,
     pub(super) partitions: Vec<ObservedPart>,
     pub(super) rows: Rows,
 }
@@ -75,7 +79,7 @@ impl Database {
         let id = self.new_id();
         self.tables.insert(
             id,
-            Table { name, column: 0, file: id, version: 0, columns_version: 0, partitions: vec![], rows: Rows::new() },
+            Table { name, column: 0, file: id, version: 0, truncated_by: 0, partitions: vec![], rows: Rows::new() },
         );
         id
     }
@@ -120,7 +124,14 @@ impl Database {
 
     pub(super) fn survey(&self, captured: &BTreeSet<&str>) -> Survey {
         let observe = |(&id, table): (&u32, &Table)| {
-            let own = ObservedPart { id, file: table.file, has_rows: true, link: 0, was_attached: false };
+            let own = ObservedPart {
+                id,
+                file: table.file,
+                first_changed_by: table.truncated_by,
+                has_rows: true,
+                link: 0,
+                was_attached: false,
+            };
             let column = ObservedColumn {
                 number: 1,
                 name: table.column.to_string(),
@@ -135,9 +146,8 @@ impl Database {
                 shape: table.shape(),
                 version: table.version,
                 key_version: 0,
-                columns_version: table.columns_version,
-                may_be_unlogged: true,
-                has_reliable_version: true,
+                may_be_unlogged: self.publishes_all,
+                has_reliable_version: self.has_toast_tables,
                 memberships: Vec::from_iter(self.publication),
                 is_published_since_creation: self.publication.is_some_and(|publication| publication < id),
                 parts: [&[own], &table.partitions[..]].concat(),
@@ -157,6 +167,10 @@ impl Database {
 }
 
 impl Table {
+    pub(super) const fn rewrite(&mut self, file: u32) {
+        (self.file, self.truncated_by) = (file, 0);
+    }
+
     fn shape(&self) -> u32 {
         shape(self.name, [("", self.column)], [])
     }

@@ -1,6 +1,5 @@
 //! Seeded histories of changes, migrations, edits of the settings, restores, failovers and kills. Each must end with
-//! equal tables, a gap that names the table, or a refusal that no retry clears. A restore that leaves no evidence must be
-//! reported as possible.
+//! equal tables, a gap that names the table, or a refusal that no retry clears.
 
 mod connector;
 mod database;
@@ -21,7 +20,13 @@ const KEYS: u32 = 8;
 /// From here on, each key is the first change after a restore, which even a suspected one must not skip.
 const FIRST_AFTER_RESTORE: u32 = 9000;
 
+/// In the gap for a restart of the database that cannot be told from a restore. It concerns all tables.
+const UNVERIFIED: &str = "if it was restored";
+
 const NAMES: [&str; 3] = ["orders", "items", "users"];
+
+/// A `TRUNCATE` of a partitioned table is a gap. Histories without losses give only this one partitions, and never truncate it.
+const PARTITIONED: &str = NAMES[1];
 
 /// Never captured.
 const STAGED: &str = "staged";
@@ -35,10 +40,8 @@ struct History {
     backup: Option<(Database, u64)>,
     /// Whether events may happen that remove rows without a trace in the log.
     allows_losses: bool,
-    /// If a restore or a failover has undone something that was delivered: how many reports there were before.
+    /// If a restore or a failover has undone something that was delivered: how many gaps there were before.
     lost_deliveries: Option<usize>,
-    /// Whether a table has been unlogged. Together with another rewrite, that leaves only a warning.
-    has_unlogged: bool,
     trace: Vec<String>,
 }
 
@@ -47,7 +50,6 @@ enum Ending {
     Equal,
     Gap,
     Refusal,
-    SuspectedRestore,
 }
 
 #[test]
@@ -55,7 +57,6 @@ fn histories_end_with_equal_tables_or_a_named_gap() {
     let endings: Vec<_> = (0..SEEDS).map(|seed| History::new(seed).run()).collect();
     let share = |ending| endings.iter().filter(|it| **it == ending).count() as f64 / SEEDS as f64;
     assert!(share(Ending::Equal) > 0.5 && share(Ending::Gap) > 0.1 && share(Ending::Refusal) > 0.01);
-    assert!(share(Ending::SuspectedRestore) > 0.01);
 }
 
 impl History {
@@ -75,10 +76,11 @@ impl History {
             backup: None,
             allows_losses: seed % 4 >= 2,
             lost_deliveries: None,
-            has_unlogged: false,
             trace: vec![format!("seed {seed}")],
         };
         history.database.publication = Some(history.database.new_id());
+        history.database.publishes_all = history.allows_losses && seed % 3 != 0;
+        history.database.has_toast_tables = seed % 7 < 4;
         for name in &NAMES[..2] {
             let table = history.database.create(name);
             (0..4).for_each(|_| history.write(table));
@@ -141,7 +143,7 @@ impl History {
     }
 
     fn event(&mut self) {
-        let (name, kind) = (NAMES[self.below(3) as usize], self.below(if self.allows_losses { 108 } else { 100 }));
+        let (name, kind) = (NAMES[self.below(3) as usize], self.below(if self.allows_losses { 112 } else { 100 }));
         self.trace.push(format!("{kind} {name}"));
         self.database.invisible = None;
         // Every migration takes room in the log, as do other databases.
@@ -150,7 +152,8 @@ impl History {
             self.database.create(name);
             return;
         };
-        let id = self.database.new_id();
+        let (id, Database { publishes_all, has_toast_tables, .. }) = (self.database.new_id(), &self.database);
+        let (publishes_all, has_toast_tables) = (*publishes_all, *has_toast_tables);
         let found = self.database.tables.get_mut(&table).unwrap();
         match kind {
             0..50 => self.write(table),
@@ -164,25 +167,30 @@ impl History {
                     .filter(|_| self.database.publication.is_some())
                     .map(|it| (it.commit.transaction, before));
             }
-            60..62 => {
-                (found.rows, found.file) = (Default::default(), id);
-                self.commit(table, vec![Effect::Truncate]);
-            }
-            62..65 => {
-                (found.file, found.version, found.columns_version) = (id, id, id);
+            60..62 if self.allows_losses || name != PARTITIONED => self.truncate(table),
+            60..65 => {
+                found.rewrite(id);
+                found.version = id;
                 found.rows.values_mut().for_each(|row| *row = (row.0 + 1, row.1 + 1));
             }
             65..67 => {
                 found.column = id;
                 found.rows.values_mut().for_each(|row| row.0 += 1);
             }
-            // `VACUUM FULL`.
-            67..68 => found.file = id,
-            68..70 => {
-                found.partitions.push(ObservedPart { id, file: id, has_rows: true, link: id, was_attached: true });
+            68..70 if self.allows_losses || name == PARTITIONED => {
+                found.partitions.push(ObservedPart {
+                    id,
+                    file: id,
+                    first_changed_by: 0,
+                    has_rows: true,
+                    link: id,
+                    was_attached: true,
+                });
                 found.rows.insert(KEYS + id, (id, id));
             }
-            70..75 => self.commit(0, vec![Effect::Signal(Signal::execute(name.to_owned(), None))]),
+            // `VACUUM FULL`.
+            67..70 => found.rewrite(id),
+            70..75 => _ = self.commit(0, vec![Effect::Signal(Signal::execute(name.to_owned(), None))]),
             75..79 => {
                 self.connector.captured.insert(name);
                 self.stop();
@@ -210,11 +218,28 @@ impl History {
                 self.connector.captured.remove(name);
                 self.stop();
             }
-            // Unlogged for a moment.
-            104..106 => {
-                (found.file, found.version) = (id, id);
+            // Unlogged for a moment, perhaps just after a `TRUNCATE`.
+            104..108 if publishes_all => {
+                if kind == 107 {
+                    self.truncate(table);
+                    self.write(table);
+                }
+                let (file, found) = (self.database.new_id(), self.database.tables.get_mut(&table).unwrap());
+                found.rewrite(file);
+                found.version = if has_toast_tables { file } else { found.version };
                 found.rows.pop_first();
-                self.has_unlogged = true;
+                found.rows.insert(KEYS + file, (id, id));
+                self.database.end.0 += 1;
+            }
+            // A partition is truncated. In the transaction that has truncated its root, it keeps its file.
+            104..110 => {
+                let Some(partition) = found.partitions.last_mut() else { return };
+                partition.file = id;
+                if kind.is_multiple_of(2) {
+                    self.truncate(table);
+                    self.write(table);
+                }
+                self.database.tables.get_mut(&table).unwrap().rows.pop_last();
             }
             _ => {
                 self.database.publication = None;
@@ -245,9 +270,16 @@ impl History {
         self.commit(table, effects);
     }
 
-    fn commit(&mut self, table: u32, effects: Vec<Effect>) {
+    fn truncate(&mut self, table: u32) {
+        let transaction = self.commit(table, vec![Effect::Truncate]);
+        let found = self.database.tables.get_mut(&table).unwrap();
+        (found.rows, found.file, found.truncated_by) = (Default::default(), transaction, transaction);
+        found.partitions.iter_mut().for_each(|partition| partition.file = transaction);
+    }
+
+    fn commit(&mut self, table: u32, effects: Vec<Effect>) -> u32 {
         self.now_ms += 1;
-        self.database.commit(table, effects, self.now_ms * 1000);
+        self.database.commit(table, effects, self.now_ms * 1000)
     }
 
     fn stop(&mut self) {
@@ -284,7 +316,7 @@ impl History {
         }
         self.database = backup;
         if !is_harmless {
-            self.lost_deliveries.get_or_insert(self.connector.reports.len());
+            self.lost_deliveries.get_or_insert(self.connector.gaps.len());
         }
         // The application may go on before the connector returns.
         if let Some(table) = self.database.find(NAMES[0]).filter(|_| self.below(2) == 0) {
@@ -306,29 +338,29 @@ impl History {
             self.poll(3);
             return Ending::Refusal;
         }
-        let reports = &self.connector.reports;
-        if let Some(table) = self.database.find(NAMES[0]).filter(|_| self.connector.gaps.is_empty()) {
+        let may_skip = self.connector.gaps.iter().any(|gap| !gap.contains("may keep undone changes"));
+        if let Some(table) = self.database.find(NAMES[0]).filter(|_| !may_skip) {
             let is_captured = self.connector.captured.contains(NAMES[0]);
             for (key, _) in self.database.tables[&table].rows.range(FIRST_AFTER_RESTORE..).filter(|_| is_captured) {
                 assert!(self.connector.targets[NAMES[0]].contains_key(key), "skipped {key} after {:?}", self.trace);
             }
         }
-        if self.lost_deliveries.is_some_and(|at| reports[at..].iter().any(|it| it.contains("if it was restored"))) {
-            return Ending::SuspectedRestore;
-        }
         let Self { database, connector: Connector { captured, targets, gaps, stored, .. }, trace, .. } = &self;
-        assert!(self.allows_losses || gaps.is_empty(), "{gaps:?} after {trace:?}");
+        let is_unverified = |gap: &String| gap.contains(UNVERIFIED) && database.start_us != 0;
+        assert!(self.allows_losses || gaps.iter().all(is_unverified), "{gaps:?} after {trace:?}");
         assert_eq!(stored.as_ref().unwrap().gaps.is_some(), !gaps.is_empty(), "{trace:?}");
+        if self.lost_deliveries.is_some_and(|at| gaps[at..].iter().any(is_unverified)) {
+            return Ending::Gap;
+        }
         for name in captured {
             let rows = database.find(name).into_iter().flat_map(|table| &database.tables[&table].rows);
             let mut target = targets.get(name).cloned().unwrap_or_default();
             for (id, (small, large)) in rows {
                 assert_eq!(target.remove(id), Some((*small, Some(*large))), "row {id} of {name} after {trace:?}");
             }
-            let is_named = gaps.iter().any(|gap| gap.contains(name) || gap.contains("a new snapshot follows"))
-                || (self.has_unlogged && reports.iter().any(|it| it.contains(name) && it.contains("unlogged")));
+            let is_named = gaps.iter().any(|gap| gap.contains(name) || gap.contains("a new snapshot follows"));
             assert!(target.is_empty() || is_named, "{name} keeps {target:?}, with {gaps:?} after {trace:?}");
         }
-        if gaps.is_empty() { Ending::Equal } else { Ending::Gap }
+        if gaps.iter().all(is_unverified) { Ending::Equal } else { Ending::Gap }
     }
 }
