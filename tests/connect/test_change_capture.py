@@ -340,7 +340,8 @@ def test_a_new_key_does_not_get_another_rows_toast_values(worker, cluster, sourc
     reconfigure(worker, source, name, skipping)
     catch_up(worker, source, name)
     assert worker.log_text().count("skipped the change") == 2
-    wait_for("the gap", lambda: "public.t has another key" in last_gap(worker, name), TIMEOUT)
+    wait_for("the gap", lambda: "lacks a column of its key" in last_gap(worker, name), TIMEOUT)
+    assert "gap in the data: table public.t has another key" in worker.log_text()
 
 
 def test_keys_that_rows_can_share(worker, cluster, source, name):

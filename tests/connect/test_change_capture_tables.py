@@ -1,6 +1,7 @@
 """The state for each table: new tables, migrations and incremental snapshots."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -43,6 +44,7 @@ FILTERED = {"publication.autocreate.mode": "filtered"}
 TOASTED = "CREATE TABLE t (id int PRIMARY KEY, price int, note text)"
 UNLOGGED = "ALTER TABLE t SET UNLOGGED; UPDATE t SET id = id + 4; ALTER TABLE t SET LOGGED"
 RELOAD = "TRUNCATE t; INSERT INTO t VALUES (3), (12);"
+THIRD = "CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);"
 SIGNALS = "CREATE TABLE signals (id text PRIMARY KEY, type text NOT NULL, data text)"
 
 #: The table with the rows 1 and 11, the settings, the migration, and the rows that the copy keeps with a gap.
@@ -57,13 +59,6 @@ MIGRATIONS = {
     "readded": (PLAIN, {}, "ALTER TABLE t DROP price; ALTER TABLE t ADD price bigint", []),
     "shifted": (PLAIN, {}, "ALTER TABLE t ALTER id TYPE int USING id + 100", [1, 11]),
     "unlogged": (TOASTED, {}, UNLOGGED, [1, 11]),
-    "untoasted": (PLAIN, {}, UNLOGGED, [1, 11]),
-    "both": (TOASTED, {}, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
-    "reloaded": (PLAIN, {}, RELOAD, []),
-    "reloaded_unlogged": (PLAIN, {}, f"{RELOAD} {UNLOGGED}", [3, 12]),
-    "reloaded_shifted": (PLAIN, FILTERED, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
-    "reloaded_emptied": (PARTITIONED, ROOT, f"{RELOAD} TRUNCATE t_2", [12]),
-    "emptied_altered": (PARTITIONED, ROOT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
     "truncated": (PLAIN, {"skipped.operations": ""}, "TRUNCATE t", [1, 11]),
     "label": (
         "CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, price int, m mood DEFAULT 'sad')",
@@ -75,6 +70,21 @@ MIGRATIONS = {
     "detach": (PARTITIONED, ROOT, "ALTER TABLE t DETACH PARTITION t_2", [11]),
     "emptied": (PARTITIONED, ROOT, "TRUNCATE t_2", [11]),
     "routed": (PARTITIONED, ROUTER, "TRUNCATE t_2", []),
+}
+
+#: Likewise, but one step erases the evidence of another.
+HIDING_MIGRATIONS = {
+    "untoasted": (PLAIN, {}, UNLOGGED, [1, 11]),
+    "both": (TOASTED, {}, f"{UNLOGGED}; ALTER TABLE t ALTER price TYPE bigint", [1, 11]),
+    "reloaded": (PLAIN, {}, RELOAD, []),
+    "reloaded_unlogged": (PLAIN, {}, f"{RELOAD} {UNLOGGED}", [3, 12]),
+    "reloaded_shifted": (PLAIN, FILTERED, f"{RELOAD} ALTER TABLE t ALTER id TYPE int USING id + 100", [3, 12]),
+    "reloaded_emptied": (PARTITIONED, ROOT, f"{RELOAD} TRUNCATE t_2", [12]),
+    "emptied_altered": (PARTITIONED, ROOT, "TRUNCATE t_2; ALTER TABLE t ALTER price TYPE bigint", [11]),
+    "both_truncated": (f"CREATE TABLE u (id int PRIMARY KEY); {PLAIN}", {}, "SAVEPOINT a; TRUNCATE u, t", []),
+    "brief_partition": (PARTITIONED, ROOT, f"{THIRD} DROP TABLE t_3", [21]),
+    "new_partition": (PARTITIONED, ROOT, f"{THIRD} TRUNCATE t_3", [21]),
+    "brief_column": (PLAIN, {}, "ALTER TABLE t ADD a int; UPDATE t SET a = 1; ALTER TABLE t DROP a, ADD a int", []),
 }
 
 
@@ -103,8 +113,21 @@ def test_a_table_that_enters_the_list_is_read(worker, cluster, source, name):
 
 
 def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
-    sources = {f"migration_{case}": database.create(f"migration_{case}") for case in MIGRATIONS}
-    cases = [(*pair, *case) for pair, case in zip(sources.items(), MIGRATIONS.values(), strict=True)]
+    sources = migrate(worker, cluster, database, MIGRATIONS)
+    worker.kill()
+    worker.start(capture(sources["migration_swap"], "migration_swap", {"table.include.list": "public.t"}))
+    gap = wait_for("the recorded gap", lambda: worker.task("migration_swap").get("last_gap"), TIMEOUT)
+    assert "public.t was dropped" in gap["message"]
+
+
+@pytest.mark.long
+def test_a_migration_that_hides_another_is_copied_or_is_a_gap(worker, cluster, database):
+    migrate(worker, cluster, database, HIDING_MIGRATIONS)
+
+
+def migrate(worker, cluster, database, migrations):
+    sources = {f"migration_{case}": database.create(f"migration_{case}") for case in migrations}
+    cases = [(*pair, *case) for pair, case in zip(sources.items(), migrations.values(), strict=True)]
     for name, source, table, settings, _, _ in cases:
         source.sql(f"{table}; INSERT INTO t VALUES (1, 1), (11, 2)")
         reconfigure(worker, source, name, {"table.include.list": "public.t", "skipped.operations": "none"} | settings)
@@ -114,11 +137,48 @@ def test_a_migration_is_copied_or_is_a_gap(worker, cluster, database):
     for name, source, _, _, _, kept in cases:
         assert expect_copy(worker, cluster, source, name) == kept, name
         assert bool(worker.task(name)["gaps"]) == bool(kept), worker.task(name)
+    return sources
 
-    worker.kill()
-    worker.start(capture(sources["migration_swap"], "migration_swap", {"table.include.list": "public.t"}))
-    gap = wait_for("the recorded gap", lambda: worker.task("migration_swap").get("last_gap"), TIMEOUT)
-    assert "public.t was dropped" in gap["message"]
+
+@pytest.mark.long
+def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, database):
+    """By case: the tables, the settings, what happens after the start, and the gap."""
+    numeric = "CREATE TABLE t (id numeric(5, 2) PRIMARY KEY)"
+    identity = "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE); ALTER TABLE t REPLICA IDENTITY USING INDEX t_n_key"
+    rename = "ALTER TABLE t RENAME id TO code; INSERT INTO t VALUES (1)"
+    cases = {
+        "root": (PARTITIONED, {}, "", "not published under its name"),
+        "operations": (f"{PLAIN}; CREATE PUBLICATION dbz_publication FOR TABLE t WITH (publish = 'insert')", {}, "", "leaves out"),
+        "unlogged": (f"{PARTITIONED}; ALTER TABLE t_2 SET UNLOGGED", ROOT, "", "unlogged partition"),
+        "identity": (identity, {}, "", "lacks a column of its key"),
+        "key_back": (PLAIN, {}, f"{rename}; ALTER TABLE t RENAME code TO id", "has another key"),
+        "new_key": ("SELECT", {}, f"{PLAIN}; INSERT INTO t VALUES (2); {rename}", "has another key"),
+        "mode": (numeric, {"decimal.handling.mode": "double"}, "", "has another key"),
+    }  # fmt: skip
+    sources = {case: database.create(f"brief_{case}") for case in cases}
+    for case, (tables, settings, _, _) in cases.items():
+        sources[case].sql(tables)
+        reconfigure(worker, sources[case], f"brief_{case}", {"table.include.list": "public.[tu]"} | settings)
+    for case, (_, _, migration, _) in cases.items():
+        wait_for_offset(worker, f"brief_{case}")
+        sources[case].sql(migration or "SELECT")
+    reconfigure(worker, sources["mode"], "brief_mode", {"table.include.list": "public.[tu]"})
+    for case, (*_, gap) in cases.items():
+        wait_for(f"the gap of {case}", lambda case=case, gap=gap: gap in gaps(worker, f"brief_{case}"), TIMEOUT)
+
+    sources["mode"].sql("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1); DROP TABLE u")
+    last = wait_for("a later gap", lambda: re.search("public.u.*", worker.task("brief_mode")["last_gap"]["message"]), TIMEOUT)
+    assert last[0].endswith("(earlier gaps concern public.t)")
+
+
+@pytest.mark.long
+def test_a_label_that_is_renamed_before_a_survey_is_read_again(worker, cluster, source, name):
+    source.sql("CREATE TYPE mood AS ENUM ('sad'); CREATE TABLE t (id int PRIMARY KEY, m mood)")
+    reconfigure(worker, source, name, {})
+    wait_for_offset(worker, name)
+    source.sql("ALTER TYPE mood ADD VALUE 'gald'")
+    source.sql("INSERT INTO t VALUES (1, 'gald'); ALTER TYPE mood RENAME VALUE 'gald' TO 'glad'")
+    assert expect_copy(worker, cluster, source, name) == [] and not worker.task(name)["gaps"]
 
 
 @pytest.mark.long
@@ -183,7 +243,8 @@ def test_what_changes_no_row_reads_no_table(worker, cluster, source, name):
     settings = {"signal.data.collection": "public.signals", "table.include.list": "public.[tuvw]"}
     reconfigure(worker, source, name, ROOT | settings | {"skipped.operations": "none"})
     wait_for_offset(worker, name)
-    source.sql("""TRUNCATE w; CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30); INSERT INTO t VALUES (21);
+    source.sql("CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)")
+    source.sql("""TRUNCATE w; INSERT INTO t VALUES (21);
         CREATE TABLE v (id int PRIMARY KEY); INSERT INTO v VALUES (1); VACUUM FULL u; ALTER TYPE mood ADD VALUE 'a'""")
     widen = "ALTER TABLE u ALTER n TYPE numeric(9, 2), ALTER at TYPE time"
     for statement in ("ALTER TABLE u ALTER a TYPE text, DROP b, ADD c int; ANALYZE", widen, "CREATE INDEX ON u (a)"):

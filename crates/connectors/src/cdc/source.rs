@@ -102,7 +102,7 @@ impl Source for ChangeSource {
             State::New(stored) => {
                 let stored = stored.take().map(|offset| *offset);
                 if let Some(gaps) = stored.as_ref().and_then(|offset| offset.gaps.as_ref()) {
-                    batch.recall_gaps(gaps.count, gaps.last_time_ms, &gaps.last);
+                    batch.recall_gaps(gaps.count, gaps.last_time_ms, gaps.summary());
                 }
                 self.state = State::Starting(self.start(stored)?);
             }

@@ -8,6 +8,7 @@ use super::ledger::{Ledger, Notice, PendingSurvey, SNAPSHOT_COMMAND};
 use super::offset::{Offset, SENDING};
 use super::position::{Commit, LogicalMessage, Lsn, MessageKind, Progress};
 use super::rereads::Rereads;
+use super::sightings::Sighting;
 use super::signal::Signal;
 use super::start::{Plan, Policy, SnapshotMode};
 use super::stored;
@@ -210,9 +211,9 @@ impl Machine {
         std::mem::take(&mut self.ledger.notices)
     }
 
-    /// For a gap that the database's side has found and reported.
-    pub(crate) fn record_gap(&mut self, description: &str) {
-        self.ledger.offset.record_gap(description, self.ledger.now_ms);
+    /// For a gap that the database's side has found, and is about to report.
+    pub(crate) fn record_gap(&mut self, description: &mut String) {
+        *description = self.ledger.offset.record_gap(description, BTreeSet::new(), self.ledger.now_ms);
         self.ledger.revision += 1;
     }
 
@@ -399,6 +400,16 @@ impl Machine {
         }
     }
 
+    /// Precedes the records that depend on it.
+    pub(crate) fn on_sighting(&mut self, table: u32, sighting: Sighting) {
+        let commit = self.transaction().map_or(self.ledger.offset.progress.end, |commit| commit.lsn);
+        let revision = self.ledger.revision;
+        self.ledger.on_sighting(table, sighting, commit);
+        if self.ledger.revision != revision {
+            (self.reported.needs_commit, self.schedule.due_ms) = (true, self.schedule.earliest_ms);
+        }
+    }
+
     /// A change of a row in `table`, a truncate or a logical message. A signal counts as captured.
     pub(crate) fn on_change(
         &mut self,
@@ -417,8 +428,7 @@ impl Machine {
 
     /// Follows a truncate that was admitted for writing. `has_records` says whether it has become records.
     pub(crate) fn on_truncate(&mut self, tables: &[u32], has_records: bool) {
-        let transaction = self.transaction().expect("a truncate is part of a transaction").transaction;
-        self.ledger.on_truncate(tables, transaction, has_records && self.policy.merges_topics);
+        self.ledger.on_truncate(tables, has_records && self.policy.merges_topics);
         self.survey.iter_mut().for_each(|survey| survey.truncated.extend(tables));
     }
 

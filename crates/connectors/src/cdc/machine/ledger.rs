@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::backfill::Reader;
 use super::offset::{Offset, SharedTables};
 use super::position::Lsn;
+use super::sightings::{Sighting, Sightings};
 use super::signal::{Action, Selector, Signal};
 use super::survey::{Readability, Survey};
-use super::tables::{Difference, Finding, Tables, Truncations};
+use super::tables::{Difference, Finding, Tables};
 
 /// A message names at most this many tables.
 pub(crate) const MAX_NAMED_TABLES: usize = 20;
@@ -25,8 +26,8 @@ pub(crate) struct Ledger {
     restricted: BTreeMap<u32, Readability>,
     /// What the stream says about tables before this position is known already.
     known_end: Lsn,
-    /// By table, the transaction of the last `TRUNCATE` that this run has streamed and no survey has settled.
-    truncated_by: BTreeMap<u32, u32>,
+    /// Those of the last survey that was applied.
+    labels: BTreeSet<u32>,
 }
 
 /// For the operator.
@@ -43,6 +44,8 @@ pub(crate) struct PendingSurvey {
     pub(crate) survey: Survey,
     /// The tables that were streamed before it was taken. If it lacks one, that was dropped.
     newcomers: BTreeSet<u32>,
+    /// Those from before it was taken.
+    sightings: Sightings,
     /// How many signals had arrived before it was taken.
     signals: usize,
     /// The tables that the stream has truncated since. The survey may have their old files or their new ones.
@@ -51,13 +54,16 @@ pub(crate) struct PendingSurvey {
 
 impl Ledger {
     pub(crate) fn new(offset: Offset, known_end: Lsn, now_ms: i64) -> Self {
-        let (reader, notices, restricted, truncated_by) = Default::default();
-        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, truncated_by }
+        let (reader, notices, restricted, labels) = Default::default();
+        Self { offset, reader, notices, revision: 0, now_ms, restricted, known_end, labels }
     }
 
     pub(crate) fn report_gap(&mut self, description: String) {
-        self.offset.record_gap(&description, self.now_ms);
-        self.notices.push(Notice::Gap(description));
+        self.report_gap_of(&description, BTreeSet::new());
+    }
+
+    fn report_gap_of(&mut self, description: &str, tables: BTreeSet<String>) {
+        self.notices.push(Notice::Gap(self.offset.record_gap(description, tables, self.now_ms)));
         self.revision += 1;
     }
 
@@ -74,7 +80,8 @@ impl Ledger {
         let restricted = survey.captured.iter().filter(|(_, table)| table.readability != Readability::Repeatable);
         self.restricted = restricted.map(|(id, table)| (*id, table.readability)).collect();
         let newcomers = self.offset.newcomers.keys().copied().collect();
-        PendingSurvey { survey, newcomers, signals: self.offset.signals.len(), truncated: BTreeSet::new() }
+        let (sightings, signals) = (self.offset.sightings.clone(), self.offset.signals.len());
+        PendingSurvey { survey, newcomers, sightings, signals, truncated: BTreeSet::new() }
     }
 
     /// Takes the survey of a start. The tables in `added` have only now been published.
@@ -91,16 +98,25 @@ impl Ledger {
 
     /// The stream has reached the survey's position. If the offset has a cursor, the survey is that snapshot's.
     pub(crate) fn apply(&mut self, pending: PendingSurvey) {
-        let PendingSurvey { survey, newcomers, signals, truncated } = pending;
+        let PendingSurvey { survey, newcomers, sightings, signals, truncated } = pending;
         let earlier = self.offset.tables.clone().expect("a start adopts the tables");
         let (earlier, cursor) = (earlier.get(), self.offset.cursor.clone());
         let is_read = |id| {
             cursor.as_ref().is_some_and(|cursor| cursor.precedes(id))
                 && survey.captured.get(&id).is_some_and(|table| table.readability != Readability::Excluded)
         };
-        let truncations = Truncations { transactions: &self.truncated_by, unsettled: &truncated };
-        let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, truncations, is_read);
-        self.truncated_by.retain(|id, _| truncated.contains(id));
+        let (mut tables, mut findings) = earlier.compare(&survey, &self.offset.newcomers, &truncated, is_read);
+        for (table, sighting) in sightings {
+            self.offset.sightings.remove(&(table, sighting));
+            self.revision += 1;
+            let difference = sighting.contradiction(table, &survey);
+            findings.extend(difference.map(|difference| Finding {
+                table,
+                name: survey.names[&table].clone(),
+                difference,
+            }));
+        }
+        self.labels.clone_from(&survey.labels);
         truncated.into_iter().for_each(|id| tables.note_truncate(id));
         let is_settled = |id: &u32, _: &mut _| survey.names.contains_key(id) || newcomers.contains(id);
         for (id, newcomer) in self.offset.newcomers.extract_if(.., is_settled) {
@@ -140,9 +156,16 @@ impl Ledger {
         }
     }
 
+    /// For a captured table. `commit` is the position of the transaction that has shown it.
+    pub(crate) fn on_sighting(&mut self, table: u32, sighting: Sighting, commit: Lsn) {
+        let Some(tables) = self.offset.tables().filter(|_| self.known_end <= commit) else { return };
+        if !sighting.is_known(tables.by_id.get(&table), &self.labels) {
+            self.revision += u64::from(self.offset.sightings.insert((table, sighting)));
+        }
+    }
+
     /// `empties_others` says that a target may take its records for a `TRUNCATE` of other tables too.
-    pub(crate) fn on_truncate(&mut self, truncated: &[u32], transaction: u32, empties_others: bool) {
-        self.truncated_by.extend(truncated.iter().map(|id| (*id, transaction)));
+    pub(crate) fn on_truncate(&mut self, truncated: &[u32], empties_others: bool) {
         let Some(tables) = self.offset.tables() else { return };
         let others = if empties_others { tables.lookalikes(truncated) } else { Vec::new() };
         if truncated.iter().any(|id| tables.is_unnoted_truncate(*id)) {
@@ -189,7 +212,7 @@ impl Ledger {
             groups.entry((difference, remedy)).or_default().insert(name);
         }
         for ((difference, remedy), names) in groups {
-            let mut text = format!("{} {}", subject(&Vec::from_iter(names)), difference.description());
+            let mut text = format!("{} {}", subject(&Vec::from_iter(names.iter().cloned())), difference.description());
             text.extend(difference.damage().map(|damage| format!(": {damage}")));
             text += &match remedy {
                 Remedy::None => String::new(),
@@ -198,8 +221,8 @@ impl Ledger {
                 Remedy::Withheld => format!("; its topic may lack the present rows, which {SNAPSHOT_COMMAND} sends"),
             };
             match remedy {
-                _ if difference.damage().is_some() => self.report_gap(text),
-                Remedy::Withheld => self.report_gap(text),
+                _ if difference.damage().is_some() => self.report_gap_of(&text, names),
+                Remedy::Withheld => self.report_gap_of(&text, names),
                 Remedy::None => {}
                 Remedy::Backfill | Remedy::Unwanted => self.notices.push(Notice::Warning(text)),
             }

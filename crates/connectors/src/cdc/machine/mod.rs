@@ -7,7 +7,7 @@
 //! |---|---|
 //! | catching up | After an interrupted snapshot, the stream runs up to a new one, and leaves out `unread` rows. |
 //! | snapshot | The tables are read as they were at one position, behind a `cursor`. |
-//! | streaming | `transactions` become records. Between them, the `ledger` compares a `survey` with the stored `tables`, and a `backfill` reads a chunk. |
+//! | streaming | `transactions` become records. Between them, the `ledger` compares a `survey` with the stored `tables` and `sightings`, and a `backfill` reads a chunk. |
 
 pub(crate) mod backfill;
 mod capture;
@@ -18,6 +18,7 @@ mod ledger;
 pub(crate) mod offset;
 pub(crate) mod position;
 pub(crate) mod rereads;
+pub(crate) mod sightings;
 pub(crate) mod signal;
 pub(crate) mod start;
 pub(crate) mod stored;

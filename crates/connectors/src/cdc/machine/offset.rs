@@ -3,6 +3,7 @@
 //! Invariant: the topics hold the state at `progress` of exactly those rows that precede the snapshot's cursor. The
 //! exceptions are the tables that have a backfill or a gap, and migrations that no survey has shown yet.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::backfill::Backfills;
 use super::cursor::Cursor;
 use super::position::{History, Lsn, Progress};
+use super::sightings::Sightings;
 use super::signal::Signal;
 use super::tables::{Newcomers, Tables};
 
@@ -17,6 +19,11 @@ use super::tables::{Newcomers, Tables};
 pub(crate) const SENDING: Lsn = Lsn(u64::MAX);
 
 const MAX_GAP_BYTES: usize = 1000;
+
+/// Beyond this many, gaps count as those of all tables.
+const MAX_TABLES_WITH_GAPS: usize = 200;
+
+const ALL_TABLES: &str = "all tables";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Offset {
@@ -36,6 +43,7 @@ pub(crate) struct Offset {
     /// Absent before the first survey.
     pub(crate) tables: Option<SharedTables>,
     pub(crate) newcomers: Newcomers,
+    pub(crate) sightings: Sightings,
     pub(crate) backfills: Backfills,
     /// They are carried out at the next survey, which knows the tables that they name.
     pub(crate) signals: Vec<Signal>,
@@ -53,6 +61,11 @@ pub(crate) struct Gaps {
     pub(crate) count: u64,
     pub(crate) last_time_ms: i64,
     pub(crate) last: String,
+    /// The tables that the last gap concerns.
+    #[serde(default)]
+    tables: BTreeSet<String>,
+    #[serde(default)]
+    earlier_tables: BTreeSet<String>,
 }
 
 impl Offset {
@@ -68,10 +81,32 @@ impl Offset {
         self.tables.as_ref().map(SharedTables::get)
     }
 
-    pub(crate) fn record_gap(&mut self, description: &str, time_ms: i64) {
-        let count = self.gaps.as_ref().map_or(0, |gaps| gaps.count).saturating_add(1);
+    /// Without `tables`, it concerns the tables that `description` names, or else all. Returns [`Gaps::summary`].
+    pub(crate) fn record_gap(&mut self, description: &str, mut tables: BTreeSet<String>, time_ms: i64) -> String {
+        if tables.is_empty() {
+            let known = self.tables().into_iter().flat_map(|tables| tables.by_id.values());
+            let words = BTreeSet::from_iter(description.split(' ').map(|word| word.trim_end_matches([',', ':', ';'])));
+            tables.extend(known.map(|state| &state.name).filter(|name| words.contains(name.as_str())).cloned());
+        }
+        let (count, earlier_tables) =
+            self.gaps.take().map(|gaps| (gaps.count, &gaps.tables | &gaps.earlier_tables)).unwrap_or_default();
+        let all = || BTreeSet::from([ALL_TABLES.to_owned()]);
+        let tables = if (1..=MAX_TABLES_WITH_GAPS).contains(&tables.len()) { tables } else { all() };
+        let earlier_tables = if earlier_tables.len() <= MAX_TABLES_WITH_GAPS { earlier_tables } else { all() };
         let last = description[..description.floor_char_boundary(MAX_GAP_BYTES)].to_owned();
-        self.gaps = Some(Gaps { count, last_time_ms: time_ms, last });
+        self.gaps
+            .insert(Gaps { count: count.saturating_add(1), last_time_ms: time_ms, last, tables, earlier_tables })
+            .summary()
+    }
+}
+
+impl Gaps {
+    /// The status shows only the last gap, which must not hide the tables of the others.
+    pub(crate) fn summary(&self) -> String {
+        match Vec::from_iter(self.earlier_tables.iter().map(String::as_str)).join(", ") {
+            earlier if earlier.is_empty() => self.last.clone(),
+            earlier => format!("{} (earlier gaps concern {earlier})", self.last),
+        }
     }
 }
 

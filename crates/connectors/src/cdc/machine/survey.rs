@@ -15,6 +15,8 @@ pub(crate) struct Survey {
     pub(crate) selection: u32,
     /// The highest id of a table or an enum's label. Those that are created later have higher ones.
     pub(crate) newest: u32,
+    /// The checksums of all enums' labels.
+    pub(crate) labels: BTreeSet<u32>,
     /// The names of all tables, captured or not.
     pub(crate) names: BTreeMap<u32, String>,
     pub(crate) captured: BTreeMap<u32, ObservedTable>,
@@ -33,8 +35,13 @@ pub(crate) struct ObservedTable {
     pub(crate) columns: Vec<ObservedColumn>,
     /// The highest number that a column has had.
     pub(crate) last_column: i16,
+    pub(crate) dropped_columns: i16,
     /// The numbers of the key's columns.
     pub(crate) key: Vec<i16>,
+    /// As [`key_checksum`] gives it. 0 if the stream may show another key.
+    pub(crate) key_checksum: u32,
+    /// Changes with the settings that can give a key another form.
+    pub(crate) key_form: u32,
     /// As [`shape`] gives it for the stream's description of the table.
     pub(crate) shape: u32,
     /// Changes with every `ALTER` of a captured column, and with a rewrite that may have changed rows.
@@ -51,6 +58,19 @@ pub(crate) struct ObservedTable {
     /// The table itself, and its partitions.
     pub(crate) parts: Vec<ObservedPart>,
     pub(crate) readability: Readability,
+    pub(crate) deficiency: Option<Deficiency>,
+}
+
+/// A lasting reason for which a table's topic does not get all its changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Deficiency {
+    Unpublished,
+    /// Its changes go to the topic of its root, or to those of its partitions.
+    PublishedAsRelative,
+    OmittedOperations,
+    UnloggedPartition,
+    /// The stream does not show a change of its key.
+    OtherIdentity,
 }
 
 #[derive(Clone, Debug)]
@@ -70,8 +90,10 @@ pub(crate) struct ObservedPart {
     pub(crate) id: u32,
     /// Equals `id` until the part is rewritten or truncated.
     pub(crate) file: u32,
-    /// The transaction that has last changed its catalog entry, if that was its first change. Otherwise 0.
-    pub(crate) first_changed_by: u32,
+    /// Whether `TRUNCATE` has given it its file. It may be false all the same.
+    pub(crate) was_truncated: bool,
+    /// Whether its changes reach the log.
+    pub(crate) is_logged: bool,
     /// False for a partitioned table, whose `file` stays.
     pub(crate) has_rows: bool,
     /// Changes when a partition is detached and attached again.
@@ -100,6 +122,15 @@ pub(crate) fn shape<'a>(
 ) -> u32 {
     let key = BTreeSet::from_iter(key).into_iter().map(|column| (column.as_str(), 0));
     columns.into_iter().chain(key).fold(crc32c::crc32c(name.as_bytes()), append)
+}
+
+/// Identifies a key by the names and types of its columns. 0 if it has none.
+pub(crate) fn key_checksum<'a>(columns: impl IntoIterator<Item = (&'a str, u32)>) -> u32 {
+    BTreeSet::from_iter(columns).into_iter().fold(0, append)
+}
+
+pub(crate) fn label_checksum(type_id: u32, label: &str) -> u32 {
+    append(0, (label, type_id))
 }
 
 /// Identifies a column by what the stream says about it.

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::survey::{ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum};
+use super::survey::{
+    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum,
+};
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
 const TRUNCATED: u32 = 0;
@@ -24,6 +26,9 @@ pub(crate) struct Tables {
     pub(crate) by_id: BTreeMap<u32, TableState>,
     /// The names of tables that were dropped or renamed while they were not streamed. Their topics still have rows.
     retired: BTreeSet<String>,
+    /// Each has been reported once.
+    #[serde(default)]
+    deficiencies: BTreeSet<(u32, Deficiency)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +40,13 @@ pub(crate) struct TableState {
     /// The checksums of the names that its columns have had. Records keep the values of a dropped column.
     column_names: BTreeSet<u16>,
     key: Vec<i16>,
+    #[serde(default)]
+    pub(crate) key_checksum: u32,
+    #[serde(default)]
+    key_form: u32,
     key_version: u32,
+    #[serde(default)]
+    dropped_columns: i16,
     version: u32,
     /// `None` while its topic has records, but gets no changes.
     membership: Option<u32>,
@@ -59,15 +70,6 @@ pub(crate) struct Newcomer {
 
 pub(crate) type Newcomers = BTreeMap<u32, Newcomer>;
 
-/// What this run has streamed. A `TRUNCATE` gives a table a new file, and so can hide a later rewrite.
-#[derive(Clone, Copy)]
-pub(crate) struct Truncations<'a> {
-    /// By table, the transaction of the last one.
-    pub(crate) transactions: &'a BTreeMap<u32, u32>,
-    /// The survey may be older than the last one of these tables, so the next survey judges their files.
-    pub(crate) unsettled: &'a BTreeSet<u32>,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Difference {
     Added,
@@ -85,6 +87,7 @@ pub(crate) enum Difference {
     Dropped,
     PartitionRemoved,
     PartitionTruncated,
+    Deficient(Deficiency),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -106,15 +109,17 @@ impl Tables {
             newest,
             by_id: survey.captured.iter().map(state).collect(),
             retired: BTreeSet::new(),
+            deficiencies: BTreeSet::new(),
         }
     }
 
     /// The state after `survey`, and the differences. `is_read` says whether a snapshot is about to read a table.
+    /// The survey may be older than the last `TRUNCATE` of the `unsettled` tables, so the next one judges their files.
     pub(crate) fn compare(
         &self,
         survey: &Survey,
         newcomers: &Newcomers,
-        truncations: Truncations,
+        unsettled: &BTreeSet<u32>,
         is_read: impl Fn(u32) -> bool,
     ) -> (Self, Vec<Finding>) {
         let (mut next, mut findings) = (Self::adopt(survey), Vec::new());
@@ -146,7 +151,7 @@ impl Tables {
                     next.by_id.entry(id).and_modify(|state| _ = state.unseen_columns.insert(checksum, true));
                 }
             }
-            for difference in self.differences(id, state, table, survey, truncations) {
+            for difference in self.differences(id, state, table, survey, unsettled.contains(&id)) {
                 find(id, name, difference);
             }
         }
@@ -165,7 +170,9 @@ impl Tables {
                 find(id, &survey.names[&id], Difference::Republished);
             } else if table.memberships.is_empty() && !is_read(id) {
                 next.by_id.remove(&id);
-            } else if has_records && table.parts.iter().any(|part| part.file != part.id && !truncations.explain(part)) {
+            } else if has_records
+                && table.parts.iter().any(|part| part.file != part.id && !(part.id == id && part.was_truncated))
+            {
                 rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
@@ -174,6 +181,18 @@ impl Tables {
         for (&id, state) in next.by_id.iter().filter(|(_, state)| state.membership.is_some()) {
             if next.retired.remove(&state.name) {
                 find(id, &state.name, Difference::Republished);
+            }
+        }
+        for (id, deficiency) in survey.captured.iter().filter_map(|(id, table)| Some((*id, table.deficiency?))) {
+            let is_news = match deficiency {
+                // It is found above if the table has left the publication.
+                Deficiency::Unpublished => self.by_id.get(&id).is_none_or(|state| state.membership.is_none()),
+                Deficiency::PublishedAsRelative => is_read(id),
+                _ => true,
+            };
+            next.deficiencies.insert((id, deficiency));
+            if is_news && !self.deficiencies.contains(&(id, deficiency)) {
+                find(id, &survey.names[&id], Difference::Deficient(deficiency));
             }
         }
         (next, findings)
@@ -193,7 +212,7 @@ impl Tables {
                 None => {}
                 Some(table) => {
                     state.columns.retain(|(number, _)| table.columns.iter().any(|column| column.number == *number));
-                    if state.key != table.key {
+                    if state.key != table.key || state.key_form != table.key_form {
                         state.key = vec![UNKNOWN_COLUMN];
                     }
                 }
@@ -248,6 +267,7 @@ impl Tables {
     fn is_fully_streamed(&self, id: u32, table: &ObservedTable, newcomer: Option<&Newcomer>) -> bool {
         self.newest < id
             && table.is_published_since_creation
+            && table.dropped_columns == 0
             && table.parts.iter().all(|part| part.file == part.id && (part.id == id || !part.was_attached))
             && newcomer.is_none_or(|newcomer| newcomer.shape == Some(table.shape))
     }
@@ -258,7 +278,7 @@ impl Tables {
         state: &TableState,
         table: &ObservedTable,
         survey: &Survey,
-        truncations: Truncations,
+        is_unsettled: bool,
     ) -> Vec<Difference> {
         match state.membership {
             None if table.memberships.is_empty() => return vec![],
@@ -271,6 +291,8 @@ impl Tables {
             None => {
                 column.number <= state.last_column
                     || column.fills_old_rows
+                    || (table.dropped_columns != state.dropped_columns
+                        && state.unseen_columns.contains_key(&column_checksum(&column.name, column.type_id)))
                     || state.column_names.contains(&column.name_checksum())
                     || survey.selection != self.selection
             }
@@ -281,11 +303,12 @@ impl Tables {
         let (kept, added): (Vec<&ObservedPart>, Vec<&ObservedPart>) =
             table.parts.iter().partition(|it| stored.contains_key(&(it.id, link(it))));
         let file = |part: &ObservedPart| stored.get(&(part.id, link(part))).copied().unwrap_or(part.id);
-        let has_new_file = |part: &ObservedPart| file(part) != part.file;
-        let is_unexplained = |part: &ObservedPart| match file(part) {
-            TRUNCATED => !truncations.unsettled.contains(&id) && !truncations.explain(part),
+        // A streamed `TRUNCATE` has also emptied the targets, so earlier rewrites do not matter.
+        let has_new_file = |part: &ObservedPart| match file(part) {
+            TRUNCATED => part.id != id || (part.has_rows && !part.was_truncated),
             file => file != part.file,
         };
+        let is_unexplained = |part: &ObservedPart| has_new_file(part) && !(is_unsettled && file(part) == TRUNCATED);
         let own = table.parts.iter().find(|part| part.id == id && part.has_rows);
         let may_be_unlogged = own.is_some() && table.may_be_unlogged;
         let (is_altered, is_moved) = (table.version != state.version, table.parts.iter().any(has_new_file));
@@ -325,6 +348,10 @@ fn rewrites_of_newcomer(id: u32, table: &ObservedTable) -> impl Iterator<Item = 
 }
 
 impl TableState {
+    pub(crate) fn has_part(&self, id: u32) -> bool {
+        self.parts.iter().any(|(part, ..)| *part == id)
+    }
+
     fn new(id: u32, table: &ObservedTable, survey: &Survey) -> Self {
         let part = |part: &ObservedPart| (part.id, part.file, if part.id == id { 0 } else { part.link });
         Self {
@@ -333,20 +360,16 @@ impl TableState {
             last_column: table.last_column,
             column_names: table.columns.iter().map(ObservedColumn::name_checksum).collect(),
             key: table.key.clone(),
+            key_checksum: table.key_checksum,
+            key_form: table.key_form,
             key_version: table.key_version,
+            dropped_columns: table.dropped_columns,
             version: table.version,
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),
             was_renamed: false,
             unseen_columns: BTreeMap::new(),
         }
-    }
-}
-
-impl Truncations<'_> {
-    /// Whether the part has the file that the streamed `TRUNCATE` of the part itself gave it.
-    fn explain(self, part: &ObservedPart) -> bool {
-        self.transactions.get(&part.id) == Some(&part.first_changed_by)
     }
 }
 
@@ -360,7 +383,10 @@ impl Newcomer {
 impl Difference {
     /// Whether the topic lacks rows or values that a read of the table supplies.
     pub(crate) const fn needs_backfill(self) -> bool {
-        !matches!(self, Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated)
+        !matches!(
+            self,
+            Self::Unpublished | Self::Dropped | Self::PartitionRemoved | Self::PartitionTruncated | Self::Deficient(_)
+        )
     }
 
     /// What no read can repair, since it does not tell which rows are gone.
@@ -371,15 +397,16 @@ impl Difference {
             | Self::ColumnsChanged
             | Self::PartitionAttached
             | Self::TruncatedWithOther => None,
-            Self::PossiblyUnlogged => Some("only if it was, targets keep the rows that were deleted during that time"),
+            Self::PossiblyUnlogged => {
+                Some("if it was unlogged, targets keep the rows that were deleted during that time")
+            }
             Self::Renamed => Some("the topic of that name keeps its rows, and gets none of its changes"),
             Self::KeyChanged => Some("targets may keep its rows under their old keys"),
             Self::Republished => Some("targets keep the rows that were deleted meanwhile"),
             Self::Unpublished => Some("its changes are lost; give each connector its own publication.name"),
             Self::Dropped | Self::PartitionRemoved => Some("targets keep the removed rows"),
-            Self::PartitionTruncated => {
-                Some("only if a single partition was truncated or unlogged, targets lack its changes")
-            }
+            Self::PartitionTruncated => Some("targets may keep rows that were removed from it"),
+            Self::Deficient(_) => Some("its topic does not get all changes; see docs/develop/change-capture.md#gaps"),
         }
     }
 
@@ -398,7 +425,12 @@ impl Difference {
             Self::Unpublished => "has left the publication",
             Self::Dropped => "was dropped",
             Self::PartitionRemoved => "has lost a partition",
-            Self::PartitionTruncated => "has a partition that was truncated or rewritten",
+            Self::PartitionTruncated => "has a partition that may have been truncated or rewritten by itself",
+            Self::Deficient(Deficiency::Unpublished) => "is captured, but not published under its name",
+            Self::Deficient(Deficiency::PublishedAsRelative) => "is published only as its root or its partitions",
+            Self::Deficient(Deficiency::OmittedOperations) => "is in a publication that leaves out operations",
+            Self::Deficient(Deficiency::UnloggedPartition) => "has an unlogged partition",
+            Self::Deficient(Deficiency::OtherIdentity) => "has a replica identity that lacks a column of its key",
         }
     }
 }

@@ -66,6 +66,7 @@ impl Changes {
             if !table.admits(row) {
                 let mut definition = table.definition.clone();
                 definition.admit(&mut session.sql, row).await?;
+                super::descriptions::note_labels(change.table, &definition, &mut session.machine);
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }

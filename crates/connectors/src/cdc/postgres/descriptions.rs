@@ -9,8 +9,10 @@ use vltava_connect_api::SourceBatch;
 use super::pgoutput::{Relation, RelationColumn};
 use super::session::Session;
 use super::{catalog, identity, server, survey};
+use crate::cdc::machine::Machine;
 use crate::cdc::machine::position::Lsn;
-use crate::cdc::machine::survey::{column_checksum, shape};
+use crate::cdc::machine::sightings::Sighting;
+use crate::cdc::machine::survey::{column_checksum, key_checksum, label_checksum, shape};
 use crate::cdc::records::definition::Definition;
 use crate::cdc::records::options::Operation;
 use crate::cdc::records::table::{Table, Uniqueness, key_columns};
@@ -20,6 +22,8 @@ pub(crate) struct Descriptions {
     by_oid: HashMap<u32, Described>,
     /// The tables that the catalog did not show as they were described. They are read again in the next transaction.
     unseen: HashMap<u32, Relation>,
+    /// The table that was described last, until a change follows.
+    last: Option<u32>,
 }
 
 #[derive(Default)]
@@ -42,7 +46,20 @@ impl Descriptions {
         for relation in std::mem::take(&mut self.unseen).values() {
             self.on_relation(relation, session, batch).await?;
         }
+        self.last = None;
         Ok(())
+    }
+
+    /// The first change of a partition that is published as its root follows the descriptions of both. `table` is `None`
+    /// for a truncate.
+    pub(crate) fn on_change(&mut self, table: Option<u32>, machine: &mut Machine) {
+        let is_captured = |table: &u32| self.by_oid.get(table).is_some_and(|described| described.table.is_some());
+        if let (Some(id), Some(root), Some(commit)) =
+            (self.last.take(), table.filter(is_captured), machine.transaction())
+            && id != root
+        {
+            machine.on_sighting(root, Sighting::Partition { id, transaction: commit.transaction });
+        }
     }
 
     pub(crate) async fn on_relation(
@@ -60,6 +77,13 @@ impl Descriptions {
         let checksum = |column: &RelationColumn| column_checksum(&column.name, type_id(column));
         let columns: Vec<_> = relation.columns.iter().filter(is_captured).map(checksum).collect();
         session.machine.on_description(relation.oid, &name, shape, &columns);
+        self.last = Some(relation.oid);
+        if let Some(table) = &self.get(relation.oid)?.table {
+            let of_key = relation.columns.iter().filter(|column| table.key_names().any(|name| *name == column.name));
+            let key = Some(key_checksum(of_key.map(|column| (&*column.name, type_id(column))))).filter(|key| *key != 0);
+            key.into_iter().for_each(|key| session.machine.on_sighting(relation.oid, Sighting::Key(key)));
+            note_labels(relation.oid, &table.definition, &mut session.machine);
+        }
         Ok(())
     }
 
@@ -122,5 +146,13 @@ impl Descriptions {
             ));
         }
         Ok(())
+    }
+}
+
+pub(crate) fn note_labels(table: u32, definition: &Definition, machine: &mut Machine) {
+    for (type_oid, found) in &definition.types {
+        for label in found.labels.iter().flatten() {
+            machine.on_sighting(table, Sighting::Label(label_checksum(*type_oid, label)));
+        }
     }
 }

@@ -211,7 +211,8 @@ impl Publication {
         Ok(statements.join(" "))
     }
 
-    /// Warns of what an existing publication breaks or leaves out. Stopping would only retain WAL.
+    /// Warns of what an existing publication breaks or leaves out. Stopping would only retain WAL. Returns whether it
+    /// leaves out operations.
     pub(crate) async fn review(
         &self,
         connection: &mut Connection,
@@ -219,13 +220,14 @@ impl Publication {
         tables: &[Listed],
         published: &BTreeMap<u32, Published>,
         batch: &mut SourceBatch,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<bool> {
         let name = escape_identifier(&self.name);
         identity::review(connection, &self.name, batch).await?;
         let operations = self.existing(connection).await?.map(|existing| existing.operations).unwrap_or_default();
         let is_missing =
             |operation: &Operation| !options.skipped.contains(operation) && !operations.contains(operation.code());
-        if Operation::CHANGES.iter().any(is_missing) {
+        let omits_operations = Operation::CHANGES.iter().any(is_missing);
+        if omits_operations {
             batch.warn(format!(
                 "the publication leaves out operations that skipped.operations does not list; run ALTER PUBLICATION \
                  {name} SET (publish = 'insert, update, delete, truncate');"
@@ -261,7 +263,7 @@ impl Publication {
             };
             batch.warn(format!("the changes of {} are not published under that name; run {remedy}", table.name));
         }
-        Ok(())
+        Ok(omits_operations)
     }
 }
 

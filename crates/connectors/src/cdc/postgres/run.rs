@@ -88,7 +88,7 @@ impl Run {
     /// Completes a batch with the machine's notices and its offset.
     pub(crate) fn report(&mut self, batch: &mut SourceBatch) {
         let session = &mut self.steps.session;
-        batch.gaps.iter().for_each(|gap| session.machine.record_gap(gap));
+        batch.gaps.iter_mut().for_each(|gap| session.machine.record_gap(gap));
         for notice in session.machine.take_notices() {
             match notice {
                 Notice::Progress(text) => tracing::info!("{text}"),

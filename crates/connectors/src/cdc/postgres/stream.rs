@@ -156,6 +156,7 @@ impl Stream {
                     Change { new: Some(_), .. } => MessageKind::Insert,
                     _ => MessageKind::Delete,
                 };
+                self.descriptions.on_change(Some(change.table), machine);
                 let described = self.descriptions.get(change.table)?;
                 let is_signal = described.has_signals && kind == MessageKind::Insert;
                 let admission =
@@ -166,6 +167,7 @@ impl Stream {
                 admission
             }
             Message::Truncate { tables } => {
+                self.descriptions.on_change(None, machine);
                 let is_captured =
                     tables.iter().any(|oid| self.descriptions.get(*oid).is_ok_and(|it| it.table.is_some()));
                 machine.on_change(lsn, MessageKind::Truncate, None, is_captured)?

@@ -13,10 +13,11 @@ use super::server;
 use crate::cdc::machine::position::Lsn;
 use crate::cdc::machine::start::SnapshotMode;
 use crate::cdc::machine::survey::{
-    ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, shape,
+    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, key_checksum,
+    label_checksum, shape,
 };
 use crate::cdc::records::definition::TableName;
-use crate::cdc::records::options::Options;
+use crate::cdc::records::options::{Operation, Options};
 
 /// The first version that publishes schemas.
 const SCHEMAS_VERSION: u32 = 150_000;
@@ -27,6 +28,9 @@ const VARCHAR_OID: u32 = 1043;
 const VARCHAR_ARRAY_OID: u32 = 1015;
 const NUMERIC_OIDS: [u32; 2] = [1700, 1231];
 const TIME_OIDS: [u32; 8] = [1083, 1183, 1114, 1115, 1184, 1185, 1266, 1270];
+
+/// The types whose records no setting changes: `boolean`, the integers, `text`, `char`, `varchar` and `uuid`.
+const PLAIN_OIDS: [u32; 8] = [16, 20, 21, 23, TEXT_OID, 1042, VARCHAR_OID, 2950];
 
 /// Of a second, in a time that declares none.
 const DEFAULT_DIGITS: i32 = 6;
@@ -46,6 +50,8 @@ struct Details {
     /// `VACUUM FULL` and `CLUSTER` keep a table's TOAST table, and `ALTER TABLE` replaces it. 0 if there is none.
     toast: u32,
     key: Option<Vec<String>>,
+    /// The columns of the index that is its replica identity.
+    identity: Option<Vec<String>>,
     columns: Vec<Attribute>,
 }
 
@@ -60,6 +66,13 @@ struct Attribute {
     is_generated: bool,
     fills_old_rows: bool,
     labels: Vec<(u32, String)>,
+}
+
+#[derive(Deserialize)]
+struct Label {
+    oid: u32,
+    type_oid: u32,
+    text: String,
 }
 
 /// A table's place among partitions and schemas.
@@ -120,7 +133,7 @@ impl Surveyor<'_> {
         }
         let (tables, published) =
             (catalog::tables(connection).await?, self.publication.published(connection, None).await?);
-        self.publication.review(connection, self.options, &tables, &published, batch).await?;
+        let omits_operations = self.publication.review(connection, self.options, &tables, &published, batch).await?;
         let (placements, members) = (placements(connection).await?, self.members(connection).await?);
         let entries: BTreeMap<_, _> = members.entries.iter().copied().collect();
         let mut parts = BTreeMap::<_, Vec<_>>::new();
@@ -129,6 +142,7 @@ impl Surveyor<'_> {
         }
         let is_captured = |table: &&Listed| self.options.captures(&table.name);
         let names: BTreeMap<_, _> = tables.iter().filter(is_captured).map(|table| (table.oid, &table.name)).collect();
+        let is_sent = |oid: u32| published.contains_key(&oid) && names.contains_key(&oid);
         let mut captured = BTreeMap::new();
         for details in details(connection, names.keys()).await? {
             let (oid, published) = (details.oid, published.get(&details.oid));
@@ -140,14 +154,25 @@ impl Surveyor<'_> {
                 table.may_be_unlogged = !entries.contains_key(&oid);
                 table.memberships = found.iter().map(|(entry, link)| entry ^ link).collect();
             }
+            let mut relatives = lineage(&placements, oid).map(|it| &it.part).chain(&table.parts);
+            table.deficiency = match published {
+                None if relatives.any(|it| is_sent(it.id)) => Some(Deficiency::PublishedAsRelative),
+                None => Some(Deficiency::Unpublished),
+                Some(_) if omits_operations => Some(Deficiency::OmittedOperations),
+                Some(_) if table.parts.iter().any(|part| !part.is_logged) => Some(Deficiency::UnloggedPartition),
+                Some(_) => table.deficiency,
+            };
             captured.insert(oid, table);
         }
-        let newest_label: u32 = connection.value("SELECT coalesce(max(oid), 0) FROM pg_enum", 0).await?.parse()?;
+        let labels: Vec<Label> =
+            connection.query("SELECT oid::int8, enumtypid::int8 AS type_oid, enumlabel AS text FROM pg_enum").await?;
+        let newest_label = labels.iter().map(|label| label.oid).max().unwrap_or(0);
         Ok(Survey {
             position,
             publication: members.publication,
             selection: self.options.selection,
             newest: tables.last().map_or(0, |table| table.oid).max(newest_label),
+            labels: labels.iter().map(|label| label_checksum(label.type_oid, &label.text)).collect(),
             names: tables.iter().map(|table| (table.oid, table.name.to_string())).collect(),
             captured,
         })
@@ -169,11 +194,12 @@ impl Surveyor<'_> {
     fn observe(
         self,
         name: &TableName,
-        Details { last_column, toast, key, columns, .. }: Details,
+        Details { last_column, toast, key, identity, columns, .. }: Details,
         published: Option<&Published>,
         batch: &mut SourceBatch,
     ) -> ObservedTable {
         let (options, key) = (self.options, key.unwrap_or_default());
+        let dropped_columns = last_column - columns.len() as i16;
         let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));
         let (sent, withheld): (Vec<_>, Vec<_>) = columns.into_iter().partition(is_sent);
         for column in withheld.iter().filter(|it| it.is_generated && options.captures_column(name, &it.name)) {
@@ -198,7 +224,19 @@ impl Surveyor<'_> {
             fills_old_rows: column.fills_old_rows,
             labels: column.labels.clone(),
         };
+        let of_key = Vec::from_iter(sent.iter().filter(|column| key.contains(&column.name)));
+        let typed_key = of_key.iter().map(|column| (column.name.as_str(), type_id(column.type_oid, column.modifier)));
+        let hides_key_changes = identity.is_some_and(|identity| key.iter().any(|name| !identity.contains(name)))
+            && !options.skipped.contains(&Operation::Update);
         ObservedTable {
+            dropped_columns,
+            key_checksum: if of_key.len() == key.len() { key_checksum(typed_key) } else { 0 },
+            key_form: if of_key.iter().all(|column| PLAIN_OIDS.contains(&column.type_oid)) {
+                0
+            } else {
+                options.modes.checksum()
+            },
+            deficiency: hides_key_changes.then_some(Deficiency::OtherIdentity),
             columns: sent.iter().filter(is_captured).map(column).collect(),
             last_column,
             key: key.iter().filter_map(number).collect(),
@@ -275,9 +313,13 @@ fn lineage(placements: &BTreeMap<u32, Placement>, oid: u32) -> impl Iterator<Ite
 
 /// One command writes the catalog's rows for a new table: those of its system columns, which stay as they are, those of
 /// its other columns, which `ATTACH PARTITION` updates, and the dependency that `SET SCHEMA` updates.
+///
+/// `TRUNCATE` gives the next file number to the table's TOAST table or its first index. A rewrite first spends two on types.
 async fn placements(connection: &mut Connection) -> anyhow::Result<BTreeMap<u32, Placement>> {
     let query = "SELECT c.oid::int8 AS id, coalesce(nullif(relfilenode, 0), c.oid)::int8 AS file, \
-            CASE c.cmin::text WHEN '0' THEN c.xmin::text::int8 ELSE 0 END AS first_changed_by, \
+            relfilenode <> c.oid AND EXISTS (SELECT FROM pg_class f WHERE f.relfilenode::int8 = c.relfilenode::int8 + 1 \
+                AND f.oid = ANY (c.reltoastrelid || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = c.oid))) \
+                AS was_truncated, relpersistence = 'p' AS is_logged, \
             relkind = 'r' AS has_rows, inhparent::int8 AS parent, coalesce(i.xmin::text::int8, 0) AS link, \
             relispartition AND NOT EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 \
                 AND NOT a.attisdropped AND a.xmin = s.xmin AND a.cmin = s.cmin) AS was_attached, \
@@ -292,9 +334,12 @@ async fn placements(connection: &mut Connection) -> anyhow::Result<BTreeMap<u32,
 }
 
 async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) -> anyhow::Result<Vec<Details>> {
+    let indexes = catalog::unique_indexes("t.oid");
     let query = format!(
         "SELECT t.oid::int8, relnatts AS last_column, reltoastrelid::int8 AS toast, \
-            (SELECT columns FROM ({}) i WHERE is_required LIMIT 1) AS key, \
+            (SELECT columns FROM ({indexes}) i WHERE is_required LIMIT 1) AS key, \
+            (SELECT columns FROM ({indexes}) i WHERE CASE relreplident WHEN 'd' THEN is_primary \
+                ELSE relreplident = 'i' AND is_identity END) AS identity, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8, 'modifier', atttypmod, \
                 'version', CASE WHEN a.xmin = s.xmin AND a.cmin = s.cmin THEN 0 ELSE a.xmin::text::int8 END, \
                 'is_generated', attgenerated <> '', \
@@ -310,7 +355,6 @@ async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) 
             SELECT coalesce(array_agg(DISTINCT attname), '{{}}') AS filled_in_partitions \
             FROM part JOIN pg_attribute ON attrelid = part.oid WHERE atthasmissing) p \
         WHERE t.oid = ANY ('{{{}}}'::oid[])",
-        catalog::unique_indexes("t.oid"),
         oids.map(u32::to_string).collect::<Vec<_>>().join(",")
     );
     connection.query(&query).await

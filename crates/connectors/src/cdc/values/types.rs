@@ -80,6 +80,16 @@ pub(crate) enum Codec {
 }
 
 impl Modes {
+    /// Of the modes that change the value of a column that can be in a key.
+    pub(crate) fn checksum(self) -> u32 {
+        let time = match self.time {
+            TimeMode::Adaptive => 0,
+            TimeMode::AdaptiveTimeMicroseconds => 1,
+            TimeMode::Fixed(form) => 2 + form as u8,
+        };
+        crc32c::crc32c(&[self.decimal as u8, time, self.binary as u8, self.has_string_intervals.into()])
+    }
+
     pub(crate) fn new(config: &Config) -> Result<Self, ConfigError> {
         let binary = [
             ("bytes", Binary::Bytes),

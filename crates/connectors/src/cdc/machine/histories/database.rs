@@ -36,8 +36,7 @@ pub(super) struct Table {
     pub(super) column: u32,
     pub(super) file: u32,
     pub(super) version: u32,
-    /// The transaction of the `TRUNCATE` that has given it its file, or 0.
-    pub(super) truncated_by: u32,
+    pub(super) was_truncated: bool,
     pub(super) partitions: Vec<ObservedPart>,
     pub(super) rows: Rows,
 }
@@ -79,7 +78,15 @@ impl Database {
         let id = self.new_id();
         self.tables.insert(
             id,
-            Table { name, column: 0, file: id, version: 0, truncated_by: 0, partitions: vec![], rows: Rows::new() },
+            Table {
+                name,
+                column: 0,
+                file: id,
+                version: 0,
+                was_truncated: false,
+                partitions: vec![],
+                rows: Rows::new(),
+            },
         );
         id
     }
@@ -127,7 +134,8 @@ impl Database {
             let own = ObservedPart {
                 id,
                 file: table.file,
-                first_changed_by: table.truncated_by,
+                was_truncated: table.was_truncated,
+                is_logged: true,
                 has_rows: true,
                 link: 0,
                 was_attached: false,
@@ -142,7 +150,11 @@ impl Database {
             let observed = ObservedTable {
                 columns: vec![column],
                 last_column: 1,
+                dropped_columns: 0,
                 key: vec![0],
+                key_checksum: 0,
+                key_form: 0,
+                deficiency: None,
                 shape: table.shape(),
                 version: table.version,
                 key_version: 0,
@@ -159,6 +171,7 @@ impl Database {
             position: self.end,
             publication: self.publication.map(|id| PublicationVersion { id, version: 0 }),
             selection: 0,
+            labels: BTreeSet::new(),
             newest: self.tables.keys().copied().max().unwrap_or(0),
             names: self.tables.iter().map(|(id, table)| (*id, table.name.to_owned())).collect(),
             captured: self.tables.iter().filter(|(_, table)| captured.contains(table.name)).map(observe).collect(),
@@ -168,7 +181,7 @@ impl Database {
 
 impl Table {
     pub(super) const fn rewrite(&mut self, file: u32) {
-        (self.file, self.truncated_by) = (file, 0);
+        (self.file, self.was_truncated) = (file, false);
     }
 
     fn shape(&self) -> u32 {

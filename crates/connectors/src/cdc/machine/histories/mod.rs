@@ -181,7 +181,8 @@ impl History {
                 found.partitions.push(ObservedPart {
                     id,
                     file: id,
-                    first_changed_by: 0,
+                    was_truncated: false,
+                    is_logged: true,
                     has_rows: true,
                     link: id,
                     was_attached: true,
@@ -273,7 +274,7 @@ impl History {
     fn truncate(&mut self, table: u32) {
         let transaction = self.commit(table, vec![Effect::Truncate]);
         let found = self.database.tables.get_mut(&table).unwrap();
-        (found.rows, found.file, found.truncated_by) = (Default::default(), transaction, transaction);
+        (found.rows, found.file, found.was_truncated) = (Default::default(), transaction, true);
         found.partitions.iter_mut().for_each(|partition| partition.file = transaction);
     }
 
