@@ -14,6 +14,7 @@ pub mod group_coordinator;
 pub mod index_files;
 mod input;
 pub mod jaas;
+pub mod kafka_metadata;
 pub mod metadata_records;
 pub mod peer_messages;
 pub mod record_batches;
@@ -34,6 +35,7 @@ pub const TARGETS: &[(&str, Run)] = &[
     ("segment_recovery", segment_recovery::run),
     ("index_files", index_files::run),
     ("metadata_records", metadata_records::run),
+    ("kafka_metadata", kafka_metadata::run),
     ("controller_requests", controller_requests::run),
     ("peer_messages", peer_messages::run),
     ("group_coordinator", group_coordinator::run),

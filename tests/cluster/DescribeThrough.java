@@ -2,7 +2,7 @@ import java.util.HashMap;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.admin.Admin;
 
-/** Each argument is an admin client's settings, separated by "|". Prints its cluster's metadata.version, or its error. */
+/** Each argument is an admin client's settings, separated by "|". Prints metadata.version and the nodes, or its error. */
 public class DescribeThrough {
     public static void main(String[] arguments) throws Exception {
         for (String argument : arguments) {
@@ -14,7 +14,7 @@ public class DescribeThrough {
             try (var admin = Admin.create(settings)) {
                 admin.describeMetadataQuorum().quorumInfo().get();
                 var features = admin.describeFeatures().featureMetadata().get().finalizedFeatures();
-                System.out.println(features.get("metadata.version").maxVersionLevel());
+                System.out.println(features.get("metadata.version") + " " + admin.describeCluster().nodes().get());
             } catch (ExecutionException failure) {
                 System.out.println(failure.getCause());
             }

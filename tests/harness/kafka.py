@@ -68,10 +68,10 @@ class KafkaNode(Broker):
 
 
 class KafkaCluster(Cluster):
-    """Kafka nodes in combined mode. `overrides` are broker settings; `_` in a name stands for `.`."""
+    """Kafka nodes, by default in combined mode. `overrides` are broker settings; `_` in a name stands for `.`."""
 
     def __init__(self, directory: Path, brokers: int = 1, jvm_options: Sequence[str] = QUICK_START_JVM,
-                 jars: str | None = None, **overrides: str) -> None:
+                 jars: str | None = None, separate_controller: bool = False, **overrides: str) -> None:
         settings = {
             # Vltava lowers these to the number of brokers by itself.
             "offsets.topic.replication.factor": str(min(brokers, 3)),
@@ -81,8 +81,9 @@ class KafkaCluster(Cluster):
             "share.coordinator.state.topic.min.isr": "2" if brokers >= 3 else "1",
             **overrides,
         }
-        super().__init__(directory, brokers, False, None, None, None, **settings)
+        super().__init__(directory, brokers, separate_controller, None, None, None, **settings)
         self.brokers = [KafkaNode(broker, jvm_options, jars) for broker in self.brokers]
+        self.controllers = [KafkaNode(controller, jvm_options, jars) for controller in self.controllers]
 
     def start(self, timeout: float = 240.0) -> "KafkaCluster":
         """Starts the nodes that are not running and waits until all of them serve."""

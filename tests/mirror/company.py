@@ -16,6 +16,7 @@ from sites import Contents, Site
 
 from harness.object_store import FileStore
 from harness.processes import wait_for
+from harness.takeover import checksums, import_kafka
 
 #: Seconds between two pieces of an application's work.
 PAUSE = 0.2
@@ -38,8 +39,13 @@ class Company:
         self.progress: Counter[str] = Counter()
         self.errors: list[Exception] = []
 
-    def open(self) -> None:
-        self.site = self.start(None if self.on_kafka else self.new_store())
+    def drop_queue(self) -> None:
+        """Kafka 3.9 has no share groups, and an import does not carry their progress."""
+        self.applications = [it for it in self.applications if not isinstance(it, Jobs)]
+        self.topics = [topic for topic in self.topics if topic not in Jobs.topics]
+
+    def open(self, release: str = "4.4", brokers: int = 1) -> None:
+        self.site = self.start(None if self.on_kafka else self.new_store(), release, brokers)
         self.add_users(self.site)
         for application in self.applications:
             application.install(self.site)
@@ -53,8 +59,8 @@ class Company:
     def new_store(self) -> FileStore:
         return FileStore(self.directory / f"bucket-{len(self.sites)}")
 
-    def start(self, store: FileStore | None) -> Site:
-        self.sites.append(Site(self.directory / f"site-{len(self.sites)}", store))
+    def start(self, store: FileStore | None, release: str = "4.4", brokers: int = 1) -> Site:
+        self.sites.append(Site(self.directory / f"site-{len(self.sites)}", store, release, brokers))
         self.sites[-1].cluster.start(240)
         return self.sites[-1]
 
@@ -216,4 +222,33 @@ class Company:
         finally:
             book.worker.kill()
         self.site.cluster.stop()
+        self.arrive(kafka)
+
+    def import_and_revert(self, is_killed: bool) -> None:
+        kafka, ledgers = self.site, [ledger for application in self.applications for ledger in application.ledgers]
+        with self.load():
+            self.mark()
+            if is_killed:
+                kafka.lose()
+        kafka.cluster.stop()
+        acknowledged, originals = [ledger.acknowledged for ledger in ledgers], checksums(kafka.cluster)
+        for ledger in ledgers:
+            ledger.safe = ledger.acknowledged
+        self.sites.append(site := kafka.successor(self.new_store()))
+        site.cluster.start().wait_in_sync(*self.topics)
+        for application in self.applications:
+            application.leave_kafka(site)
+        self.arrive(site)
+        with self.load():
+            pass
+        for application in self.applications:
+            application.return_to_kafka(site)
+        site.cluster.stop()
+        for node in site.cluster.nodes:
+            import_kafka(node, "--revert")
+        assert checksums(kafka.cluster) == originals
+        for ledger, count in zip(ledgers, acknowledged, strict=True):
+            ledger.safe = count
+        kafka.is_lost = False
+        kafka.cluster.start(240).wait_in_sync(*self.topics)
         self.arrive(kafka)

@@ -1,5 +1,6 @@
 """A cluster that can host the test company. Operators use its plain listener, and applications log in with SCRAM."""
 
+import copy
 import json
 import re
 import subprocess
@@ -18,6 +19,7 @@ from harness.kafka import KafkaCluster
 from harness.object_store import FileStore
 from harness.processes import SHORT_REBALANCE_DELAY, Cluster, binary, free_ports, wait_for
 from harness.secure import AUTHORIZER, Access, password
+from harness.takeover import successor
 
 SETTINGS = {
     "authorizer.class.name": AUTHORIZER,
@@ -69,9 +71,9 @@ def record_of(message: Any) -> Record:
 
 
 class Site:
-    """One Vltava broker with a registry and a backup in `store`. Without a store, one Kafka broker."""
+    """One Vltava broker with a registry and a backup in `store`. Without a store, Kafka brokers of a release."""
 
-    def __init__(self, directory: Path, store: FileStore | None) -> None:
+    def __init__(self, directory: Path, store: FileStore | None, release: str = "4.4", brokers: int = 1) -> None:
         self.directory, self.store = directory, store
         self.is_kafka, self.is_lost = store is None, False
         self.address, self.registry_address = (f"127.0.0.1:{port}" for port in free_ports(2))
@@ -83,12 +85,26 @@ class Site:
             own = BACKUP | store.settings | {"vltava.schema.registry.listener": self.registry_address}
             self.registry = HttpRegistry(self.registry_address)
         else:
-            self.cluster = KafkaCluster(directory, 1, jars=jars("4.4"), **SHORT_REBALANCE_DELAY)
-            own = {"share.coordinator.state.topic.num.partitions": "1"}
+            self.cluster = KafkaCluster(directory, brokers, jars=jars(release), **SHORT_REBALANCE_DELAY)
+            own = {"share.coordinator.state.topic.num.partitions": "1", "default.replication.factor": str(brokers)}
             self.registry = TopicRegistry(self.cluster)
-        (self.broker,) = self.cluster.brokers
-        self.broker.settings |= SETTINGS | own
-        self.broker.settings["listeners"] += f",APPS://{self.address}"
+        self.broker = self.cluster.brokers[0]
+        addresses = [self.address, *(f"127.0.0.1:{port}" for port in free_ports(brokers - 1))]
+        for broker, address in zip(self.cluster.brokers, addresses, strict=True):
+            broker.settings |= SETTINGS | own
+            broker.settings["listeners"] += f",APPS://{address}"
+
+    def successor(self, store: FileStore) -> "Site":
+        """Vltava on the directories of this Kafka."""
+        site = copy.copy(self)
+        store.directory.mkdir()
+        site.store, site.is_kafka, site.is_lost = store, False, False
+        site.cluster, site.registry = successor(self.cluster), HttpRegistry(self.registry_address)
+        for broker in site.cluster.brokers:
+            broker.settings |= BACKUP | store.settings
+        site.broker = site.cluster.brokers[0]
+        site.broker.settings["vltava.schema.registry.listener"] = self.registry_address
+        return site
 
     def lose(self) -> None:
         self.is_lost = True

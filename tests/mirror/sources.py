@@ -8,7 +8,7 @@ from harness.kafka import QUICK_START_JVM, KafkaCluster, java_command
 from harness.processes import free_ports
 
 #: Where xtask installs each release, beside Kafka's tools.
-DIRECTORIES = {"4.4": "kafka-broker", "3.9": "kafka-3.9", "2.8": "kafka-2.8"}
+DIRECTORIES = {"4.4": "kafka-broker", "3.9": "kafka-3.9", "3.9.0": "kafka-3.9.0", "2.8": "kafka-2.8"}
 
 
 def jars(release: str) -> str:

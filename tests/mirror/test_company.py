@@ -58,3 +58,13 @@ def test_seeded_moves_between_migration_and_way_back(company_on_kafka):
     company_on_kafka.migrate()
     make_moves(company_on_kafka, seed=4)
     company_on_kafka.return_to_kafka()
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
+@pytest.mark.parametrize("release", ["3.9.0", "4.4"])
+def test_import_and_revert_on_three_nodes(tmp_path, release, is_killed):
+    with closing(Company(tmp_path, on_kafka=True)) as company:
+        company.drop_queue()
+        company.open(release, brokers=3)
+        company.import_and_revert(is_killed)

@@ -45,6 +45,7 @@ const BENCHMARKS: &[Benchmark] = &[
         with_jars("faults", install::kafka_broker()?)
     }),
     benchmark("growth", "CPU time and memory for each kind of object, at two sizes", || with_tools("growth")),
+    benchmark("kafka-import", "The time until a stopped Kafka broker serves as Vltava", || with_tools("kafka_import")),
     benchmark("mirror", "A mirror beside MirrorMaker 2", || with_tools("mirror")),
     benchmark("queues", "Share groups beside Apache Kafka's", || with_tools("queues")),
     benchmark("quotas", "How closely a broker holds byte rate quotas", || with_tools("quotas")),

@@ -170,9 +170,9 @@ pub fn tiered_kafka_broker() -> anyhow::Result<PathBuf> {
     maven_class_path("tests/tiered/pom.xml", "kafka-tiered")
 }
 
-/// The older releases of Apache Kafka that are mirrored.
+/// The older releases of Apache Kafka that are mirrored or imported.
 pub fn old_kafka_brokers() -> anyhow::Result<()> {
-    for name in ["kafka-3.9", "kafka-2.8"] {
+    for name in ["kafka-3.9", "kafka-3.9.0", "kafka-2.8"] {
         maven_class_path(&format!("tests/mirror/{name}/pom.xml"), name)?;
     }
     Ok(())

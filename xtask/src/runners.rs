@@ -286,7 +286,8 @@ pub fn smoke(vltava: impl Fn() -> Command) -> anyhow::Result<()> {
 
 pub fn containers(selection: &Selection) -> anyhow::Result<()> {
     image::build()?;
-    run(&mut pytest(install::python("containers", install::CONTAINERS)?, "containers", selection))
+    let mut command = pytest(install::python("containers", install::CONTAINERS)?, "containers", selection);
+    run(command.env("TOOLS_CLASS_PATH", install::kafka_tools()?))
 }
 
 pub fn containers_with_engine(selection: &Selection) -> anyhow::Result<()> {

@@ -68,7 +68,7 @@ const SUITES: &[Suite] = &[
         run(&mut runners::differential(selection)?)
     }),
     tests(Brokers, "tiered", "Tiered storage, backups and restores", runners::tiered),
-    tests(Brokers, "mirror", "Mirrors of Apache Kafka 4.4.0 and Vltava", runners::mirror),
+    tests(Brokers, "mirror", "Mirrors of Apache Kafka 4.4.0 and Vltava, and imports", runners::mirror),
     tests(Brokers, "chaos", "A minute of faults with a checked history", runners::chaos),
     whole(Brokers, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
@@ -94,7 +94,7 @@ const SUITES: &[Suite] = &[
     tests(Long, "long-console", "More of the web console", runners::console),
     tests(Long, "long-schemas", "More of the schema registry", runners::schemas),
     tests(Long, "long-connect", "More of Connect and change capture", runners::connect),
-    tests(Long, "long-mirror", "Mirrors of Kafka 4.4.0, 3.9.1 and 2.8.2, and the runbook", runners::mirror),
+    tests(Long, "long-mirror", "Mirrors and imports of older Kafkas, and the runbook", runners::mirror),
     tests(Long, "long-tiered", "Tiered storage, larger and beside Apache Kafka 4.4.0", runners::tiered),
     tests(Long, "long-streams", "More of Streams, and the library as a git dependency", runners::streams),
     tests(Long, "streams-on-kafka", "Streams on Apache Kafka", runners::streams_on_kafka),

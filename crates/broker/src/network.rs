@@ -3,6 +3,7 @@
 pub(crate) mod buffers;
 pub(crate) mod connection;
 pub mod controller_listener;
+mod conversation;
 pub(crate) mod frame_pools;
 mod metrics;
 pub mod server;

@@ -4,8 +4,9 @@
 //! that Kafka has written. It writes the versions that Kafka 4 writes, which keep a downgrade possible (KIP-915):
 //! offsets in version 4 (1 if they carry an explicit expiry), and groups in version 3.
 
-pub(crate) mod codec;
-// The hidden modules are public for the tools that show their records. They are not a stable interface.
+// The hidden modules are public for the tools that read their records. They are not a stable interface.
+#[doc(hidden)]
+pub mod codec;
 #[doc(hidden)]
 pub mod consumer_group;
 mod flexible;

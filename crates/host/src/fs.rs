@@ -93,6 +93,20 @@ pub fn is_unreachable(file: &File) -> bool {
     }
 }
 
+/// Whether the file has a second name. Always false in the simulator.
+#[must_use]
+pub fn has_hard_link(metadata: &Metadata) -> bool {
+    #[cfg(not(vltava_sim))]
+    {
+        std::os::unix::fs::MetadataExt::nlink(metadata) > 1
+    }
+    #[cfg(vltava_sim)]
+    {
+        let _ = metadata;
+        false
+    }
+}
+
 /// Creates a directory and its missing parents, all durable on return. Existing directories are not synced.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {

@@ -50,7 +50,7 @@ use sessions::Sessions;
 
 pub use crate::configs::operation::ConfigOperation;
 pub use crate::error::ControllerError;
-pub use configs::{check_record_limit_enabled, check_topic_operations, is_broker_config_settable};
+pub use configs::{check_config, check_record_limit_enabled, check_topic_operations, is_broker_config_settable};
 pub use election::unclean_elections;
 pub use full_disks::{FullReplica, FullReplicas};
 pub use log_evidence::{LogEvidence, LogHistory};

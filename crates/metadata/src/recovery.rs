@@ -36,6 +36,9 @@ pub struct Recovery {
     pub lost_brokers: BTreeSet<BrokerId>,
     /// The last leader epoch in each of this node's partition logs.
     pub local_epochs: Vec<(TopicPartition, LeaderEpoch)>,
+    /// Whether the surviving image is known to have every committed change. Only the replicas that it lets lead are then
+    /// candidates.
+    pub is_complete: bool,
     /// A random number.
     pub nonce: u64,
 }
@@ -113,8 +116,15 @@ impl Recovery {
     /// Moves all replicas to the last known ELR, so that the controller compares their log ends.
     fn require_election(&self, partition: &mut PartitionRecord, margins: i64) -> Result<(), Exhausted> {
         let mut candidates = partition.replicas.clone();
-        if candidates.iter().any(|replica| !self.lost_brokers.contains(replica)) {
-            candidates.retain(|replica| !self.lost_brokers.contains(replica));
+        let mut narrow = |is_kept: &dyn Fn(&BrokerId) -> bool| {
+            if candidates.iter().any(is_kept) {
+                candidates.retain(is_kept);
+            }
+        };
+        narrow(&|replica| !self.lost_brokers.contains(replica));
+        if self.is_complete {
+            let lists = [&partition.isr, &partition.eligible_leader_replicas, &partition.last_known_eligible_replicas];
+            narrow(&|replica| lists.iter().any(|list| list.contains(replica)));
         }
         partition.last_known_eligible_replicas = candidates;
         partition.last_known_leader = partition.leader.take().or(partition.last_known_leader);
@@ -214,6 +224,16 @@ mod tests {
             let partition = image.partition(ID.topic_id, ID.partition).unwrap();
             assert_eq!(partition.last_known_eligible_replicas, brokers::<Vec<_>>(compared));
             assert_eq!((partition.leader, partition.isr.len(), partition.eligible_leader_replicas.len()), (None, 0, 0));
+        }
+    }
+
+    #[test]
+    fn a_complete_image_keeps_its_candidates_unless_all_are_lost() {
+        for (lost, compared) in [(&[][..], &[2, 3][..]), (&[2], &[3]), (&[2, 3], &[1])] {
+            let recovery = Recovery { lost_brokers: brokers(lost), is_complete: true, ..Recovery::default() };
+            let image = recovery.image(&surviving()).unwrap();
+            let partition = image.partition(ID.topic_id, ID.partition).unwrap();
+            assert_eq!(partition.last_known_eligible_replicas, brokers::<Vec<_>>(compared));
         }
     }
 

@@ -140,6 +140,18 @@ impl Gate {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.accept_nodes_and(socket, move |(connection, _, first_bytes), from| refuse(connection, first_bytes, from))
+            .await;
+    }
+
+    /// Like [`Gate::accept_nodes`], but passes every other connection to `serve`, as [`Gate::offer`] returns it.
+    pub async fn accept_nodes_and<F>(
+        self,
+        socket: TcpListener,
+        serve: impl FnOnce((Transport, Principal, Vec<u8>), SocketAddr) -> F + Clone + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
         loop {
             let (stream, from) = match socket.accept().await {
                 Ok(accepted) => accepted,
@@ -150,14 +162,14 @@ impl Gate {
                     continue;
                 }
             };
-            let gate = self.clone();
+            let (gate, serve) = (self.clone(), serve.clone());
             task::spawn(async move {
                 match gate.offer(stream, from).await {
                     Ok(None) => {}
                     Ok(Some((_, _, first_bytes))) if first_bytes.len() < handshake::PREAMBLE.len() => {
                         tracing::debug!(%from, "closed a silent connection");
                     }
-                    Ok(Some((connection, _, first_bytes))) => refuse(connection, first_bytes, from).await,
+                    Ok(Some(other)) => serve(other, from).await,
                     Err(error) => tracing::debug!(%from, %error, "closed a connection"),
                 }
             });

@@ -26,6 +26,7 @@ mod fields;
 pub mod fuzzing;
 pub mod gate;
 mod handshake;
+pub mod import;
 pub mod listener;
 mod node_channel;
 pub mod pacer;

@@ -29,7 +29,7 @@ use crate::snapshot::Snapshots;
 use crate::state_file::{STATE_FILE, StateFile};
 use crate::types::{Member, Membership, SnapshotMeta, StoredMembership, Vote, log_id};
 
-pub use successor::{RunningQuorum, check_quorum_is_down};
+pub use successor::{RunningQuorum, check_quorum_is_down, has_recovered_node};
 pub use surviving_log::SurvivingLog;
 
 const STAGING_DIRECTORY: &str = "vltava-recovered-metadata";

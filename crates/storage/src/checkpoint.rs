@@ -52,7 +52,7 @@ impl OffsetCheckpoint {
         Ok(Self::new(path, offsets))
     }
 
-    fn new(path: PathBuf, offsets: BTreeMap<PartitionName, Offset>) -> Self {
+    pub(crate) fn new(path: PathBuf, offsets: BTreeMap<PartitionName, Offset>) -> Self {
         Self {
             path,
             offsets: Mutex::new(offsets),

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use vltava_host::fs::FileExt;
 
 use crate::StorageError;
 use crate::error::AtPath;
@@ -295,7 +294,7 @@ impl<const WIDTH: usize> IndexFile<WIDTH> {
         let entries = self.len();
         let position = entries * WIDTH as u64;
         match mode {
-            WriteMode::Now => self.file.handle()?.write_all_at(&bytes, position).at_or_full(self.file.path())?,
+            WriteMode::Now => self.file.write_all_at(&bytes, position)?,
             WriteMode::Buffered => self.file.tail().push_entry(position, &bytes),
         }
         self.entries.store(entries + 1, Ordering::Release);

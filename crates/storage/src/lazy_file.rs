@@ -9,6 +9,7 @@
 //! write them first.
 
 mod buffered;
+mod shared;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,6 +56,8 @@ struct Descriptor {
     /// operations.
     used: Weak<File>,
     existence: Existence,
+    /// See [`shared`]. It is as of the last open.
+    is_shared: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,10 +105,13 @@ impl LazyFile {
 
     /// Creates the file if it is missing. Returns its length too.
     pub fn create_or_open(path: PathBuf) -> Result<(Self, u64), StorageError> {
-        let file = open(&path, true).at_or_full(&path)?;
+        let (file, is_shared) = shared::open(&path, true).at_or_full(&path)?;
         let length = file.metadata().at(&path)?.len();
         let lazy = Self::new(path);
-        hold(&mut lazy.descriptor.lock(), &Arc::new(file), false);
+        let mut descriptor = lazy.descriptor.lock();
+        descriptor.is_shared = is_shared;
+        hold(&mut descriptor, &Arc::new(file), false);
+        drop(descriptor);
         Ok((lazy, length))
     }
 
@@ -218,14 +224,18 @@ impl LazyFile {
         self.descriptor.lock().existence
     }
 
-    fn open(&self, existence: &mut Existence) -> Result<File, StorageError> {
-        match existence {
-            Existence::Exists | Existence::Created => open(&self.path, false).at(&self.path),
-            Existence::Cancelled => Err(StorageError::Truncated),
+    fn open(&self, descriptor: &mut Descriptor) -> Result<File, StorageError> {
+        let (file, is_shared) = match descriptor.existence {
+            Existence::Exists | Existence::Created => shared::open(&self.path, false).at(&self.path)?,
+            Existence::Cancelled => return Err(StorageError::Truncated),
             Existence::Deferred => {
-                open(&self.path, true).at_or_full(&self.path).inspect(|_| *existence = Existence::Created)
+                let created = shared::open(&self.path, true).at_or_full(&self.path)?;
+                descriptor.existence = Existence::Created;
+                created
             }
-        }
+        };
+        descriptor.is_shared = is_shared;
+        Ok(file)
     }
 
     fn exists(&self) -> bool {
@@ -254,7 +264,7 @@ impl LazyFile {
         }
         let file = match descriptor.used.upgrade() {
             Some(file) => file,
-            None if fs::may_wait() => Arc::new(block_in_place(|| self.open(&mut descriptor.existence))?),
+            None if fs::may_wait() => Arc::new(block_in_place(|| self.open(&mut descriptor))?),
             None => return Err(would_wait()).at(&self.path),
         };
         hold(&mut descriptor, &file, ignore_limit);
@@ -284,10 +294,6 @@ fn earlier_sync_failed() -> io::Error {
 
 fn would_wait() -> io::Error {
     io::ErrorKind::WouldBlock.into()
-}
-
-fn open(path: &Path, create: bool) -> io::Result<File> {
-    fs::OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)
 }
 
 #[cfg(test)]

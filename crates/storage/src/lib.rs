@@ -29,6 +29,7 @@ mod deletion_guard;
 mod epoch_checkpoint;
 mod error;
 mod flusher;
+pub mod import;
 mod index;
 mod inspection;
 mod journal;

@@ -42,7 +42,10 @@ pub(crate) use entries::{
     Entry, name_of, name_with_id, parse_unique_name, split_log_file, strip_unique_suffix, unique_name,
 };
 pub use hosted_topics::HostedTopics;
+pub(crate) use incomplete_logs::mark_metadata_replaced;
+pub(crate) use last_epoch::write_last_broker_epoch;
 pub use loading::{LoadFailure, LoadedLog};
+pub use lock::KafkaLock;
 pub(crate) use lock::{LOCK_FILE, Lock};
 pub use removal::Removal;
 pub(crate) use start_epochs::{StartEpoch, StartEpochs};

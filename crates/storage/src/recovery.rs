@@ -228,7 +228,8 @@ impl Log {
         // Without a clean shutdown, the batches just read may be only in the page cache. So may a truncation: even a
         // log that ends at its recovery point may be longer on disk.
         let is_unchanged = !is_restarted && !has_removed && report.bytes_cut == 0 && first_scanned.is_none();
-        if options.clean_shutdown && is_unchanged {
+        let is_durable = options.clean_shutdown && is_unchanged;
+        if is_durable {
             log.recovery_point = log_end_offset;
             log.directory_flushed = log.directory_version;
         } else {
@@ -238,15 +239,26 @@ impl Log {
                 let file = Arc::new(LazyFile::new(directory.join(partition_metadata::FILE_NAME)));
                 log.unflushed.push(UnflushedFile { file, version: 1 });
             }
-            if !options.defer_flush {
-                log.flush()?;
-            }
+        }
+        log.leave_shared_segment()?;
+        if !options.defer_flush && !is_durable {
+            log.flush()?;
         }
         log.write_segment_list()?;
         log.load_last_checksum();
         // Start-up opens every log, and most of them stay idle.
         log.close_files();
         Ok((log, report))
+    }
+
+    /// Makes sure that appends go to no file that is shared with Kafka's original.
+    fn leave_shared_segment(&mut self) -> Result<(), StorageError> {
+        let active = Arc::clone(self.active_segment());
+        let mut shared = active.files().into_iter().filter(|file| file.is_shared()).peekable();
+        if shared.peek().is_some() && active.base_offset < self.log_end_offset {
+            return self.roll(self.log_end_offset);
+        }
+        shared.try_for_each(|file| file.unshared(u64::MAX).map(drop))
     }
 
     /// Adds the recovered segments to the next flush. If only the process crashed, they may exist only in the page
@@ -509,9 +521,11 @@ pub(crate) fn drop_caches(directory: &Path) -> Result<(), StorageError> {
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
         if fs::metadata(&path).at(&path)?.is_file() {
-            let file = fs::OpenOptions::new().read(true).write(true).open(&path).at(&path)?;
-            let length = file.metadata().at(&path)?.len();
-            file.set_len(length).at(&path)?;
+            let (lazy, length) = LazyFile::create_or_open(path.clone())?;
+            let file = lazy.descriptor()?;
+            if !lazy.is_shared() {
+                file.set_len(length).at(&path)?;
+            }
             fs::drop_from_cache(&file, 0, length).at(&path)?;
         }
     }

@@ -166,6 +166,8 @@ impl Log {
             Some(largest) => largest.timestamp,
             // The modification time does not cover these appends yet.
             None if segment.file().unwritten_bytes() > 0 => now.value(),
+            // It only stands for compacted offsets, and an import may have written it just now.
+            None if segment.holds_one_empty_batch() => 0,
             None => {
                 let modified =
                     fs::metadata(segment.path()).and_then(|metadata| metadata.modified()).at(segment.path())?;

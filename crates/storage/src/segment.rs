@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use vltava_host::fs::{self, File, FileExt};
+use vltava_host::fs::{self, File};
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, LOG_OVERHEAD};
 use vltava_types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -148,6 +148,10 @@ impl Segment {
         self.size.load(Ordering::Acquire)
     }
 
+    pub fn holds_one_empty_batch(&self) -> bool {
+        self.size() == HEADER_SIZE as u64
+    }
+
     pub fn largest_timestamp(&self) -> Option<TimeEntry> {
         *self.largest_timestamp.lock()
     }
@@ -186,7 +190,7 @@ impl Segment {
     /// [`Segment::set_size`]. If the disk is full, a part may have been written: see [`Segment::roll_back`].
     pub fn write(&self, bytes: &[u8]) -> Result<(), StorageError> {
         self.checked().on_append(self.size());
-        self.file.handle()?.write_all_at(bytes, self.size()).at_or_full(self.path())
+        self.file.write_all_at(bytes, self.size())
     }
 
     /// Where the segment and its indexes end.
@@ -344,9 +348,9 @@ impl Segment {
     /// Overwrites the leader epoch of the batch at `position`. The field follows the base offset and the length.
     /// Durable after the file's next flush.
     pub fn write_leader_epoch(&self, position: u64, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        let file = self.file.handle()?;
+        self.file.write_tail()?;
         self.file.tail().clear_cache();
-        file.write_all_at(&epoch.0.to_be_bytes(), position + LOG_OVERHEAD as u64).at(self.path())
+        self.file.write_all_at(&epoch.0.to_be_bytes(), position + LOG_OVERHEAD as u64)
     }
 
     pub fn order_error(&self, batch: &ScannedBatch) -> StorageError {
@@ -430,14 +434,15 @@ impl Segment {
     }
 
     /// The batch that an offset index entry points to, if it matches the entry. The index may be ahead of the reader,
-    /// or corrupt. A corrupt index only makes the search slower.
+    /// or corrupt. A corrupt index only makes the search slower. Up to release 3.9.0, Kafka indexed an append of several
+    /// batches with the position of the first and the offset of the last.
     fn indexed(&self, entry: OffsetEntry, end: u64) -> Result<Option<ScannedBatch>, StorageError> {
         let position = u64::from(entry.position);
         if end <= position {
             return Ok(None);
         }
         let batch = none_if_corrupt(self.scan(position, end, HEADER_SIZE).next())?;
-        Ok(batch.filter(|batch| batch.header.last_offset().value() == entry.offset))
+        Ok(batch.filter(|batch| batch.header.last_offset().value() <= entry.offset))
     }
 
     /// The position from which to search for records at or after `timestamp`: that of the last batch which the time

@@ -78,6 +78,12 @@ impl TransactionIndexFiles {
         Ok((files, entries))
     }
 
+    /// Lists the indexes of an imported log with their checksums, so that recovery trusts them. It does not sync.
+    pub fn adopt(directory: &Path, base_offsets: &BTreeSet<Offset>) -> Result<(), StorageError> {
+        let (files, path) = (Self::read(directory, base_offsets)?.0, directory.join(CHECKSUMS_FILE));
+        if files.is_inconsistent { fs::write(&path, files.listing()).at_or_full(&path) } else { Ok(()) }
+    }
+
     /// Makes the files hold exactly these entries, and touches only those that differ. Durable on return.
     pub fn write(&mut self, directory: &Path, entries: &Entries) -> Result<(), StorageError> {
         let path_of = |base_offset| file_path(directory, base_offset, TRANSACTION_INDEX_SUFFIX);

@@ -79,6 +79,12 @@ impl Log {
         let position = batch.map_or(segment.size(), |batch| batch.position);
         let new_end = segment.end_below(offset)?;
 
+        // It becomes the active segment.
+        segment
+            .files()
+            .into_iter()
+            .filter(|file| file.is_shared())
+            .try_for_each(|file| file.unshared(u64::MAX).map(drop))?;
         let directory = self.begin_truncation(index, new_end, new_end)?;
         let (kept, offsets) = (&self.segments[..=index], self.log_start_offset.min(new_end)..new_end);
         let loaded = load_producers(&self.directory, &mut self.snapshots, kept, position, offsets)?;

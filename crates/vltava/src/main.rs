@@ -13,6 +13,7 @@ mod demo;
 mod health;
 mod http;
 mod image;
+mod import_command;
 mod kubernetes;
 mod log_command;
 mod logging;
@@ -62,6 +63,10 @@ enum Command {
     /// List, export, adopt or drop the data that a broker on this machine has set aside.
     #[command(subcommand)]
     SetAside(set_aside_command::SetAsideCommand),
+    /// Preview, revert or finalize the takeover of a stopped Apache Kafka node's directories.
+    ///
+    /// The takeover itself happens when all nodes start with vltava.import.kafka=true.
+    ImportKafka(import_command::ImportArguments),
     #[command(flatten)]
     Connect(connect::Command),
     /// Run a schema registry in a process of its own, as a client of a cluster.
@@ -204,6 +209,7 @@ fn main() -> ExitCode {
         Command::Serve(arguments) => image::serve(&arguments),
         Command::SchemaRegistry { file } => settings::read_properties(&file).and_then(schema_registry::separate::run),
         Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
+        Command::ImportKafka(arguments) => import_command::run(&arguments, &mut Console::of_process()),
         Command::Health(arguments) => health::run(&arguments),
         Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(&arguments)),
         // The demo uses the terminal, so its brokers log to files.

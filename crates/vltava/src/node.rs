@@ -10,7 +10,10 @@
 mod directories;
 mod feature_levels;
 mod idle;
+#[cfg(feature = "binary")]
+pub mod import;
 mod initial_users;
+mod kafka_originals;
 mod late_broker;
 mod late_replicas;
 mod logged_errors;
@@ -35,6 +38,7 @@ use tokio::sync::watch;
 use vltava_broker::Broker;
 use vltava_broker::config::{BrokerConfig, HostPort, NodeListener, SecurityProtocol};
 use vltava_broker::controller::Controller;
+use vltava_broker::controller_listener::ControllerClients;
 use vltava_broker::lifecycle::{BrokerState, Lifecycle};
 use vltava_broker::replica_manager::ReplicaManager;
 use vltava_broker::security::Security;
@@ -51,6 +55,7 @@ use vltava_types::{BrokerId, IncarnationId};
 
 use directories::Directories;
 use idle::IdleMeter;
+use kafka_originals::KafkaOriginals;
 use late_broker::LateBroker;
 use late_replicas::LateReplicas;
 pub use logged_errors::ErrorRecorder;
@@ -82,6 +87,7 @@ pub struct Node {
     /// Tasks that only observe the node.
     monitors: Vec<JoinHandle<()>>,
     idle_meter: Option<Arc<IdleMeter>>,
+    kafka_originals: KafkaOriginals,
     /// See [`Reporter::observe`].
     _reported_view: Option<Arc<NodeView>>,
 }
@@ -89,6 +95,7 @@ pub struct Node {
 /// The node's listeners for clients and for other nodes.
 struct Listeners {
     clients: Arc<Server>,
+    controller_clients: Arc<ControllerClients>,
     security: Arc<Security>,
     /// The listeners that only other nodes use, spare connections to the voters, and the reloading of certificates.
     tasks: Vec<JoinHandle<()>>,
@@ -128,7 +135,7 @@ impl Node {
         vltava_broker::remote::store::open(&config).map_err(anyhow::Error::msg)?;
         security.install();
         security.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-        let preflight::Layout { metadata_log_dir, has_partitions } = layout?;
+        let preflight::Layout { metadata_log_dir, has_partitions, imported } = layout?;
         let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let directories = Directories::open(Arc::clone(&config), progress).await?;
@@ -174,6 +181,7 @@ impl Node {
             quorum_contact,
             monitors: vec![task::spawn(checks)],
             idle_meter: has_kafka_metrics.then(|| Arc::new(IdleMeter::start())),
+            kafka_originals: KafkaOriginals::default(),
             listeners,
             broker: None,
             feature_levels,
@@ -181,9 +189,13 @@ impl Node {
             _metadata_directory: metadata,
             _reported_view: None,
         };
+        if !imported.is_empty() {
+            node.monitors.push(task::spawn(node.kafka_originals.clone().measure(imported)));
+        }
+        let controller: Arc<dyn Controller> =
+            Arc::new(QuorumController::new(node.quorum.clone(), node.quorum_contact.clone()));
+        node.listeners.controller_clients.open(Arc::clone(&controller));
         if config.roles.broker {
-            let controller: Arc<dyn Controller> =
-                Arc::new(QuorumController::new(node.quorum.clone(), node.quorum_contact.clone()));
             let manager = ReplicaManager::open(Arc::clone(&config), Arc::clone(&controller), logs)
                 .await
                 .context("cannot open the logs")?;
@@ -259,6 +271,7 @@ impl Node {
             broker,
             security: Arc::clone(&self.listeners.security),
             idle_meter: self.idle_meter.clone(),
+            kafka_originals: self.kafka_originals.clone(),
         }
     }
 
@@ -307,17 +320,8 @@ impl Node {
 
 impl Listeners {
     async fn bind(config: &BrokerConfig, security: Arc<Security>, acceptor: Acceptor) -> anyhow::Result<Self> {
-        let mut tasks = Vec::new();
-        for NodeListener { name, bind, .. } in config.node_listeners() {
-            let Some(bind) = bind.filter(|_| config.listener(&name).is_none()) else { continue };
-            let host = if bind.host.is_empty() { "0.0.0.0" } else { &bind.host };
-            let socket = net::bind(host, bind.port)
-                .await
-                .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
-            let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
-            let accepting = gate.accept_nodes_or(socket, vltava_broker::controller_listener::refuse_client);
-            tasks.push(task::spawn(critical("listener for other nodes", accepting)));
-        }
+        let controller_clients = Arc::new(ControllerClients::new(config));
+        let mut tasks = listen_for_nodes(config, &security, &acceptor, &controller_clients).await?;
         let clients = Server::bind_secured(config, Arc::clone(&security), Some(acceptor.clone())).await?;
         if !config.is_voter()
             && config.peer_shares_client_port()
@@ -332,8 +336,32 @@ impl Listeners {
         if security.has_secured_listener() {
             tasks.push(task::spawn(critical("certificate reload", Arc::clone(&security).watch())));
         }
-        Ok(Self { clients: Arc::new(clients), security, tasks })
+        Ok(Self { clients: Arc::new(clients), controller_clients, security, tasks })
     }
+}
+
+/// Serves the controller listeners.
+async fn listen_for_nodes(
+    config: &BrokerConfig,
+    security: &Security,
+    acceptor: &Acceptor,
+    clients: &Arc<ControllerClients>,
+) -> anyhow::Result<Vec<JoinHandle<()>>> {
+    let mut tasks = Vec::new();
+    for NodeListener { name, bind, .. } in config.node_listeners() {
+        let Some(bind) = bind.filter(|_| config.listener(&name).is_none()) else { continue };
+        let host = if bind.host.is_empty() { "0.0.0.0" } else { &bind.host };
+        let socket = net::bind(host, bind.port)
+            .await
+            .with_context(|| format!("cannot bind listener {name} to {}", bind.bind_address()))?;
+        let gate = security.gate(&name, acceptor.clone()).expect("a bound node listener has a gate");
+        let (clients, listener) = (Arc::clone(clients), Arc::clone(security.listener(&name).expect("it has a gate")));
+        let accepting = gate.accept_nodes_and(socket, |connection, from| async move {
+            clients.serve(&listener, connection, from).await
+        });
+        tasks.push(task::spawn(critical("listener for other nodes", accepting)));
+    }
+    Ok(tasks)
 }
 
 /// Opens the listeners to clients once the controller has seen the broker catch up. Until then the broker has the

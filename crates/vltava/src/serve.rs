@@ -12,7 +12,7 @@ use crate::signals::Signals;
 use crate::zookeeper::{Discovery, uses_discovery};
 use crate::{image, schema_registry, settings};
 use tokio::sync::watch;
-use vltava::node::Node;
+use vltava::node::{Node, import};
 use vltava_host::{data_threads, task};
 use vltava_metadata::controller::CreateTopic;
 use vltava_storage::LoadProgress;
@@ -56,6 +56,7 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
     let registry_listener = schema_registry::bind(&mut config).await?;
     http::start(config.http.as_ref(), phases, crate::console::from_config(&config)?).await?;
     let start = async {
+        import::run_if_requested(&config).await?;
         let discovery = Discovery::start(&mut config).await?;
         anyhow::Ok((Node::start_observed(config, progress).await?, discovery))
     };

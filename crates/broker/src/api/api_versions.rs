@@ -2,7 +2,7 @@
 //! supported.
 
 use bytes::Bytes;
-use vltava_metadata::features;
+use vltava_metadata::{ClusterImage, features};
 use vltava_protocol::frame;
 use vltava_protocol::make;
 use vltava_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
@@ -17,50 +17,65 @@ use crate::schemas;
 pub const ACCESS: Access<ApiVersionsRequest> = Access::everyone();
 
 pub async fn handle(context: &RequestContext<'_>, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    let apis = ApiKey::ALL.iter().copied().filter(|api| is_served(*api));
+    let mut response = respond(&request, context.version, context.broker.node_id, &context.image, apis);
+    if response.error_code == ErrorCode::RebootstrapRequired.code() {
+        tracing::debug!(
+            peer = %context.connection.peer,
+            cluster_id = request.cluster_id.as_deref(),
+            node_id = request.node_id,
+            "a client wants another broker; check advertised.listeners if this repeats"
+        );
+    }
+    if !response.supported_features.is_empty() && context.client_id == Some(schemas::CLIENT_ID) {
+        let name = schemas::CONDITIONAL_APPEND.into();
+        response.supported_features.push(make!(SupportedFeatureKey { name, min_version: 1, max_version: 1 }));
+    }
+    response
+}
+
+/// The response of a listener that serves `apis`.
+pub fn respond(
+    request: &ApiVersionsRequest,
+    version: i16,
+    node_id: BrokerId,
+    image: &ClusterImage,
+    apis: impl IntoIterator<Item = ApiKey>,
+) -> ApiVersionsResponse {
     let names_itself_properly =
         is_software_name(&request.client_software_name) && is_software_name(&request.client_software_version);
     let names_half_a_target = request.cluster_id.is_some() != (request.node_id != BrokerId::NONE.value());
-    if (context.version >= 3 && !names_itself_properly) || names_half_a_target {
+    if (version >= 3 && !names_itself_properly) || names_half_a_target {
         return make!(ApiVersionsResponse { error_code: ErrorCode::InvalidRequest.code() });
     }
     // The client's metadata is stale if the address now leads to another broker or cluster (KIP-1242).
     if let Some(cluster_id) = &request.cluster_id
-        && (cluster_id.as_str() != context.image.cluster_id || BrokerId(request.node_id) != context.broker.node_id)
+        && (cluster_id.as_str() != image.cluster_id || BrokerId(request.node_id) != node_id)
     {
-        tracing::debug!(
-            peer = %context.connection.peer,
-            cluster_id = cluster_id.as_str(),
-            node_id = request.node_id,
-            "a client wants another broker; check advertised.listeners if this repeats"
-        );
         return make!(ApiVersionsResponse { error_code: ErrorCode::RebootstrapRequired.code() });
     }
 
-    let api_keys = ApiKey::ALL.iter().copied().filter(|api| is_served(*api)).map(describe).collect();
+    let api_keys = apis.into_iter().map(describe).collect();
     let mut response = make!(ApiVersionsResponse { api_keys });
-    if context.version >= 3 {
+    if version >= 3 {
         // Clients below version 4 cannot read a range that starts at 0 (KAFKA-17492).
         response.supported_features = features::ALL
             .iter()
             .chain([&features::METADATA_VERSION])
-            .filter(|feature| context.version >= 4 || feature.min_level > 0)
+            .filter(|feature| version >= 4 || feature.min_level > 0)
             .map(|feature| {
                 let name = feature.name.into();
                 make!(SupportedFeatureKey { name, min_version: feature.min_level, max_version: feature.max_level })
             })
             .collect();
-        if context.client_id == Some(schemas::CLIENT_ID) {
-            let name = schemas::CONDITIONAL_APPEND.into();
-            response.supported_features.push(make!(SupportedFeatureKey { name, min_version: 1, max_version: 1 }));
-        }
-        let finalized = context.image.features.iter().map(|(name, level)| (name.as_str(), *level));
+        let finalized = image.features.iter().map(|(name, level)| (name.as_str(), *level));
         response.finalized_features = finalized
             .chain([(features::METADATA_VERSION.name, features::METADATA_VERSION.max_level)])
             .map(|(name, level)| {
                 make!(FinalizedFeatureKey { name: name.into(), max_version_level: level, min_version_level: level })
             })
             .collect();
-        response.finalized_features_epoch = context.image.offset.value();
+        response.finalized_features_epoch = image.offset.value();
     }
     response
 }
@@ -76,7 +91,7 @@ pub fn too_new(correlation_id: i32) -> Bytes {
         .expect("an error code and one key fit version 0")
 }
 
-pub fn describe(api: ApiKey) -> ApiVersion {
+fn describe(api: ApiKey) -> ApiVersion {
     let versions = api.advertised_versions();
     make!(ApiVersion { api_key: api.code(), min_version: *versions.start(), max_version: *versions.end() })
 }

@@ -11,7 +11,7 @@ use crate::api::metadata::controller_id;
 
 /// Kafka's `EndpointType` (KIP-919).
 const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+pub const CONTROLLERS: i8 = 2;
 
 /// Only the authorized operations need a permission.
 pub const ACCESS: Access<DescribeClusterRequest> =
@@ -19,7 +19,7 @@ pub const ACCESS: Access<DescribeClusterRequest> =
 
 pub async fn handle(context: &AccessContext<'_>, request: DescribeClusterRequest) -> DescribeClusterResponse {
     if context.version >= 1 && request.endpoint_type != BROKERS {
-        return refuse(request.endpoint_type);
+        return refuse(context.version, request.endpoint_type, BROKERS);
     }
     let mut brokers = vec![];
     let include_fenced = context.version >= 2 && request.include_fenced_brokers;
@@ -47,14 +47,17 @@ pub async fn handle(context: &AccessContext<'_>, request: DescribeClusterRequest
     response
 }
 
-/// Controllers serve no Kafka clients.
-fn refuse(endpoint_type: i8) -> DescribeClusterResponse {
-    let (error, message) = if endpoint_type == CONTROLLERS {
-        let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type \
-                       CONTROLLER. Vltava does not support bootstrap.controllers; use bootstrap.servers.";
-        (ErrorCode::MismatchedEndpointType, message.to_owned())
+/// The response to a request for another endpoint type than the listener's.
+pub fn refuse(version: i16, wanted: i8, served: i8) -> DescribeClusterResponse {
+    let name = |endpoint_type| if endpoint_type == BROKERS { "BROKER" } else { "CONTROLLER" };
+    let (error, message) = if matches!(wanted, BROKERS | CONTROLLERS) {
+        let (served, wanted) = (name(served), name(wanted));
+        let message =
+            format!("The request was sent to an endpoint of type {served}, but we wanted an endpoint of type {wanted}");
+        (ErrorCode::MismatchedEndpointType, message)
     } else {
-        (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {endpoint_type}"))
+        (ErrorCode::UnsupportedEndpointType, format!("Unsupported endpoint type {wanted}"))
     };
+    let error = if version == 0 { ErrorCode::InvalidRequest } else { error };
     make!(DescribeClusterResponse { error_code: error.code(), error_message: Some(message.into()) })
 }

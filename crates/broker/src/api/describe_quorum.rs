@@ -15,7 +15,7 @@ use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::RequestContext;
 use crate::api::access::Access;
-use crate::controller::{QuorumStatus, ReplicaStatus};
+use crate::controller::{Controller, QuorumStatus, ReplicaStatus};
 use crate::topic_creation::CLUSTER_METADATA_TOPIC;
 
 /// The request carries no timeout. An election takes less than this.
@@ -25,7 +25,16 @@ pub const ACCESS: Access<DescribeQuorumRequest> =
     Access::cluster(Operation::Describe, |_, _, error| make!(DescribeQuorumResponse { error_code: error.code() }));
 
 pub async fn handle(context: &RequestContext<'_>, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let controller = &context.broker.controller;
+    respond(&request, context.version, &*context.broker.controller, &context.image).await
+}
+
+/// The response to a caller that may describe the cluster.
+pub async fn respond(
+    request: &DescribeQuorumRequest,
+    version: i16,
+    controller: &dyn Controller,
+    image: &ClusterImage,
+) -> DescribeQuorumResponse {
     let asked = controller.leader_quorum_status(Instant::now() + TIMEOUT).await;
     let status = asked.unwrap_or_else(|_unavailable| QuorumStatus { leader: None, ..controller.quorum_status() });
     let asks_rightly = matches!(&request.topics[..], [topic]
@@ -33,14 +42,14 @@ pub async fn handle(context: &RequestContext<'_>, request: DescribeQuorumRequest
             && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            if asks_rightly { describe(context.version, &status) } else { unknown(partition.partition_index) }
+            if asks_rightly { describe(version, &status) } else { unknown(partition.partition_index) }
         });
         make!(TopicData { topic_name: topic.topic_name.clone(), partitions: partitions.collect() })
     });
     let mut response = make!(DescribeQuorumResponse { topics: topics.collect() });
-    if context.version >= 2 && asks_rightly {
+    if version >= 2 && asks_rightly {
         let members = status.voters.iter().chain(&status.observers);
-        response.nodes = members.map(|member| node(&context.image, member.node_id)).collect();
+        response.nodes = members.map(|member| node(image, member.node_id)).collect();
     }
     response
 }

@@ -209,7 +209,7 @@ async fn handle_requests<R: AsyncRead + Unpin>(
             () = stopped(stopping) => return Ok(()),
             logged_in = Session::log_in(Channel { broker, info, frames, responses }, &config) => logged_in?,
         };
-        principal = session.insert(logged_in).principal.clone();
+        principal = session.insert(logged_in).login.principal.clone();
     }
     let mut discovery = Discovery::new(broker);
     let share_sessions = ConnectionGuard::new(broker);

@@ -1,100 +1,273 @@
-//! Rejects Kafka clients on a controller listener, with advice to connect to a broker.
+//! Serves admin clients that set `bootstrap.controllers` (KIP-919), which works while the brokers are down.
 //!
-//! Kafka's controllers serve admin clients that set `bootstrap.controllers` (KIP-919). Ours do not. A client treats a
-//! closed connection as transient and retries until its timeout, so it gets an error that it treats as fatal:
-//! UNSUPPORTED_ENDPOINT_TYPE for DescribeCluster, or SASL_AUTHENTICATION_FAILED for a login. No request body is decoded
-//! and no state is read, so the client need not authenticate.
+//! A controller listener describes the controllers, the quorum and the features, and changes nothing. It uses the
+//! listener's TLS and SASL, and the cluster's ACLs. A session that expires ends its connection.
 
-use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::Semaphore;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use vltava_acl::{Authorizer, Operation, Requester, Resource};
+use vltava_host::net::slots::Slots;
+use vltava_metadata::ClusterImage;
+use vltava_peer::listener::SecuredListener;
 use vltava_peer::transport::Transport;
 use vltava_protocol::frame::{self, Header, Incoming};
 use vltava_protocol::make;
+use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use vltava_protocol::messages::{
-    ApiVersionsResponse, DescribeClusterResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumResponse, SaslHandshakeResponse,
 };
 use vltava_protocol::versions::ApiKey;
-use vltava_types::ErrorCode;
+use vltava_security::{AUDIT, Principal};
+use vltava_types::{BrokerId, ErrorCode};
 
-use crate::api::api_versions;
+use crate::api::describe_cluster::{self, CONTROLLERS};
+use crate::api::{ConnectionInfo, api_versions, describe_quorum};
+use crate::authorizer::configured_authorizer;
+use crate::config::BrokerConfig;
+use crate::controller::Controller;
+use crate::network::conversation::{Conversation, Failure, Line, encode};
 
-const ADVICE: &str = "This is a controller listener, and Vltava's controllers do not serve Kafka clients. Use \
-                      bootstrap.servers (--bootstrap-server) with a broker's address instead of bootstrap.controllers: \
-                      any broker forwards requests to the controller.";
+const SERVED: [ApiKey; 5] = [
+    ApiKey::SaslHandshake,
+    ApiKey::ApiVersions,
+    ApiKey::SaslAuthenticate,
+    ApiKey::DescribeQuorum,
+    ApiKey::DescribeCluster,
+];
 
-const ADVERTISED: [ApiKey; 4] =
-    [ApiKey::SaslHandshake, ApiKey::ApiVersions, ApiKey::SaslAuthenticate, ApiKey::DescribeCluster];
-
-/// Further clients are disconnected without an explanation.
-const MAX_CLIENTS: usize = 32;
-const MAX_REQUESTS: usize = 8;
+/// A further client replaces the oldest.
+const MAX_CLIENTS: usize = 64;
 /// Enough for an OAUTHBEARER token.
-const MAX_REQUEST_BYTES: u32 = 64 * 1024;
-const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REQUEST_BYTES: usize = 64 * 1024;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-static CLIENTS: Semaphore = Semaphore::const_new(MAX_CLIENTS);
+/// The clients of a node's controller listeners.
+pub struct ControllerClients {
+    node_id: BrokerId,
+    authorizer: Option<Authorizer>,
+    max_idle: Duration,
+    controller: OnceLock<Arc<dyn Controller>>,
+    slots: Mutex<Slots>,
+}
 
-/// Answers and closes a connection that is not from another node. `first_bytes` were read from it already.
-pub async fn refuse_client(mut connection: Transport, first_bytes: Vec<u8>, from: SocketAddr) {
-    if first_bytes.first_chunk().is_none_or(|length| u32::from_be_bytes(*length) > MAX_REQUEST_BYTES) {
-        return tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
+struct Client<'a> {
+    node: &'a ControllerClients,
+    controller: &'a dyn Controller,
+    info: ConnectionInfo,
+    principal: Principal,
+    transport: Transport,
+    /// Read from `transport` already.
+    first_bytes: &'a [u8],
+}
+
+impl ControllerClients {
+    /// Clients are disconnected until [`Self::open`].
+    #[must_use]
+    pub fn new(config: &BrokerConfig) -> Self {
+        Self {
+            node_id: config.node_id,
+            authorizer: configured_authorizer(config),
+            max_idle: config.network.connections_max_idle.unwrap_or(Duration::MAX),
+            controller: OnceLock::new(),
+            slots: Mutex::new(Slots::new(MAX_CLIENTS)),
+        }
     }
-    let Ok(_permit) = CLIENTS.try_acquire() else { return };
-    tracing::warn!(%from, "refused a Kafka client on a controller listener; clients must connect to a broker");
-    if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, answer(&mut connection, &first_bytes)).await {
-        tracing::debug!(%from, %error, "closed a client's connection to a controller listener");
+
+    /// Begins to serve clients. The node must be part of a cluster.
+    pub fn open(&self, controller: Arc<dyn Controller>) {
+        self.controller.get_or_init(|| controller);
+    }
+
+    /// Serves a connection that is not from another node. `principal` is that of its certificate, and `first_bytes`
+    /// were read from it already.
+    pub async fn serve(
+        &self,
+        listener: &SecuredListener,
+        (transport, principal, first_bytes): (Transport, Principal, Vec<u8>),
+        peer: SocketAddr,
+    ) {
+        if !is_request(&first_bytes) {
+            return tracing::warn!(from = %peer, ?first_bytes, "closed a connection that is not from another node");
+        }
+        let Some(controller) = self.controller.get() else { return };
+        let info = ConnectionInfo { peer, listener: listener.name().to_owned() };
+        let mut client =
+            Client { node: self, controller: &**controller, info, principal, transport, first_bytes: &first_bytes };
+        let slot = self.slots.lock().await.take().await;
+        slot.unless_evicted(Box::pin(client.serve(listener))).await;
+        let _ = timeout(WRITE_TIMEOUT, client.transport.shutdown()).await;
     }
 }
 
-async fn answer(connection: &mut (impl AsyncRead + AsyncWrite + Unpin), first_bytes: &[u8]) -> io::Result<()> {
-    let (reader, mut writer) = tokio::io::split(connection);
-    let mut reader = tokio::io::AsyncReadExt::chain(first_bytes, reader);
-    for _ in 0..MAX_REQUESTS {
-        let length = reader.read_u32().await?;
+impl Client<'_> {
+    /// Returns when the connection is to be closed.
+    async fn serve(&mut self, listener: &SecuredListener) -> Option<()> {
+        let mut expires_at = None;
+        if let Some(sasl) = listener.sasl() {
+            let info = self.info.clone();
+            match Conversation::new(self, sasl, None).run(&info, None).await {
+                Ok(login) => (self.principal, expires_at) = (login.principal, login.expires_at),
+                Err(failure) => {
+                    let response = failure?.response;
+                    sleep(sasl.failure_delay()).await;
+                    self.send(response?).await;
+                    return None;
+                }
+            }
+        }
+        loop {
+            let request = timeout(self.node.max_idle, self.read_frame()).await.ok()?.ok()?;
+            if expires_at.is_some_and(|at| at <= Instant::now()) {
+                return None;
+            }
+            let response = match frame::read_header(request).ok()? {
+                // The client renews its session, which it does on a new connection.
+                Incoming::Request { header, .. } if header.api == ApiKey::SaslHandshake && expires_at.is_some() => None,
+                Incoming::Request { header, body } => self.respond(&header, body).await,
+                Incoming::ApiVersionsTooNew { correlation_id } => Some(api_versions::too_new(correlation_id)),
+                Incoming::NotBuilt { .. } => None,
+            };
+            self.send(response?).await;
+        }
+    }
+
+    async fn respond(&self, header: &Header, body: Bytes) -> Option<Bytes> {
+        let (image, version) = (self.image(), header.version);
+        Some(match header.api {
+            ApiKey::ApiVersions => {
+                let request = frame::decode_body(header, body).ok()?;
+                encode(header, &api_versions::respond(&request, version, self.node.node_id, &image, SERVED))
+            }
+            ApiKey::SaslHandshake => {
+                encode(header, &make!(SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.code() }))
+            }
+            // As in Kafka, the controllers' addresses need a higher permission than the brokers'.
+            ApiKey::DescribeCluster => match self.authorize(header, &image, Operation::Alter) {
+                Ok(()) => {
+                    encode(header, &self.describe_cluster(&frame::decode_body(header, body).ok()?, version, &image))
+                }
+                Err(error) => encode(header, &make!(DescribeClusterResponse { error_code: error.code() })),
+            },
+            ApiKey::DescribeQuorum => match self.authorize(header, &image, Operation::Describe) {
+                Ok(()) => {
+                    let request = frame::decode_body(header, body).ok()?;
+                    encode(header, &describe_quorum::respond(&request, version, self.controller, &image).await)
+                }
+                Err(error) => encode(header, &make!(DescribeQuorumResponse { error_code: error.code() })),
+            },
+            api => {
+                let (from, api) = (self.info.peer, api.name());
+                tracing::warn!(%from, api, "a controller listener does not serve this request; send it to a broker");
+                return None;
+            }
+        })
+    }
+
+    fn describe_cluster(
+        &self,
+        request: &DescribeClusterRequest,
+        version: i16,
+        image: &ClusterImage,
+    ) -> DescribeClusterResponse {
+        if request.endpoint_type != CONTROLLERS {
+            return describe_cluster::refuse(version, request.endpoint_type, CONTROLLERS);
+        }
+        let voters = self.controller.voters().endpoints;
+        let leader = self.controller.quorum_status().leader.filter(|leader| voters.contains_key(leader));
+        let nodes = voters.iter().map(|(id, endpoint)| {
+            let (host, port) = (endpoint.host.as_str().into(), endpoint.port.into());
+            make!(DescribeClusterBroker { broker_id: id.value(), host, port })
+        });
+        let mut response = make!(DescribeClusterResponse {
+            endpoint_type: CONTROLLERS,
+            cluster_id: image.cluster_id.as_str().into(),
+            controller_id: leader.unwrap_or(BrokerId::NONE).value(),
+            brokers: nodes.collect(),
+        });
+        if request.include_cluster_authorized_operations {
+            response.cluster_authorized_operations = match &self.node.authorizer {
+                Some(authorizer) => authorizer.authorized_operations(&image.acls, self.requester(), Resource::CLUSTER),
+                None => Operation::bit_field(Resource::CLUSTER.resource_type.operations().iter().copied()),
+            };
+        }
+        response
+    }
+
+    /// Records a denial in the audit log.
+    fn authorize(&self, header: &Header, image: &ClusterImage, operation: Operation) -> Result<(), ErrorCode> {
+        let Some(authorizer) = &self.node.authorizer else { return Ok(()) };
+        let decision = authorizer.decide(&image.acls, self.requester(), operation, Resource::CLUSTER);
+        if decision.is_allowed() {
+            return Ok(());
+        }
+        tracing::info!(
+            target: AUDIT,
+            principal = self.principal.as_str(),
+            peer = %self.info.peer,
+            listener = self.info.listener,
+            client_id = header.client_id.as_deref(),
+            api = header.api.name(),
+            operation = operation.name(),
+            resource_type = Resource::CLUSTER.resource_type.name(),
+            resource = Resource::CLUSTER.name,
+            reason = %decision,
+            "denied"
+        );
+        Err(ErrorCode::ClusterAuthorizationFailed)
+    }
+
+    fn requester(&self) -> Requester<'_> {
+        Requester { principal: self.principal.as_str(), address: self.info.peer.ip() }
+    }
+
+    fn image(&self) -> Arc<ClusterImage> {
+        Arc::clone(&self.controller.images().borrow())
+    }
+}
+
+impl Line for Client<'_> {
+    async fn read_frame(&mut self) -> Result<Bytes, Failure> {
+        let mut reader = (&mut self.first_bytes).chain(&mut self.transport);
+        let length = reader.read_u32().await.map_err(|_| Failure::disconnect())? as usize;
         if length > MAX_REQUEST_BYTES {
-            break;
+            return Err(Failure::new(format!("a frame of {length} bytes exceeds the limit of {MAX_REQUEST_BYTES}")));
         }
-        let mut request = vec![0; length as usize];
-        reader.read_exact(&mut request).await?;
-        let Some(response) = respond(request.into()) else { break };
-        writer.write_all(&response).await?;
-        writer.flush().await?;
+        let mut frame = vec![0; length];
+        reader.read_exact(&mut frame).await.map_err(|_| Failure::disconnect())?;
+        Ok(frame.into())
     }
-    writer.shutdown().await
+
+    /// After a failure, the next read fails too.
+    async fn send(&mut self, frame: Bytes) {
+        if self.transport.write_all(&frame).await.is_ok() {
+            let _ = self.transport.flush().await;
+        }
+    }
+
+    async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure> {
+        let request = frame::decode_body(header, body)?;
+        let response = api_versions::respond(&request, header.version, self.node.node_id, &self.image(), SERVED);
+        self.send(encode(header, &response)).await;
+        Ok(response.error_code == ErrorCode::None.code())
+    }
+
+    async fn wait_for_turn(&mut self) -> Arc<ClusterImage> {
+        self.image()
+    }
 }
 
-fn respond(request: Bytes) -> Option<Bytes> {
-    let Header { api, version, correlation_id, .. } = match frame::read_header(request).ok()? {
-        Incoming::Request { header, .. } => header,
-        Incoming::ApiVersionsTooNew { correlation_id } => return Some(api_versions::too_new(correlation_id)),
-        Incoming::NotBuilt { .. } => return None,
-    };
-    let error_message = Some(ADVICE.into());
-    let encoded = match api {
-        ApiKey::ApiVersions => {
-            let response = make!(ApiVersionsResponse { api_keys: ADVERTISED.map(api_versions::describe).into() });
-            frame::encode_response(api, version, correlation_id, &response)
-        }
-        // Any mechanism is accepted, because only the next response can carry a message.
-        ApiKey::SaslHandshake if version >= 1 => {
-            frame::encode_response(api, version, correlation_id, &SaslHandshakeResponse::default())
-        }
-        ApiKey::SaslAuthenticate => {
-            let error_code = ErrorCode::SaslAuthenticationFailed.code();
-            let response = make!(SaslAuthenticateResponse { error_code, error_message });
-            frame::encode_response(api, version, correlation_id, &response)
-        }
-        ApiKey::DescribeCluster => {
-            let error_code = ErrorCode::UnsupportedEndpointType.code();
-            let response = make!(DescribeClusterResponse { error_code, error_message });
-            frame::encode_response(api, version, correlation_id, &response)
-        }
-        _ => return None,
-    };
-    encoded.ok()
+fn is_request(first_bytes: &[u8]) -> bool {
+    first_bytes.first_chunk().is_some_and(|length| u32::from_be_bytes(*length) as usize <= MAX_REQUEST_BYTES)
+}
+
+/// Closes a connection that is not from another node.
+#[deprecated(note = "use `ControllerClients`, which serves admin clients")]
+pub async fn refuse_client(_connection: Transport, first_bytes: Vec<u8>, from: SocketAddr) {
+    tracing::warn!(%from, ?first_bytes, "closed a connection that is not from another node");
 }

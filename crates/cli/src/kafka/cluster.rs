@@ -7,10 +7,9 @@ use vltava_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use vltava_protocol::versions::ApiKey;
 
 use super::broker_api_versions;
-use super::connection::reach;
+use super::connection::{CONTROLLERS, describe_nodes, reach_either};
 use super::exceptions::java_text;
 use super::subcommands::{Argument, Command, Grammar, Parsed, Request, option, switch};
-use crate::bootstrap::Target;
 use crate::console::Console;
 use crate::error::Failure;
 
@@ -19,7 +18,8 @@ pub(super) const CANNOT_UNREGISTER_CONTROLLERS: &str =
 
 const SERVER: Argument =
     option("--bootstrap-server", "-b", "The bootstrap brokers, as host:port, separated by commas.");
-const CONTROLLER: Argument = option("--bootstrap-controller", "-C", "Not supported: ask the brokers.");
+const CONTROLLER: Argument =
+    option("--bootstrap-controller", "-C", "The controllers, as host:port, separated by commas. They only describe.");
 const CONFIG: Argument = option("--config", "", "The old name of --command-config.");
 const COMMAND_CONFIG: Argument = option("--command-config", "-c", "A properties file with settings of the client.");
 const ID: Argument = option("--id", "-i", "The id.");
@@ -76,7 +76,7 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     let failed = |error| Failure::Message(java_text(&error));
     match (parsed.command, id) {
         ("cluster-id", _) => {
-            let cluster = admin.describe_cluster(false).await.map_err(failed)?;
+            let cluster = describe_nodes(&mut admin, &parsed).await.map_err(failed)?;
             console.line(format_args!("Cluster ID: {}", cluster.cluster_id))?;
         }
         ("unregister", Some(id)) => {
@@ -96,9 +96,12 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
             console.line(format_args!("Controller {id} is no longer registered."))?;
         }
         ("list-endpoints", _) => {
-            let is_all = parsed.has("--include-fenced-brokers");
-            let cluster = admin.describe_cluster(is_all).await.map_err(failed)?;
-            console.text(endpoints(&cluster.brokers))?;
+            let cluster = describe_nodes(&mut admin, &parsed).await.map_err(failed)?;
+            console.text(if parsed.has(CONTROLLERS) {
+                controllers(&cluster.brokers)
+            } else {
+                endpoints(&cluster.brokers)
+            })?;
         }
         ("api-versions", _) => broker_api_versions::print(&mut admin, console).await?,
         _ => return Err(GRAMMAR.refuse("argument --id/-i is required")),
@@ -119,10 +122,6 @@ pub(super) async fn can_unregister_controllers(admin: &mut Admin) -> Result<bool
 
 pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Console<'_>) -> Result<Admin, Failure> {
     grammar.require(parsed, &["--bootstrap-server", "--bootstrap-controller"])?;
-    if parsed.has("--bootstrap-controller") {
-        let message = "--bootstrap-controller is not supported: any broker answers for its controller";
-        return Err(Failure::Message(message.to_owned()));
-    }
     if parsed.has("--config") {
         if parsed.has("--command-config") {
             let message = "--config and --command-config cannot be specified together.";
@@ -133,12 +132,26 @@ pub(super) async fn connect(grammar: &Grammar, parsed: &Parsed, console: &mut Co
         )?;
     }
     let config = parsed.value("--config").or(parsed.value("--command-config"));
-    let connection = Target::new(parsed.value("--bootstrap-server").unwrap_or_default(), config)?;
-    reach(&connection, console).await
+    reach_either(parsed, config, console).await
+}
+
+fn host_width(nodes: &[DescribeClusterBroker]) -> usize {
+    nodes.iter().map(|node| node.host.len()).max().unwrap_or(100)
+}
+
+fn controllers(nodes: &[DescribeClusterBroker]) -> String {
+    let host_width = host_width(nodes);
+    let row = |id: &str, host: &str, port: &str, rack: &str, kind: &str| {
+        format!("{id:<10} {host:<host_width$} {port:<10} {rack:<10} {kind:<15}\n")
+    };
+    let rows = nodes
+        .iter()
+        .map(|node| row(&node.broker_id.to_string(), &node.host, &node.port.to_string(), "null", "controller"));
+    [row("ID", "HOST", "PORT", "RACK", "ENDPOINT_TYPE")].into_iter().chain(rows).collect()
 }
 
 fn endpoints(brokers: &[DescribeClusterBroker]) -> String {
-    let host_width = brokers.iter().map(|broker| broker.host.len()).max().unwrap_or(100);
+    let host_width = host_width(brokers);
     let rack_width =
         brokers.iter().filter_map(|broker| broker.rack.as_ref()).map(|rack| rack.len()).max().unwrap_or(10);
     let mut text = String::new();

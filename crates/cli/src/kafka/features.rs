@@ -22,7 +22,7 @@ const GRAMMAR: Grammar = Grammar {
     purpose: "Describes and changes feature levels.",
     arguments: &[
         option("--bootstrap-server", "", "A comma-separated list of brokers, as host:port."),
-        option("--bootstrap-controller", "", "Not supported: ask the brokers."),
+        option("--bootstrap-controller", "", "The controllers, as host:port, separated by commas. They only describe."),
         option("--command-config", "", "A properties file with settings of the client."),
     ],
     commands: &[

@@ -9,7 +9,7 @@ use vltava_protocol::messages::WireId as _;
 use vltava_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
 use vltava_types::{HostPort, Uuid};
 
-use super::connection::reach;
+use super::connection::{describe_nodes, needs_broker, reach_either};
 use super::exceptions::java_text;
 use super::subcommands::{Command, Grammar, Request, option, switch};
 use crate::bootstrap::Target;
@@ -21,7 +21,7 @@ const GRAMMAR: Grammar = Grammar {
     purpose: "This tool describes kraft metadata quorum status.",
     arguments: &[
         option("--bootstrap-server", "", "The bootstrap brokers, as host:port, separated by commas."),
-        option("--bootstrap-controller", "", "Not supported: ask the brokers."),
+        option("--bootstrap-controller", "", "The controllers, as host:port, separated by commas. They only describe."),
         option("--command-config", "", "A properties file with settings of the client."),
     ],
     commands: &[
@@ -62,15 +62,13 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
     };
     GRAMMAR.require(&parsed, &["--bootstrap-server", "--bootstrap-controller"])?;
     let refuse = |message: &str| Err(Failure::Message(message.to_owned()));
-    if parsed.has("--bootstrap-controller") {
-        return refuse("--bootstrap-controller is not supported: any broker answers for its controller");
-    }
-    let bootstrap = parsed.value("--bootstrap-server").unwrap_or_default();
-    let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
-    match parsed.command {
-        "add-controller" => return controllers::add(&parsed, &connection, console).await,
-        "remove-controller" => return controllers::remove(&parsed, &connection, console).await,
-        _ => {}
+    if parsed.command != "describe" {
+        let bootstrap = parsed.value("--bootstrap-server").ok_or_else(needs_broker)?;
+        let connection = Target::new(bootstrap, parsed.value("--command-config"))?;
+        return match parsed.command {
+            "add-controller" => controllers::add(&parsed, &connection, console).await,
+            _ => controllers::remove(&parsed, &connection, console).await,
+        };
     }
     let (is_status, is_replication) = (parsed.has("--status"), parsed.has("--replication"));
     match (is_status, is_replication) {
@@ -85,14 +83,14 @@ pub async fn run(arguments: &[String], console: &mut Console<'_>) -> Result<u8, 
         }
         _ => {}
     }
-    let mut admin = reach(&connection, console).await?;
+    let mut admin = reach_either(&parsed, parsed.value("--command-config"), console).await?;
     let failed = |error| Failure::Message(java_text(&error));
     let answer = admin.describe_quorum().await.map_err(failed)?;
     let Some(quorum) = answer.topics.first().and_then(|topic| topic.partitions.first()) else {
         return refuse("the broker's response does not describe the metadata quorum");
     };
     if is_status {
-        let cluster = admin.describe_cluster(false).await.map_err(failed)?;
+        let cluster = describe_nodes(&mut admin, &parsed).await.map_err(failed)?;
         console.text(status(&cluster.cluster_id, quorum, &answer.nodes))?;
     } else {
         let now = parsed.has("--human-readable").then(|| clock::now().value());

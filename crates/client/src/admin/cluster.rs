@@ -70,7 +70,16 @@ pub struct ConfigChange {
 impl Admin {
     /// Lists the brokers in order of id, optionally including fenced ones.
     pub async fn describe_cluster(&mut self, include_fenced: bool) -> Result<DescribeClusterResponse, AdminError> {
-        let request = make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers: include_fenced });
+        self.describe_nodes(make!(DescribeClusterRequest { endpoint_type: 1, include_fenced_brokers: include_fenced }))
+            .await
+    }
+
+    /// Lists the controllers in order of id. The bootstrap addresses must be controller listeners.
+    pub async fn describe_controllers(&mut self) -> Result<DescribeClusterResponse, AdminError> {
+        self.describe_nodes(make!(DescribeClusterRequest { endpoint_type: 2 })).await
+    }
+
+    async fn describe_nodes(&mut self, request: DescribeClusterRequest) -> Result<DescribeClusterResponse, AdminError> {
         let mut cluster = self
             .call(To::Any, DESCRIBE_CLUSTER_VERSION, &request, |response| {
                 ApiError::check(response.error_code, response.error_message.as_ref())

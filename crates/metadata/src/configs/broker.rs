@@ -544,6 +544,15 @@ const GENERAL: &[ConfigDef] = &[
         .between(0, 256)
         .honoured()
         .doc("The threads for client connections and replica streams. With 0, one less than the cores, from 1 to 16."),
+    boolean("vltava.import.kafka", "false", Medium)
+        .honoured()
+        .doc("Whether a start takes over directories of a stopped Apache Kafka node. Otherwise it refuses them."),
+    list("vltava.import.leave.behind", "", Low)
+        .honoured()
+        .doc("What an import goes on without, of queues, tiered-segments and delegation-tokens."),
+    list("vltava.import.lost.nodes", "", Low)
+        .honoured()
+        .doc("The ids of Kafka's nodes whose disks are gone for good, so that an import does not wait for them."),
     boolean("vltava.io.uring.enable", "true", Low)
         .honoured()
         .doc("Whether a broker with one log directory commits its journal through io_uring, where that is available."),

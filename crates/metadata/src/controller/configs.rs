@@ -74,6 +74,12 @@ pub(super) fn check_topic_features(image: &ClusterImage, configs: &ConfigImage) 
     }
 }
 
+/// Checks one config as if it were set on a resource that has no others.
+pub fn check_config(resource: &ConfigResource, name: &str, value: &str) -> Result<(), ControllerError> {
+    let name = name.to_owned();
+    check_configs(resource, &ConfigImage::from([(name.clone(), value.to_owned())]), &[&name])
+}
+
 /// Checks operations as if they were applied to a topic that has no configs of its own.
 pub fn check_topic_operations(operations: &[ConfigOperation]) -> Result<(), ControllerError> {
     check_topic_configs(&altered(&ConfigResource::Topic(TopicId::ZERO), &ConfigImage::new(), operations, false)?)

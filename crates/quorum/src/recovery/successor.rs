@@ -49,6 +49,12 @@ pub async fn check_quorum_is_down(config: &QuorumConfig, log: &SurvivingLog) -> 
     }
 }
 
+/// Whether a node at one of these addresses runs with a log of this cluster that began with a recovery.
+pub async fn has_recovered_node(endpoints: &BTreeSet<Endpoint>, cluster_id: &str) -> bool {
+    let mut others = ask(endpoints).await.into_iter().map(|answer| answer.description);
+    others.any(|other| other.cluster_id == cluster_id && has_recovery_between(0, other.term))
+}
+
 /// Fails if a node that the settings or the membership name is a successor.
 pub(crate) async fn check_known_nodes(identity: &Identity, raft: &Raft) -> Result<(), SeparateCluster> {
     let membership = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await;

@@ -156,7 +156,7 @@ fn partitions(log_dir: &Path, inspection: &mut Inspection) -> Result<Vec<(Partit
             Entry::Empty | Entry::Foreign => {
                 inspection.note(&path, "not a partition's directory; the broker ignores it")
             }
-            Entry::MetadataLog | Entry::NoDirectory => {}
+            Entry::MetadataLog | Entry::KafkaOriginals | Entry::NoDirectory => {}
         }
     }
     found.sort();

@@ -136,6 +136,8 @@ struct Indexes {
     offset_index: Option<OffsetIndex>,
     time_index: Option<TimeIndex>,
     next_offset_entry: u64,
+    /// Whether a batch has begun at the position of that entry.
+    is_within_entry: bool,
     next_time_entry: u64,
     largest_timestamp: i64,
     offset_problem: Option<String>,
@@ -178,6 +180,7 @@ impl Indexes {
             offset_problem: None,
             time_problem: None,
             next_offset_entry: 0,
+            is_within_entry: false,
             next_time_entry: 0,
             largest_timestamp: i64::MIN,
             directory: directory.to_owned(),
@@ -205,7 +208,12 @@ impl Indexes {
             && let Some(entry) = self.offset_entry()?
             && u64::from(entry.position) <= batch.position
         {
-            if u64::from(entry.position) != batch.position || entry.offset != header.last_offset().value() {
+            // Up to release 3.9.0, Kafka indexed several batches with the position of the first and the offset of the last.
+            self.is_within_entry |= u64::from(entry.position) == batch.position;
+            if self.is_within_entry && header.last_offset().value() < entry.offset {
+                break;
+            }
+            if !std::mem::take(&mut self.is_within_entry) || entry.offset != header.last_offset().value() {
                 self.offset_problem = Some(format!(
                     "its entry for offset {} points to position {}, but no batch there ends with that offset",
                     entry.offset, entry.position

@@ -6,7 +6,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use vltava_host::fs::{self, FileExt};
+use vltava_host::fs;
 use vltava_protocol::batch::batches;
 
 use super::format::Entry;
@@ -56,7 +56,7 @@ impl Target {
         // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the disk
         // does not.
         let bytes = run.iter().map(|entry| &entry.bytes[..]).collect::<Vec<_>>().concat();
-        self.file.handle()?.write_all_at(&bytes, position).at_or_full(self.path())?;
+        self.file.write_all_at(&bytes, position)?;
         self.length = self.length.max(position + bytes.len() as u64);
         self.scan_from = position;
         Ok(true)

@@ -38,10 +38,10 @@ impl LazyFile {
         if self.unwritten_bytes() == 0 { Ok(()) } else { block_in_place(|| self.write_unwritten()) }
     }
 
-    /// Shortens the file and its tail to `length` bytes. Needs no free space.
+    /// Shortens the file and its tail to `length` bytes. Needs no free space, unless the file is shared.
     pub fn truncate(&self, length: u64) -> Result<(), StorageError> {
         let _writing = self.writing.lock();
-        let file = self.descriptor()?;
+        let file = self.unshared(length)?;
         let mut tail = self.tail();
         tail.truncate(length);
         let written_length = tail.unwritten().map_or(length, |unwritten| unwritten.start);

@@ -28,6 +28,8 @@ pub(crate) enum Entry {
     /// The target of a move between log directories. The name is [`PartitionName::shortened`].
     Future(PartitionName),
     MetadataLog,
+    /// What an import has kept of Apache Kafka's directory.
+    KafkaOriginals,
     /// A directory that the broker did not create.
     Foreign,
     /// A file, a dangling link, or nothing.
@@ -46,6 +48,8 @@ impl Entry {
         }
         Ok(if name == METADATA_TOPIC_DIRECTORY {
             Self::MetadataLog
+        } else if name.starts_with(crate::import::ORIGINALS) && partition.is_none() && !name.contains('.') {
+            Self::KafkaOriginals
         } else if let Some(partition) = partition {
             Self::by_contents(path, partition)?
         } else if parse_unique_name(name, DELETE_SUFFIX).is_some() {

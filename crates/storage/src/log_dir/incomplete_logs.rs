@@ -259,7 +259,7 @@ fn remove_marker_durably(log_dir: &LogDir) -> Result<(), StorageError> {
     log_dir.sync()
 }
 
-pub(super) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
+pub(crate) fn mark_metadata_replaced(directory: &Path) -> Result<(), StorageError> {
     let replaced = directory.join(REPLACED_METADATA_FILE);
     fs::write_atomically(&replaced, b"").at_or_full(&replaced)
 }

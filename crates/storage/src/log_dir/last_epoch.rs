@@ -3,6 +3,8 @@
 //! The controller compares it with the broker's last registration. A directory from an earlier run, such as a backup,
 //! is consistent in itself and has no other sign of its age.
 
+use std::path::Path;
+
 use vltava_host::fs;
 use vltava_types::BrokerEpoch;
 
@@ -22,7 +24,11 @@ impl LogDir {
 
     /// Durable on return.
     pub fn write_last_broker_epoch(&self, epoch: BrokerEpoch) -> Result<(), StorageError> {
-        let path = self.path.join(LAST_EPOCH_FILE);
-        fs::write_atomically(&path, format!("{epoch}\n").as_bytes()).at_or_full(&path)
+        write_last_broker_epoch(&self.path, epoch)
     }
+}
+
+pub(crate) fn write_last_broker_epoch(log_dir: &Path, epoch: BrokerEpoch) -> Result<(), StorageError> {
+    let path = log_dir.join(LAST_EPOCH_FILE);
+    fs::write_atomically(&path, format!("{epoch}\n").as_bytes()).at_or_full(&path)
 }

@@ -237,7 +237,7 @@ impl LogDir {
                 Entry::Empty | Entry::Foreign => {
                     tracing::warn!(path = %path.display(), "ignoring a directory that is not a partition's log");
                 }
-                Entry::Stray | Entry::MetadataLog | Entry::NoDirectory => {}
+                Entry::Stray | Entry::MetadataLog | Entry::KafkaOriginals | Entry::NoDirectory => {}
             }
         }
         found.sort();

@@ -1,6 +1,6 @@
 //! The lock that keeps a second process out of a log directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use vltava_host::fs;
 
@@ -63,6 +63,45 @@ impl Lock {
         let path = directory.join(LOCK_FILE);
         fs::write(&path, b"").at(&path)?;
         Ok(Self {})
+    }
+}
+
+/// The lock that Apache Kafka takes on `.lock`. On a local file system it is independent of [`Lock`]. The process loses it
+/// when it closes any descriptor of that file.
+#[derive(Debug)]
+pub struct KafkaLock {
+    _file: fs::File,
+    /// Set if the file did not exist, so that a refusal leaves the directory as it was.
+    created: Option<PathBuf>,
+}
+
+impl KafkaLock {
+    /// Fails with [`StorageError::Locked`] while Kafka or a node uses the directory.
+    pub fn take(directory: &Path) -> Result<Self, StorageError> {
+        let path = directory.join(LOCK_FILE);
+        let created = Lock::take_if_exists(directory)?.is_none().then(|| path.clone());
+        let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path).at(&path)?;
+        #[cfg(not(vltava_sim))]
+        match rustix::fs::fcntl_lock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
+            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {
+                return Err(StorageError::Locked { path: directory.to_owned() });
+            }
+            Err(error) => return Err(std::io::Error::from(error)).at(&path),
+        }
+        Ok(Self { _file: file, created })
+    }
+
+    /// Like [`KafkaLock::take`], but creates no file.
+    pub fn check_free(directory: &Path) -> Result<(), StorageError> {
+        if fs::metadata(directory.join(LOCK_FILE)).is_ok() { Self::take(directory).map(drop) } else { Ok(()) }
+    }
+}
+
+impl Drop for KafkaLock {
+    fn drop(&mut self) {
+        // A file that stays does no harm.
+        let _ = self.created.as_deref().map(fs::remove_file);
     }
 }
 

@@ -9,6 +9,7 @@ use vltava_types::DirectoryId;
 
 use super::Entry;
 use crate::error::AtPath;
+use crate::import::Stage;
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError, meta_properties};
 
 /// What a directory of `log.dirs` or `metadata.log.dir` holds.
@@ -17,6 +18,7 @@ use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, StorageError, meta_propert
 pub struct Survey {
     /// Apache Kafka formatted or used the directory, and Vltava never has.
     pub is_apache_kafka: bool,
+    pub import_stage: Option<Stage>,
     pub has_metadata_log: bool,
     pub has_partitions: bool,
     /// The feature levels that a release must support to use the directory.
@@ -59,6 +61,7 @@ impl Survey {
             && !meta_properties::is_later_version(&properties);
         Ok(Self {
             is_apache_kafka,
+            import_stage: Stage::of(directory)?,
             has_metadata_log: quorum_state.is_some(),
             has_partitions,
             required_features,

@@ -7,6 +7,7 @@ mod damaged_files;
 mod deleting;
 mod flushing;
 mod full_disk;
+mod importing;
 mod incomplete_logs;
 mod inspecting;
 mod journaling;

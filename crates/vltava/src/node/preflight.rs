@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_host::fs;
 use vltava_metadata::features::SupportedFeatures;
+use vltava_storage::import::Stage;
 use vltava_storage::{LastJournalDir, METADATA_TOPIC_DIRECTORY, Survey};
 
 /// What the directories hold.
@@ -14,6 +15,8 @@ pub struct Layout {
     /// Where the metadata log is, or is to be created.
     pub metadata_log_dir: PathBuf,
     pub has_partitions: bool,
+    /// The directories that keep Kafka's files.
+    pub imported: Vec<PathBuf>,
 }
 
 /// Refuses directories of Apache Kafka or of a newer release, and finds the metadata log.
@@ -23,11 +26,15 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     }
     let paths: BTreeSet<&PathBuf> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     let (mut with_metadata, mut with_partitions, mut unreadable) = (vec![], None, None);
+    // The node's other directories may be Kafka's meanwhile, which calls for different advice.
+    paths.iter().try_for_each(|path| check_no_interrupted_import(path, Stage::of(path).ok().flatten()))?;
+    let mut imported = vec![];
     for path in paths {
         check_no_interrupted_recovery(path)?;
         match Survey::of(path) {
             Ok(survey) => {
                 check_format(path, &survey)?;
+                imported.extend(survey.import_stage.map(|_| path.clone()));
                 with_metadata.extend(survey.has_metadata_log.then_some(path.as_path()));
                 with_partitions = with_partitions.or(survey.has_partitions.then_some(path));
             }
@@ -53,7 +60,7 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
         }
     }
     let metadata_log_dir = choose_metadata_log(config, &with_metadata)?.to_owned();
-    Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some() })
+    Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some(), imported })
 }
 
 /// `vltava.journal.dir`.
@@ -107,12 +114,28 @@ pub fn check_no_interrupted_recovery(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn check_no_interrupted_import(path: &Path, stage: Option<Stage>) -> anyhow::Result<()> {
+    let path = path.display();
+    match stage {
+        Some(Stage::Moving | Stage::Linking) => bail!(
+            "the import of {path} from Apache Kafka was interrupted; start with vltava.import.kafka=true to complete \
+             it, or run `vltava import-kafka --revert`"
+        ),
+        Some(Stage::Reverting | Stage::Returning) => {
+            bail!("`vltava import-kafka --revert` was interrupted in {path}; run it again")
+        }
+        _ => Ok(()),
+    }
+}
+
 pub fn check_format(path: &Path, survey: &Survey) -> anyhow::Result<()> {
+    check_no_interrupted_import(path, survey.import_stage)?;
     let path = path.display();
     ensure!(
         !survey.is_apache_kafka,
-        "{path} belongs to Apache Kafka, whose metadata Vltava cannot read; nothing was changed. Use an empty \
-         directory, which needs no formatting, and copy topics with a client such as MirrorMaker"
+        "{path} belongs to Apache Kafka; nothing was changed. To take over the stopped cluster, start all its nodes with \
+         vltava.import.kafka=true (KAFKA_VLTAVA_IMPORT_KAFKA=true); see docs/start/import.md. For a new cluster, use \
+         an empty directory, which needs no formatting"
     );
     SupportedFeatures::current().check_all(&survey.required_features).with_context(|| {
         format!("{path} needs a newer release of Vltava according to its meta.properties; nothing was changed")

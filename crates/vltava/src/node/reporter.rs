@@ -42,7 +42,7 @@ impl Reporter {
         let image = view.quorum.images().borrow().clone();
         let replicas = view.broker.as_ref().map(|running| &*running.broker.replicas);
         let mut problems = replicas.map(broker_problems).unwrap_or_default();
-        problems.extend(overdue_jobs(view));
+        problems.extend(overdue_jobs(view).chain(view.kafka_originals.problem()));
         if view.is_quorum_lost() {
             let fix =
                 "Start the stopped voters, or check the network between this node and their controller listeners.";
@@ -83,7 +83,7 @@ impl NodeView {
     pub fn findings(&self) -> Vec<String> {
         let image = self.quorum.images().borrow().clone();
         let mut problems = self.broker.as_ref().map(|it| broker_problems(&it.broker.replicas)).unwrap_or_default();
-        problems.extend(overdue_jobs(self));
+        problems.extend(overdue_jobs(self).chain(self.kafka_originals.problem()));
         if !errors(self, &image).is_empty() {
             problems.push(Problem::warning("has logged errors", "`vltava doctor` lists them."));
         }

@@ -95,15 +95,7 @@ impl StoppedNode {
         }));
         recovery.nonce = random::u64();
         let mut recovered = recovery.image(&surviving.image)?;
-        recovered.replay(&MetadataRecord::Config {
-            resource: ConfigResource::ClusterDefault,
-            name: CLEANUP_PAUSED_UNTIL.to_owned(),
-            value: Some((clock::now().value() + RecoveryPlan::CLEANUP_PAUSE_HOURS * 3_600_000).to_string()),
-        });
-        // The surviving log may lack an operator's later assignments, or a pause.
-        if BALANCER_VERSION.level(&recovered) >= 1 {
-            recovered.replay(&MetadataRecord::Balancer(BalancerRecord::Paused(true)));
-        }
+        pause_automation(&mut recovered);
         Ok(RecoveryPlan { recovered, surviving, voters, logs })
     }
 
@@ -194,6 +186,18 @@ impl StoppedNode {
 
     fn member(&self) -> QuorumConfig {
         quorum_config(&self.config, IncarnationId::ZERO)
+    }
+}
+
+/// For an image that may lack later changes: of retention, of assignments, or a pause of the balancer.
+pub(super) fn pause_automation(image: &mut ClusterImage) {
+    image.replay(&MetadataRecord::Config {
+        resource: ConfigResource::ClusterDefault,
+        name: CLEANUP_PAUSED_UNTIL.to_owned(),
+        value: Some((clock::now().value() + RecoveryPlan::CLEANUP_PAUSE_HOURS * 3_600_000).to_string()),
+    });
+    if BALANCER_VERSION.level(image) >= 1 {
+        image.replay(&MetadataRecord::Balancer(BalancerRecord::Paused(true)));
     }
 }
 

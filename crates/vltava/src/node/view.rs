@@ -25,6 +25,7 @@ pub struct NodeView {
     pub(super) security: Arc<Security>,
     /// `None` if the metrics under Kafka's names are disabled.
     pub(super) idle_meter: Option<Arc<IdleMeter>>,
+    pub(super) kafka_originals: super::KafkaOriginals,
 }
 
 /// The part of the view that only a node with the broker role has.

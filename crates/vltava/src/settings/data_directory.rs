@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use vltava_broker::config::Values;
 use vltava_host::fs;
+use vltava_storage::import::Stage;
 
 /// Sets `log.dirs` if the package has a default for it. Returns warnings.
 pub fn choose(properties: &mut BTreeMap<String, String>, image_default: Option<String>) -> anyhow::Result<Vec<String>> {
@@ -72,6 +73,7 @@ fn select<'a>(
 /// A controller-only node may have a metadata log and no `meta.properties`.
 pub fn holds_data(directory: &Path) -> bool {
     ["meta.properties", "__cluster_metadata-0"].iter().any(|name| directory.join(name).exists())
+        || matches!(Stage::of(directory), Ok(Some(_)))
 }
 
 /// Whether a mount point in `mountinfo` contains the path. A mount of `/tmp` is scratch space and does not count.

@@ -3,8 +3,6 @@
 //! Until the login succeeds, only ApiVersions and the SASL requests are decoded. A frame is limited to
 //! `sasl.server.max.receive.size`, all frames above 16 KiB share one budget, and the whole login has a deadline.
 
-mod conversation;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,18 +10,21 @@ use bytes::Bytes;
 use tokio::io::AsyncRead;
 use tokio::time::Instant;
 use tracing::info;
+use vltava_metadata::ClusterImage;
 use vltava_protocol::frame::Header;
 use vltava_protocol::versions::ApiKey;
-use vltava_security::sasl::{Mechanism, ServerConfig};
+use vltava_security::sasl::ServerConfig;
 use vltava_security::{AUDIT, Principal};
 
 use crate::Broker;
-use crate::api::{Answer, ConnectionInfo};
+use crate::api::memory::{Budget, Share};
+use crate::api::{Answer, Caller, CatchUpTimeout, ConnectionInfo, Grants, RequestContext};
 use crate::metrics::LoginOutcome;
-use crate::network::connection::Ended;
-use crate::network::connection::login::conversation::{Conversation, Failure};
-use crate::network::connection::reader::FrameReader;
+use crate::network::connection::reader::{FrameReader, ReadError};
 use crate::network::connection::writer::ResponseQueue;
+use crate::network::connection::{Ended, MAX_UNWRITTEN_BYTES, begin};
+use crate::network::conversation::{Conversation, Failure, Line, Login};
+use crate::quotas::Meter;
 
 /// Kafka's limit on how often a connection may log in again.
 const MIN_REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,12 +37,17 @@ pub(super) struct Channel<'a, R> {
     pub responses: &'a ResponseQueue,
 }
 
-/// A successful login.
+/// A channel during one login.
+struct BrokerLine<'a, 'c, R> {
+    channel: &'a mut Channel<'c, R>,
+    /// The reader keeps the memory of a large frame, so its share of the budget is held until the login ends.
+    memory: Vec<Share>,
+}
+
+/// The latest login of a connection.
 pub(super) struct Session {
-    pub principal: Principal,
+    pub login: Login,
     config: ServerConfig,
-    mechanism: Mechanism,
-    expires_at: Option<Instant>,
     reauthenticated_at: Option<Instant>,
 }
 
@@ -57,7 +63,7 @@ impl Session {
     /// Whether this request begins a re-authentication. As in Kafka, a session that never expires has none.
     pub(super) fn is_renewed_by(&self, header: &Header) -> bool {
         header.api == ApiKey::SaslHandshake
-            && self.expires_at.is_some()
+            && self.login.expires_at.is_some()
             && self.reauthenticated_at.is_none_or(|at| at.elapsed() >= MIN_REAUTHENTICATION_INTERVAL)
     }
 
@@ -76,12 +82,12 @@ impl Session {
 
     /// Fails once the session has expired. A client may stay idle beyond that, and then log in again.
     pub(super) fn check(&self, broker: &Broker, info: &ConnectionInfo) -> Result<(), Ended> {
-        if self.expires_at.is_none_or(|at| Instant::now() < at) {
+        if self.login.expires_at.is_none_or(|at| Instant::now() < at) {
             return Ok(());
         }
-        let (principal, mechanism) = (self.principal.as_str(), self.mechanism.name());
+        let (principal, mechanism) = (self.login.principal.as_str(), self.login.mechanism.name());
         info!(target: AUDIT, principal, peer = %info.peer, listener = info.listener, mechanism, "session expired");
-        broker.logins.count(&info.listener, Some(self.mechanism), LoginOutcome::Expired);
+        broker.logins.count(&info.listener, Some(self.login.mechanism), LoginOutcome::Expired);
         Err(Ended::NotLoggedIn)
     }
 }
@@ -93,45 +99,93 @@ struct Renewal<'a> {
     body: &'a Bytes,
 }
 
-/// Runs one login within its size and time limits, and records it in the audit log and the metrics.
+/// Runs one login within its size and time limits, and counts it.
 async fn attempt<R: AsyncRead + Unpin>(
     channel: &mut Channel<'_, R>,
     config: &ServerConfig,
     renewal: Option<Renewal<'_>>,
 ) -> Result<Session, Ended> {
-    let (broker, info, previous) = (channel.broker, channel.info, renewal.as_ref().map(|renewal| renewal.session));
+    let (broker, info, previous) =
+        (channel.broker, channel.info, renewal.as_ref().map(|renewal| &renewal.session.login));
     let max_frame_bytes = broker.config.network.socket_request_max_bytes;
     channel.frames.set_limits(config.max_receive_size().min(max_frame_bytes), broker.login_frames.clone());
-    let mut conversation = Conversation::new(channel, config, previous);
-    let run = conversation.run(renewal.map(|renewal| (renewal.header.clone(), renewal.body.clone())));
-    let outcome = tokio::time::timeout(config.login_timeout(), Box::pin(run)).await.unwrap_or_else(|_| {
-        Err(Failure::new(format!("no login within vltava.sasl.login.timeout.ms ({:?})", config.login_timeout())))
-    });
-    let chosen = conversation.mechanism();
-    let (peer, listener, reauthentication) = (info.peer, info.listener.as_str(), previous.is_some());
-    let mechanism = chosen.map(Mechanism::name);
+    let mut line = BrokerLine { channel, memory: Vec::new() };
+    let mut conversation = Conversation::new(&mut line, config, previous);
+    let outcome = conversation.run(info, renewal.map(|renewal| (renewal.header.clone(), renewal.body.clone()))).await;
+    let mechanism = conversation.mechanism();
     match outcome {
-        Ok(session) => {
-            drop(conversation);
+        Ok(login) => {
+            drop(line);
             channel.frames.set_limits(max_frame_bytes, broker.frames.clone());
-            let principal = session.principal.as_str();
-            info!(target: AUDIT, principal, %peer, listener, mechanism, reauthentication, "logged in");
-            let outcome = if reauthentication { LoginOutcome::Reauthenticated } else { LoginOutcome::Success };
-            broker.logins.count(listener, chosen, outcome);
-            Ok(session)
+            let outcome = if previous.is_some() { LoginOutcome::Reauthenticated } else { LoginOutcome::Success };
+            broker.logins.count(&info.listener, mechanism, outcome);
+            Ok(Session { login, config: config.clone(), reauthenticated_at: None })
         }
-        // Health checks, and clients that only ask for the API versions.
-        Err(Failure { is_disconnect: true, .. }) if chosen.is_none() => Err(Ended::NotLoggedIn),
-        Err(Failure { reason, user, response, .. }) => {
-            let principal = previous.map(|session| session.principal.as_str());
-            info!(target: AUDIT, principal, user, %peer, listener, mechanism, reauthentication, reason, "login failed");
-            broker.logins.count(listener, chosen, LoginOutcome::Failure);
+        Err(None) => Err(Ended::NotLoggedIn),
+        Err(Some(Failure { response, .. })) => {
+            broker.logins.count(&info.listener, mechanism, LoginOutcome::Failure);
             tokio::time::sleep(config.failure_delay()).await;
-            drop(conversation);
+            drop(line);
             // A client that reads nothing must not hold the connection open.
             let response = channel.responses.send(response.map_or(Answer::Nothing, Answer::Frame));
             let _ = tokio::time::timeout(super::CLOSING_TIMEOUT, response).await;
             Err(Ended::NotLoggedIn)
         }
+    }
+}
+
+impl<R: AsyncRead + Unpin> Line for BrokerLine<'_, '_, R> {
+    async fn read_frame(&mut self) -> Result<Bytes, Failure> {
+        self.channel.responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
+        match self.channel.frames.next().await {
+            Ok(Some(frame)) => {
+                self.memory.extend(frame.share);
+                Ok(frame.bytes)
+            }
+            Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => Err(Failure::disconnect()),
+            Err(ReadError::TooLarge { length, max }) => Err(Failure::new(format!(
+                "a frame of {length} bytes exceeds sasl.server.max.receive.size ({max}); check the client's \
+                 security.protocol"
+            ))),
+            Err(error) => Err(Failure::new(error)),
+        }
+    }
+
+    async fn send(&mut self, frame: Bytes) {
+        self.channel.responses.send(Answer::Frame(frame)).await;
+    }
+
+    async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure> {
+        let Channel { broker, info, .. } = *self.channel;
+        let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default());
+        let context = RequestContext {
+            broker,
+            image: broker.image(),
+            version: header.version,
+            client_id: header.client_id.as_deref(),
+            connection: info,
+            patience: &CatchUpTimeout::default(),
+        };
+        let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
+        let caller = Caller {
+            principal: &anonymous,
+            grants: &grants,
+            meter: &no_quotas,
+            budget: &budget,
+            share_connection: &Default::default(),
+        };
+        let durations = broker.metrics.durations(header.api.name());
+        let answer = begin(&caller, &context, header, body, &durations).await;
+        let answer = answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;
+        // The error code follows the length and the correlation id in every version.
+        let is_success = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
+        self.channel.responses.send(answer).await;
+        Ok(is_success)
+    }
+
+    async fn wait_for_turn(&mut self) -> Arc<ClusterImage> {
+        // A step may wait for an identity provider, so it only starts in turn and keeps no permit.
+        drop(self.channel.broker.login_pacer.permit().await);
+        self.channel.broker.image()
     }
 }

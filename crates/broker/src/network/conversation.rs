@@ -1,11 +1,13 @@
 //! The requests of one login, in Kafka's order: ApiVersions at most once, SaslHandshake, then the mechanism's messages.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
-use tokio::io::AsyncRead;
 use tokio::time::Instant;
+use tracing::info;
 use vltava_host::clock;
+use vltava_metadata::ClusterImage;
 use vltava_protocol::frame::{self, FrameError, Header, Incoming};
 use vltava_protocol::make;
 use vltava_protocol::messages::{
@@ -13,38 +15,51 @@ use vltava_protocol::messages::{
     SaslHandshakeResponse,
 };
 use vltava_protocol::versions::ApiKey;
-use vltava_security::Principal;
 use vltava_security::sasl::{AuthenticationError, Mechanism, ScramUsers, ServerConfig, ServerExchange, Step};
+use vltava_security::{AUDIT, Principal};
 use vltava_types::ErrorCode;
 
-use crate::api::memory::{Budget, Share};
-use crate::api::{Answer, Caller, CatchUpTimeout, Grants, RequestContext, api_versions};
-use crate::network::connection::login::{Channel, Session};
-use crate::network::connection::reader::ReadError;
-use crate::network::connection::{MAX_UNWRITTEN_BYTES, begin};
-use crate::quotas::Meter;
+use crate::api::{ConnectionInfo, api_versions};
 use crate::security::scram_credential;
 
+/// What a login needs from its connection and its node.
+pub(super) trait Line {
+    async fn read_frame(&mut self) -> Result<Bytes, Failure>;
+
+    async fn send(&mut self, frame: Bytes);
+
+    /// Responds to an ApiVersions request. Returns `false` if the response is an error.
+    async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure>;
+
+    /// Waits until a step of the mechanism may begin, and returns the metadata with the SCRAM users.
+    async fn wait_for_turn(&mut self) -> Arc<ClusterImage>;
+}
+
+/// A successful login.
+pub(super) struct Login {
+    pub principal: Principal,
+    pub mechanism: Mechanism,
+    pub expires_at: Option<Instant>,
+}
+
 /// One login in progress.
-pub(super) struct Conversation<'a, 'c, R> {
-    channel: &'a mut Channel<'c, R>,
+pub(super) struct Conversation<'a, L> {
+    line: &'a mut L,
     config: &'a ServerConfig,
     /// Set during a re-authentication.
-    previous: Option<&'a Session>,
+    previous: Option<&'a Login>,
     mechanism: Option<Mechanism>,
-    /// The reader keeps the memory of a large frame, so its share of the budget is held until the login ends.
-    memory: Vec<Share>,
 }
 
 /// Why a login failed. The connection is closed after `response`.
 #[derive(Default)]
 pub(super) struct Failure {
     /// For the audit log only.
-    pub reason: String,
+    reason: String,
     /// The name that the client claimed.
-    pub user: Option<String>,
+    user: Option<String>,
     pub response: Option<Bytes>,
-    pub is_disconnect: bool,
+    is_disconnect: bool,
 }
 
 /// How the mechanism's messages are framed.
@@ -55,13 +70,9 @@ enum Envelope {
     Request(Header),
 }
 
-impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
-    pub(super) fn new(
-        channel: &'a mut Channel<'c, R>,
-        config: &'a ServerConfig,
-        previous: Option<&'a Session>,
-    ) -> Self {
-        Self { channel, config, previous, mechanism: None, memory: Vec::new() }
+impl<'a, L: Line> Conversation<'a, L> {
+    pub(super) const fn new(line: &'a mut L, config: &'a ServerConfig, previous: Option<&'a Login>) -> Self {
+        Self { line, config, previous, mechanism: None }
     }
 
     /// The enabled mechanism that the client chose, if it has chosen one.
@@ -69,8 +80,34 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
         self.mechanism
     }
 
-    /// `handshake` is the SaslHandshake request, if it was read already.
-    pub(super) async fn run(&mut self, handshake: Option<(Header, Bytes)>) -> Result<Session, Failure> {
+    /// Runs the login within its time limit, and records it in the audit log. `handshake` is the SaslHandshake request,
+    /// if it was read already. The error is `None` for a client that has not tried to log in, such as a health check.
+    pub(super) async fn run(
+        &mut self,
+        info: &ConnectionInfo,
+        handshake: Option<(Header, Bytes)>,
+    ) -> Result<Login, Option<Failure>> {
+        let limit = self.config.login_timeout();
+        let outcome = tokio::time::timeout(limit, Box::pin(self.exchange(handshake)))
+            .await
+            .unwrap_or_else(|_| Err(Failure::new(format!("no login within vltava.sasl.login.timeout.ms ({limit:?})"))));
+        let (peer, listener, reauthentication) = (info.peer, info.listener.as_str(), self.previous.is_some());
+        let mechanism = self.mechanism.map(Mechanism::name);
+        match &outcome {
+            Ok(login) => {
+                let principal = login.principal.as_str();
+                info!(target: AUDIT, principal, %peer, listener, mechanism, reauthentication, "logged in");
+            }
+            Err(Failure { is_disconnect: true, .. }) if mechanism.is_none() => return Err(None),
+            Err(Failure { reason, user, .. }) => {
+                let principal = self.previous.map(|login| login.principal.as_str());
+                info!(target: AUDIT, principal, user, %peer, listener, mechanism, reauthentication, reason, "login failed");
+            }
+        }
+        outcome.map_err(Some)
+    }
+
+    async fn exchange(&mut self, handshake: Option<(Header, Bytes)>) -> Result<Login, Failure> {
         let (header, body) = match handshake {
             Some(handshake) => handshake,
             None => self.read_handshake().await?,
@@ -78,7 +115,7 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
         let (mechanism, mut exchange) = self.choose_mechanism(&header, body).await?;
         if self.previous.is_some_and(|previous| previous.mechanism != mechanism) {
             // Kafka accepts the handshake, and closes the connection at the next request.
-            let _ = self.read_frame().await;
+            let _ = self.line.read_frame().await;
             return Err(Failure::new("the mechanism differs from that of the first login"));
         }
         loop {
@@ -86,19 +123,16 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                 Ok(read) => read,
                 Err(failure) => return Err(exchange.pending_failure().map_or(failure, Failure::from)),
             };
-            // A step may wait for an identity provider, so it only starts in turn and keeps no permit.
-            drop(self.channel.broker.login_pacer.permit().await);
-            let image = self.channel.broker.image();
+            let image = self.line.wait_for_turn().await;
             let find = |mechanism, user: &str| scram_credential(&image, mechanism, user);
             match exchange.step(&message, ScramUsers { find: &find, decoy_seed: image.cluster_id.as_bytes() }).await {
-                Ok(Step::Continue(challenge)) => self.send(envelope.wrap(challenge, None)).await,
+                Ok(Step::Continue(challenge)) => self.line.send(envelope.wrap(challenge, None)).await,
                 Ok(Step::Done { response, login }) => {
                     self.check_same_principal(&login.principal, &envelope)?;
                     let lifetime = self.config.session_lifetime(mechanism, &login, clock::now());
                     let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
-                    self.send(envelope.wrap(response, lifetime)).await;
-                    let (principal, config) = (login.principal, self.config.clone());
-                    return Ok(Session { principal, config, mechanism, expires_at, reauthenticated_at: None });
+                    self.line.send(envelope.wrap(response, lifetime)).await;
+                    return Ok(Login { principal: login.principal, mechanism, expires_at });
                 }
                 Err(error) => {
                     let response = envelope.reject(&error.client_message(mechanism, self.previous.is_some()));
@@ -112,37 +146,13 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
     async fn read_handshake(&mut self) -> Result<(Header, Bytes), Failure> {
         let mut knows_versions = false;
         loop {
-            match frame::read_header(self.read_frame().await?)? {
+            match frame::read_header(self.line.read_frame().await?)? {
                 Incoming::Request { header, body } if header.api == ApiKey::SaslHandshake => return Ok((header, body)),
                 Incoming::Request { header, body } if header.api == ApiKey::ApiVersions && !knows_versions => {
-                    let Channel { broker, info, .. } = *self.channel;
-                    let (anonymous, no_quotas) = (Principal::anonymous(), Meter::default());
-                    let context = RequestContext {
-                        broker,
-                        image: broker.image(),
-                        version: header.version,
-                        client_id: header.client_id.as_deref(),
-                        connection: info,
-                        patience: &CatchUpTimeout::default(),
-                    };
-                    let (grants, budget) = (Grants::default(), Budget::new(&context.broker.request_memory));
-                    let caller = Caller {
-                        principal: &anonymous,
-                        grants: &grants,
-                        meter: &no_quotas,
-                        budget: &budget,
-                        share_connection: &Default::default(),
-                    };
-                    let durations = broker.metrics.durations(header.api.name());
-                    let answer = begin(&caller, &context, &header, body, &durations).await;
-                    let answer =
-                        answer.map_err(Failure::new)?.ok_or_else(|| Failure::new("the request is too large"))?;
-                    // The error code follows the length and the correlation id in every version.
-                    knows_versions = matches!(&answer, Answer::Frame(frame) if frame[8..10] == [0, 0]);
-                    self.channel.responses.send(answer).await;
+                    knows_versions = self.line.send_api_versions(&header, body).await?;
                 }
                 Incoming::ApiVersionsTooNew { correlation_id } if !knows_versions => {
-                    self.send(api_versions::too_new(correlation_id)).await;
+                    self.line.send(api_versions::too_new(correlation_id)).await;
                 }
                 other => {
                     let name =
@@ -168,12 +178,12 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
             return Err(Failure { response: Some(encode(header, &response)), ..failure });
         };
         self.mechanism = Some(mechanism);
-        self.send(encode(header, &response)).await;
+        self.line.send(encode(header, &response)).await;
         Ok((mechanism, exchange))
     }
 
     async fn read_message(&mut self, handshake_version: i16) -> Result<(Envelope, Bytes), Failure> {
-        let frame = self.read_frame().await?;
+        let frame = self.line.read_frame().await?;
         if handshake_version == 0 {
             return Ok((Envelope::Raw, frame));
         }
@@ -204,28 +214,6 @@ impl<'a, 'c, R: AsyncRead + Unpin> Conversation<'a, 'c, R> {
                 .reject(&format!("Cannot change principals during re-authentication from User.{old}: User.{new}")),
             ..Failure::new("the principal differs from that of the first login")
         })
-    }
-
-    async fn read_frame(&mut self) -> Result<Bytes, Failure> {
-        self.channel.responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
-        match self.channel.frames.next().await {
-            Ok(Some(frame)) => {
-                self.memory.extend(frame.share);
-                Ok(frame.bytes)
-            }
-            Ok(None) | Err(ReadError::Io(_) | ReadError::Truncated) => {
-                Err(Failure { is_disconnect: true, ..Failure::new("the client disconnected") })
-            }
-            Err(ReadError::TooLarge { length, max }) => Err(Failure::new(format!(
-                "a frame of {length} bytes exceeds sasl.server.max.receive.size ({max}); check the client's \
-                 security.protocol"
-            ))),
-            Err(error) => Err(Failure::new(error)),
-        }
-    }
-
-    async fn send(&mut self, frame: Bytes) {
-        self.channel.responses.send(Answer::Frame(frame)).await;
     }
 }
 
@@ -261,6 +249,10 @@ impl Failure {
     pub(super) fn new(reason: impl ToString) -> Self {
         Self { reason: reason.to_string(), ..Self::default() }
     }
+
+    pub(super) fn disconnect() -> Self {
+        Self { is_disconnect: true, ..Self::new("the client disconnected") }
+    }
 }
 
 impl From<&AuthenticationError> for Failure {
@@ -275,7 +267,7 @@ impl From<FrameError> for Failure {
     }
 }
 
-fn encode<R: KafkaResponse + 'static>(header: &Header, response: &R) -> Bytes {
+pub(super) fn encode<R: KafkaResponse + 'static>(header: &Header, response: &R) -> Bytes {
     frame::encode_response(header.api, header.version, header.correlation_id, response)
-        .expect("the responses of a login fit every version")
+        .expect("these responses fit every version")
 }

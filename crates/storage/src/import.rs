@@ -1,0 +1,275 @@
+//! Takes over a directory of Apache Kafka, and gives it back (ADR 31).
+//!
+//! Kafka's entries move into a subdirectory, and stay there unchanged. New logs take their places, with hard links to
+//! the segments. The subdirectory's name is the [`Stage`], so one rename ends each step, and every step can be repeated.
+//! Kafka refuses a log directory with an unknown subdirectory, so it cannot start at any stage.
+
+mod contents;
+mod linking;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs;
+
+use crate::error::AtPath;
+use crate::log_dir::{
+    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, DELETE_SUFFIX, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
+    RECOVERY_POINT_CHECKPOINT, STRAY_SUFFIX, name_of, strip_unique_suffix, unique_name,
+};
+use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, PartitionName, StorageError};
+
+pub use crate::log_dir::KafkaLock;
+pub use contents::{Contents, ImportError, KafkaLog};
+pub use linking::LinkPlan;
+
+/// Begins the subdirectory's name at every stage.
+pub(crate) const ORIGINALS: &str = "vltava-kafka";
+
+const FUTURE_SUFFIX: &str = "-future";
+
+/// With [`STRAY_SUFFIX`] it names a directory that Kafka neither refuses nor deletes.
+const REVERTED: &str = "vltava-reverted-0";
+
+/// Keeps the logs that Kafka had set aside, once the rest is deleted.
+const STRAYS: &str = "vltava-kafka-strays";
+
+/// Kafka's entries besides the partitions.
+const NAMES: [&str; 9] = [
+    METADATA_TOPIC_DIRECTORY,
+    MetaProperties::FILE_NAME,
+    CLEAN_SHUTDOWN_FILE,
+    RECOVERY_POINT_CHECKPOINT,
+    HIGH_WATERMARK_CHECKPOINT,
+    LOG_START_CHECKPOINT,
+    CLEANER_CHECKPOINT,
+    "bootstrap.checkpoint",
+    "remote-log-index-cache",
+];
+
+/// How far the import of a directory is. A node runs only at [`Stage::Imported`] and [`Stage::Finalizing`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stage {
+    /// Kafka's entries are in either place.
+    Moving,
+    /// Whatever is outside the subdirectory is incomplete, and has never been served.
+    Linking,
+    Imported,
+    /// Vltava's entries are being moved away.
+    Reverting,
+    /// Kafka's entries are in either place.
+    Returning,
+    /// Kafka's entries are being deleted.
+    Finalizing,
+}
+
+/// A directory of `log.dirs` or `metadata.log.dir` that is or was Kafka's. All changes are durable on return.
+#[derive(Clone, Debug)]
+pub struct KafkaDirectory {
+    path: PathBuf,
+    is_log_dir: bool,
+    stage: Option<Stage>,
+}
+
+impl Stage {
+    const ALL: [Self; 6] =
+        [Self::Moving, Self::Linking, Self::Imported, Self::Reverting, Self::Returning, Self::Finalizing];
+
+    /// `None` before an import, and after a revert or a finalization.
+    pub fn of(directory: &Path) -> Result<Option<Self>, StorageError> {
+        for stage in Self::ALL {
+            let path = stage.path(directory);
+            match fs::metadata(&path) {
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+                found => return found.map(|_| Some(stage)).at(&path),
+            }
+        }
+        Ok(None)
+    }
+
+    fn path(self, directory: &Path) -> PathBuf {
+        let suffix = match self {
+            Self::Moving => "-moving",
+            Self::Linking => "-linking",
+            Self::Imported => "",
+            Self::Reverting => "-reverting",
+            Self::Returning => "-returning",
+            Self::Finalizing => "-finalizing",
+        };
+        directory.join(format!("{ORIGINALS}{suffix}"))
+    }
+}
+
+/// Whether the log directory's linked files may be Kafka's. True if that is unknown.
+pub(crate) fn keeps_originals(log_dir: &Path) -> bool {
+    !matches!(Stage::of(log_dir), Ok(None))
+}
+
+impl KafkaDirectory {
+    /// Writes nothing. Only a log directory has partitions.
+    pub fn new(path: &Path, is_log_dir: bool) -> Result<Self, StorageError> {
+        Ok(Self { path: path.to_owned(), is_log_dir, stage: Stage::of(path)? })
+    }
+
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    #[must_use]
+    pub const fn stage(&self) -> Option<Stage> {
+        self.stage
+    }
+
+    /// Moves Kafka's entries into the subdirectory, unless they are there.
+    pub fn move_originals(&mut self) -> Result<(), StorageError> {
+        if self.stage.is_none() {
+            let path = Stage::Moving.path(&self.path);
+            fs::create_dir_all_durably(&path).at_or_full(&path)?;
+            self.stage = Some(Stage::Moving);
+        }
+        if self.stage == Some(Stage::Moving) {
+            move_all(self.entries(&self.path)?.values(), &self.path, &self.originals())?;
+            self.enter(Stage::Linking)?;
+        }
+        Ok(())
+    }
+
+    /// Follows [`KafkaDirectory::link`].
+    pub fn complete(&mut self) -> Result<(), StorageError> {
+        if self.stage == Some(Stage::Linking) { self.enter(Stage::Imported) } else { Ok(()) }
+    }
+
+    /// Keeps the node from starting. Call it for all its directories before [`KafkaDirectory::revert`].
+    pub fn begin_revert(&mut self) -> Result<(), StorageError> {
+        match self.stage {
+            Some(Stage::Moving) => self.enter(Stage::Returning),
+            Some(Stage::Linking | Stage::Imported) => self.enter(Stage::Reverting),
+            _ => Ok(()),
+        }
+    }
+
+    /// Puts Kafka's entries back. Returns where Vltava's are kept, which may have the only copy of later records.
+    pub fn revert(&mut self) -> Result<Option<PathBuf>, StorageError> {
+        let mut kept = None;
+        if self.stage == Some(Stage::Reverting) {
+            // Its subdirectory hides the files from Kafka, which opens it as a log.
+            let stray = self.originals().join(unique_name(REVERTED, STRAY_SUFFIX));
+            let (own, data) = (self.own_entries()?, stray.join("data"));
+            if !own.is_empty() {
+                fs::create_dir_all_durably(&data).at_or_full(&data)?;
+                move_all(&own, &self.path, &data)?;
+                kept = Some(self.path.join(name_of(&stray)).join("data"));
+            }
+            self.enter(Stage::Returning)?;
+        }
+        if self.stage == Some(Stage::Returning) {
+            let originals = self.originals();
+            move_all(&list(&originals)?, &originals, &self.path)?;
+            fs::remove_dir(&originals).and_then(|()| fs::sync_dir(&self.path)).at(&originals)?;
+            self.stage = None;
+        }
+        Ok(kept)
+    }
+
+    /// Rules out a revert. Call it for all of a node's directories before [`KafkaDirectory::finalize`].
+    pub fn begin_finalization(&mut self) -> Result<(), StorageError> {
+        if self.stage == Some(Stage::Imported) { self.enter(Stage::Finalizing) } else { Ok(()) }
+    }
+
+    /// Deletes Kafka's entries, also while the node runs. Returns where those are kept that Kafka had set aside.
+    pub fn finalize(&mut self) -> Result<Option<PathBuf>, StorageError> {
+        if self.stage != Some(Stage::Finalizing) {
+            return Ok(None);
+        }
+        let (originals, kept) = (self.originals(), self.path.join(STRAYS));
+        let mut strays = list(&originals)?;
+        strays.retain(|path| strip_unique_suffix(name_of(path), STRAY_SUFFIX).is_some());
+        if !strays.is_empty() {
+            fs::create_dir_all_durably(&kept).at_or_full(&kept)?;
+            move_all(&strays, &originals, &kept)?;
+        }
+        fs::remove_dir_all(&originals).and_then(|()| fs::sync_dir(&self.path)).at(&originals)?;
+        self.stage = None;
+        Ok(fs::metadata(&kept).is_ok().then_some(kept))
+    }
+
+    /// The size of Kafka's files that no log uses, and that a finalization frees.
+    pub fn held_bytes(&self) -> Result<u64, StorageError> {
+        let (mut pending, mut bytes) = (Vec::from_iter(self.stage.map(|_| self.originals())), 0);
+        while let Some(path) = pending.pop() {
+            let metadata = fs::metadata(&path).at(&path)?;
+            if metadata.is_dir() {
+                pending.extend(list(&path)?);
+            } else if !fs::has_hard_link(&metadata) {
+                bytes += metadata.len();
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// The subdirectory, or the directory itself before the import.
+    fn originals(&self) -> PathBuf {
+        self.stage.map_or_else(|| self.path.clone(), |stage| stage.path(&self.path))
+    }
+
+    /// Kafka's entries by name, wherever they are.
+    fn original_entries(&self) -> Result<BTreeMap<String, PathBuf>, StorageError> {
+        let mut entries = self.entries(&self.originals())?;
+        if self.stage == Some(Stage::Moving) {
+            entries.extend(self.entries(&self.path)?);
+        }
+        Ok(entries)
+    }
+
+    /// Those with names that Kafka uses. Any other is the operator's, and stays in its place.
+    fn entries(&self, directory: &Path) -> Result<BTreeMap<String, PathBuf>, StorageError> {
+        let is_log = |name: &str| {
+            let mut suffixes = [DELETE_SUFFIX, STRAY_SUFFIX, FUTURE_SUFFIX].into_iter();
+            suffixes.any(|suffix| strip_unique_suffix(name, suffix).is_some())
+                || (self.is_log_dir && name.parse::<PartitionName>().is_ok() && is_directory(&directory.join(name)))
+        };
+        let named = list(directory)?.into_iter().map(|path| (name_of(&path).to_owned(), path));
+        Ok(named.filter(|(name, _)| NAMES.contains(&name.as_str()) || is_log(name)).collect())
+    }
+
+    /// Vltava's entries, once Kafka's are in the subdirectory.
+    fn own_entries(&self) -> Result<Vec<PathBuf>, StorageError> {
+        let (mut own, like_kafkas, originals) = (list(&self.path)?, self.entries(&self.path)?, self.originals());
+        own.retain(|path| {
+            *path != originals && (name_of(path).starts_with("vltava-") || like_kafkas.contains_key(name_of(path)))
+        });
+        Ok(own)
+    }
+
+    fn enter(&mut self, stage: Stage) -> Result<(), StorageError> {
+        let path = stage.path(&self.path);
+        fs::rename(self.originals(), &path).and_then(|()| fs::sync_dir(&self.path)).at_or_full(&path)?;
+        self.stage = Some(stage);
+        Ok(())
+    }
+}
+
+/// Never replaces an entry.
+fn move_all<'a>(paths: impl IntoIterator<Item = &'a PathBuf>, from: &Path, to: &Path) -> Result<(), StorageError> {
+    for path in paths {
+        let target = to.join(name_of(path));
+        crate::log::check_is_free(&target)?;
+        fs::rename(path, &target).at_or_full(path)?;
+    }
+    [to, from].into_iter().try_for_each(|directory| fs::sync_dir(directory).at(directory))
+}
+
+fn list(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    paths.at(directory).map(|mut paths: Vec<_>| {
+        paths.sort();
+        paths
+    })
+}
+
+fn is_directory(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|metadata| metadata.is_dir())
+}

@@ -1,0 +1,149 @@
+//! Examines a directory of Kafka without changing it. It reads only the first bytes of each segment.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use vltava_host::fs::{self, FileExt as _};
+use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
+use vltava_types::Offset;
+
+use super::{FUTURE_SUFFIX, KafkaDirectory, list};
+use crate::error::AtPath;
+use crate::log_dir::{
+    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
+    RECOVERY_POINT_CHECKPOINT, split_log_file, strip_unique_suffix,
+};
+use crate::segment::{LOG_SUFFIX, SWAP_SUFFIX};
+use crate::{
+    METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, partition_metadata,
+};
+
+/// Why a directory cannot be imported. Each message names its remedy.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ImportError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("{} is from a broker that uses ZooKeeper. Migrate the cluster to KRaft with Kafka 3.9, or use `vltava mirror`", .0.display())]
+    ZooKeeper(PathBuf),
+    #[error("{} is missing or unusable ({reason}). Start and stop this node once with Kafka 3.9 or later", path.display())]
+    Identity { path: PathBuf, reason: String },
+    #[error(
+        "{} has messages of format 0 or 1. With Kafka, delete them or let them expire, or use MirrorMaker 2", .0.display()
+    )]
+    OldFormat(PathBuf),
+    #[error("{} is left from an interrupted compaction. Start and stop this node once with Kafka", .0.display())]
+    Swap(PathBuf),
+    #[error("{} is an unfinished move between log directories. Start Kafka, and wait for the move", .0.display())]
+    Move(PathBuf),
+    #[error("{} has records, but no topic id. Start and stop this node once with Kafka", .0.display())]
+    NoTopicId(PathBuf),
+    #[error("{} is a symbolic link or a mount point. Move the partition into the log directory itself", .0.display())]
+    Elsewhere(PathBuf),
+}
+
+/// What Kafka has left in one directory. The paths hold until the directory changes its stage.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Contents {
+    pub identity: MetaProperties,
+    pub is_clean: bool,
+    pub metadata_log: Option<PathBuf>,
+    pub logs: Vec<KafkaLog>,
+}
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct KafkaLog {
+    pub partition: PartitionName,
+    pub directory: PathBuf,
+    /// By base offset, each segment's file and its size. Never empty.
+    pub segments: BTreeMap<Offset, (PathBuf, u64)>,
+    pub(super) log_start_offset: Offset,
+    pub(super) recovery_point: Offset,
+    pub(super) high_watermark: Offset,
+    pub(super) cleaned_below: Option<Offset>,
+}
+
+impl KafkaDirectory {
+    pub fn examine(&self) -> Result<Contents, ImportError> {
+        let entries = self.original_entries()?;
+        let path_of = |name: &str| entries.get(name).cloned().unwrap_or_else(|| self.originals().join(name));
+        let identity = read_identity(path_of(MetaProperties::FILE_NAME))?;
+        // Kafka creates a checkpoint file empty.
+        let checkpoint = |name| match path_of(name) {
+            path if fs::metadata(&path).is_ok_and(|metadata| metadata.len() == 0) => {
+                Ok(OffsetCheckpoint::new(path, BTreeMap::new()))
+            }
+            path => OffsetCheckpoint::open(path),
+        };
+        let (starts, recovery_points) = (checkpoint(LOG_START_CHECKPOINT)?, checkpoint(RECOVERY_POINT_CHECKPOINT)?);
+        let (high_watermarks, cleaned) = (checkpoint(HIGH_WATERMARK_CHECKPOINT)?, checkpoint(CLEANER_CHECKPOINT)?);
+        let (mut logs, mount_point) = (vec![], fs::mount_point(&self.path));
+        for (name, directory) in &entries {
+            if strip_unique_suffix(name, FUTURE_SUFFIX).is_some() {
+                return Err(ImportError::Move(directory.clone()));
+            }
+            let partition = name.parse::<PartitionName>().ok();
+            let Some(partition) = partition else { continue };
+            if fs::read_link(directory).is_ok() || fs::mount_point(directory) != mount_point {
+                return Err(ImportError::Elsewhere(directory.clone()));
+            }
+            if name == METADATA_TOPIC_DIRECTORY {
+                continue;
+            }
+            let segments = segments(directory)?;
+            // Kafka writes the id before the first record.
+            let has_topic_id = partition_metadata::read(directory)?.is_some();
+            if !has_topic_id && segments.values().any(|(_, bytes)| *bytes > 0) {
+                return Err(ImportError::NoTopicId(directory.clone()));
+            }
+            let Some(&first) = segments.keys().next().filter(|_| has_topic_id) else { continue };
+            logs.push(KafkaLog {
+                // Kafka omits one that is the first segment's base offset.
+                log_start_offset: starts.get(&partition).unwrap_or_default().max(first),
+                recovery_point: recovery_points.get(&partition).unwrap_or_default(),
+                high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
+                cleaned_below: cleaned.get(&partition),
+                partition,
+                directory: directory.clone(),
+                segments,
+            });
+        }
+        let (is_clean, metadata_log) =
+            (entries.contains_key(CLEAN_SHUTDOWN_FILE), entries.get(METADATA_TOPIC_DIRECTORY).cloned());
+        Ok(Contents { identity, is_clean, metadata_log, logs })
+    }
+}
+
+fn read_identity(path: PathBuf) -> Result<MetaProperties, ImportError> {
+    let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+    if text.as_ref().is_ok_and(|text| text.lines().any(|line| line.trim() == "version=0")) {
+        return Err(ImportError::ZooKeeper(path));
+    }
+    // Java escapes the padding of a cluster id.
+    let identity = text.and_then(|text| MetaProperties::parse(&text.replace("\\=", "=")));
+    identity.map_err(|reason| ImportError::Identity { path, reason })
+}
+
+fn segments(directory: &Path) -> Result<BTreeMap<Offset, (PathBuf, u64)>, ImportError> {
+    let mut segments = BTreeMap::new();
+    for path in list(directory)? {
+        let Some((stem, suffix)) = split_log_file(&path) else { continue };
+        if suffix.ends_with(SWAP_SUFFIX) {
+            return Err(ImportError::Swap(path));
+        }
+        let Some(base_offset) = stem.parse().ok().map(Offset).filter(|_| suffix == LOG_SUFFIX) else { continue };
+        let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
+        let (bytes, mut header) = (file.metadata().at(&path)?.len(), [0; HEADER_SIZE]);
+        let header = &mut header[..bytes.min(HEADER_SIZE as u64) as usize];
+        file.read_exact_at(header, 0).at(&path)?;
+        // A preallocated segment begins with zeros.
+        let is_old = matches!(BatchHeader::parse(header), Err(BatchError::UnsupportedMagic { magic: 0 | 1 }));
+        if is_old && header.iter().any(|byte| *byte != 0) {
+            return Err(ImportError::OldFormat(path));
+        }
+        segments.insert(base_offset, (path, bytes));
+    }
+    Ok(segments)
+}

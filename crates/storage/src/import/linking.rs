@@ -1,0 +1,147 @@
+//! Builds a log directory from Kafka's originals: links the segments and their indexes, and copies the small files.
+//!
+//! The result needs no special case in recovery. Kafka's cleaner leaves gaps between segments, where Vltava's keeps an
+//! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::Path;
+
+use vltava_host::fs;
+use vltava_protocol::batch::{BatchBuilder, BatchHeader, empty_batch};
+use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs};
+
+use super::{KafkaDirectory, KafkaLog, Stage, is_directory, list};
+use crate::epoch_checkpoint::{self, EpochCheckpoint};
+use crate::error::{AtPath, none_if_corrupt};
+use crate::import::ImportError;
+use crate::log_dir::{
+    CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
+    RECOVERY_POINT_CHECKPOINT, mark_metadata_replaced, name_of, split_log_file, write_last_broker_epoch,
+};
+use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, Segment, TIME_INDEX_SUFFIX, file_path};
+use crate::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
+use crate::{MetaProperties, OffsetCheckpoint, StorageError, partition_metadata};
+
+/// What Kafka's metadata says about a node's logs.
+pub struct LinkPlan<'a> {
+    /// Of the broker's last run.
+    pub broker_epoch: BrokerEpoch,
+    pub is_left_out: &'a dyn Fn(&str) -> bool,
+    pub is_compacted: &'a dyn Fn(&str) -> bool,
+}
+
+impl KafkaDirectory {
+    /// Follows [`KafkaDirectory::move_originals`]. It starts over after an interruption.
+    pub fn link(&self, plan: &LinkPlan<'_>) -> Result<(), ImportError> {
+        if self.stage != Some(Stage::Linking) {
+            return Ok(());
+        }
+        for path in self.own_entries()? {
+            if is_directory(&path) { fs::remove_dir_all(&path) } else { fs::remove_file(&path) }.at(&path)?;
+        }
+        let mut contents = self.examine()?;
+        contents.logs.retain(|log| !(plan.is_left_out)(&log.partition.topic));
+        for log in &contents.logs {
+            let may_have_gaps = log.cleaned_below.is_some() || (plan.is_compacted)(&log.partition.topic);
+            link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean, may_have_gaps)?;
+        }
+        if self.is_log_dir {
+            let write = |name: &str, offset: fn(&KafkaLog) -> Option<Offset>| {
+                let offsets = contents.logs.iter().filter_map(|log| Some((log.partition.clone(), offset(log)?)));
+                OffsetCheckpoint::open(self.path.join(name))?.write(offsets)
+            };
+            write(LOG_START_CHECKPOINT, |log| Some(log.log_start_offset))?;
+            write(RECOVERY_POINT_CHECKPOINT, |log| Some(log.recovery_point))?;
+            write(HIGH_WATERMARK_CHECKPOINT, |log| Some(log.high_watermark))?;
+            write(CLEANER_CHECKPOINT, |log| log.cleaned_below)?;
+            write_last_broker_epoch(&self.path, plan.broker_epoch)?;
+            mark_metadata_replaced(&self.path)?;
+        }
+        if contents.is_clean {
+            copy(&self.originals().join(CLEAN_SHUTDOWN_FILE), &self.path)?;
+        }
+        let identity = self.path.join(MetaProperties::FILE_NAME);
+        fs::write(&identity, contents.identity.print()).at_or_full(&identity)?;
+        if !fs::sync_file_system(&self.path).at(&self.path)? {
+            self.own_entries()?.iter().try_for_each(|path| sync_all(path))?;
+            fs::sync_dir(&self.path).at(&self.path)?;
+        }
+        Ok(())
+    }
+}
+
+fn link_log(log: &KafkaLog, target: &Path, is_clean: bool, may_have_gaps: bool) -> Result<(), StorageError> {
+    fs::create_dir(target).at_or_full(target)?;
+    let mut transaction_indexes = BTreeSet::new();
+    for path in list(&log.directory)? {
+        let numbered = split_log_file(&path).and_then(|(stem, suffix)| Some((Offset(stem.parse().ok()?), suffix)));
+        // After a crash, recovery derives again what Kafka may not have flushed.
+        let is_copied = match numbered {
+            Some((offset, SNAPSHOT_SUFFIX)) => is_clean || offset <= log.recovery_point,
+            Some((offset, TRANSACTION_INDEX_SUFFIX)) => {
+                (is_clean || offset < log.recovery_point) && transaction_indexes.insert(offset)
+            }
+            _ => [partition_metadata::FILE_NAME, epoch_checkpoint::FILE_NAME].contains(&name_of(&path)),
+        };
+        if is_copied {
+            copy(&path, target)?;
+        }
+    }
+    TransactionIndexFiles::adopt(target, &transaction_indexes)?;
+    let (mut segments, mut end_offset) = (log.segments.iter().peekable(), None);
+    while let Some((&base_offset, (path, bytes))) = segments.next() {
+        let is_last = segments.peek().is_none();
+        if let Some(end_offset) = end_offset.filter(|_| may_have_gaps) {
+            fill_gap(target, end_offset..base_offset)?;
+        }
+        end_offset = Some(base_offset);
+        if *bytes == 0 {
+            if is_last || !may_have_gaps {
+                copy(path, target)?;
+            }
+            continue;
+        }
+        // The indexes of a segment that was open are padded with zeros.
+        let suffixes = [LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX];
+        for suffix in &suffixes[..if is_last && !is_clean { 1 } else { suffixes.len() }] {
+            let source = file_path(&log.directory, base_offset, suffix);
+            if fs::metadata(&source).is_ok_and(|metadata| metadata.len() > 0) {
+                fs::hard_link(&source, file_path(target, base_offset, suffix)).at_or_full(&source)?;
+            }
+        }
+        if may_have_gaps && !is_last {
+            end_offset = none_if_corrupt(Segment::open(target, base_offset)?.end_below(Offset(i64::MAX)).map(Some))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes segments without records that cover these offsets. One covers as many as its indexes can count.
+fn fill_gap(directory: &Path, mut gap: Range<Offset>) -> Result<(), StorageError> {
+    while gap.start < gap.end {
+        let last_offset = gap.end.min(gap.start.plus(i32::MAX.into())).plus(-1);
+        let epochs = EpochCheckpoint::new(directory).read()?.unwrap_or_default();
+        let epoch = epochs.epoch_of(last_offset).or(epochs.entries().first().map(|first| first.epoch));
+        let mut batch = BatchBuilder::new().base_offset(last_offset).leader_epoch(epoch.unwrap_or(LeaderEpoch::NONE));
+        batch.append(TimestampMs::NONE, None, None, &[]);
+        let header = BatchHeader::parse(&batch.build()).expect("the builder makes a valid batch");
+        let path = file_path(directory, gap.start, LOG_SUFFIX);
+        fs::write(&path, empty_batch(&header)).at_or_full(&path)?;
+        gap.start = last_offset.plus(1);
+    }
+    Ok(())
+}
+
+fn copy(source: &Path, directory: &Path) -> Result<(), StorageError> {
+    let target = directory.join(name_of(source));
+    fs::write(&target, fs::read(source).at(source)?).at_or_full(&target)
+}
+
+fn sync_all(path: &Path) -> Result<(), StorageError> {
+    if is_directory(path) {
+        list(path)?.iter().try_for_each(|entry| sync_all(entry))?;
+        return fs::sync_dir(path).at(path);
+    }
+    fs::OpenOptions::new().read(true).open(path).and_then(|file| file.sync_data()).at(path)
+}

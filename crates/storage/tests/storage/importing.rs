@@ -1,0 +1,88 @@
+//! Directories in the states that Apache Kafka leaves, and what later changes do to its files.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use vltava_host::fs;
+use vltava_storage::import::{KafkaDirectory, LinkPlan};
+use vltava_storage::{LoadedLog, LogDir};
+use vltava_types::{BrokerEpoch, Offset};
+
+use crate::batch::{append, batch, config, edit, everything, list, show, show_batches};
+
+/// Writes `orders-0` with batches of two records, each segment as its base offset and those of its batches.
+fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
+    let write = |name: &str, contents: &[u8]| fs::write(root.join(name), contents).expect("written");
+    fs::create_dir(root.join("orders-0")).expect("created");
+    write("meta.properties", b"#\nversion=1\nnode.id=1\ncluster.id=c\ndirectory.id=4L6g3nShT-eMCtK--X86sw\n");
+    write("orders-0/partition.metadata", b"version: 0\ntopic_id: 4L6g3nShT-eMCtK--X86sw");
+    write("orders-0/leader-epoch-checkpoint", b"0\n1\n1 0\n");
+    if is_clean {
+        write(".kafka_cleanshutdown", br#"{"version":0,"brokerEpoch":5}"#);
+    }
+    for (base_offset, batches) in segments {
+        let bytes = Vec::from_iter(batches.iter().flat_map(|offset| batch(*offset, 2, 1)));
+        write(&format!("orders-0/{base_offset:020}.log"), &bytes);
+    }
+}
+
+async fn import(root: &Path, is_clean: bool) -> LoadedLog {
+    let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false, is_compacted: &|_| true };
+    let mut directory = KafkaDirectory::new(root, true).expect("readable");
+    directory.move_originals().expect("moved");
+    directory.link(&plan).expect("linked");
+    directory.complete().expect("completed");
+    let log_dir = Arc::new(LogDir::open(root).expect("opened"));
+    let (mut loaded, failures) = log_dir.load(1, is_clean, |_| Arc::new(config())).await.expect("readable");
+    assert!(failures.is_empty(), "{failures:?}");
+    let loaded = loaded.remove(0);
+    assert_eq!((loaded.recovery.hole_from, loaded.recovery.lost_below), (None, None));
+    loaded
+}
+
+fn files(directory: &Path) -> BTreeMap<String, Vec<u8>> {
+    list(directory).into_iter().map(|name| (name.clone(), fs::read(directory.join(name)).expect("readable"))).collect()
+}
+
+#[tokio::test]
+async fn gaps_and_empty_segments_of_compaction_are_no_damage() {
+    for is_clean in [true, false] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[]), (4, &[6]), (10, &[]), (20, &[20]), (30, &[30, 32])], is_clean);
+        let loaded = import(root.path(), is_clean).await;
+        assert_eq!(show(&loaded.log), "3..=3@1 6..=7@1 9..=9@1 19..=19@1 20..=21@1 29..=29@1 30..=31@1 32..=33@1");
+    }
+}
+
+#[tokio::test]
+async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
+    for (is_clean, offset) in [true, false].into_iter().flat_map(|is_clean| [0, 2, 4, 6, 8].map(|it| (is_clean, it))) {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0, 2]), (4, &[4, 6])], is_clean);
+        if !is_clean {
+            edit(&root.path().join(format!("orders-0/{:020}.log", 4)), |bytes| bytes.extend(&batch(8, 2, 1)[..70]));
+        }
+        let originals = files(&root.path().join("orders-0"));
+        let mut log = import(root.path(), is_clean).await.log;
+        assert_eq!(log.truncate_to(Offset(offset)).expect("truncated"), Offset(offset));
+        append(&mut log, 3, 2);
+        log.close().expect("closed");
+        assert!(show(&log).ends_with(&format!("{offset}..={}@2", offset + 2)));
+        assert_eq!(files(&root.path().join("vltava-kafka/orders-0")), originals);
+    }
+}
+
+#[tokio::test]
+async fn an_index_entry_for_an_append_of_several_batches_is_accepted() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    write_kafka(root.path(), &[(0, &[0, 2, 4, 6]), (8, &[8])], true);
+    // The position of the second batch, with the last offset of the third.
+    let entry = [5, batch(0, 2, 1).len() as u32].map(u32::to_be_bytes).concat();
+    fs::write(root.path().join(format!("orders-0/{:020}.index", 0)), entry).expect("written");
+    let reader = import(root.path(), true).await.log.reader();
+    for offset in 0..8 {
+        let first = format!("{}..=", offset / 2 * 2);
+        assert!(show_batches(&reader.read(Offset(offset), everything()).expect("in range")).starts_with(&first));
+    }
+}

@@ -1,0 +1,106 @@
+//! `vltava import-kafka`: previews, reverts or finalizes the import of one node. The import itself is part of `serve`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Args};
+use vltava::node::import::{self, Examination};
+use vltava_admin::inventory::Kind;
+use vltava_broker::config::BrokerConfig;
+use vltava_cli::console::Console;
+use vltava_metadata::{ClusterImage, MetadataRecord};
+use vltava_storage::import::Stage;
+
+use crate::settings;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct ImportArguments {
+    /// The node's properties file, as for `vltava serve`. KAFKA_* variables override it.
+    file: Option<PathBuf>,
+    /// Set one property, over file and environment. May be repeated.
+    #[arg(long = "override", value_name = "NAME=VALUE")]
+    overrides: Vec<String>,
+    /// Show what this node would carry over or refuse, and change nothing.
+    #[arg(long, group = "action")]
+    dry_run: bool,
+    /// Give this stopped node's directories back to Kafka, as they were at the switch.
+    #[arg(long, group = "action")]
+    revert: bool,
+    /// Delete Kafka's files, which rules out a revert. The node may be running.
+    #[arg(long, group = "action")]
+    finalize: bool,
+}
+
+pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Result<()> {
+    let config = settings::read_from(arguments.file.as_deref(), &arguments.overrides)?.config;
+    if arguments.dry_run {
+        return dry_run(config, console);
+    }
+    let (kept, outcome, contents) = if arguments.revert {
+        (import::revert(&config)?, REVERTED, "What Vltava has written")
+    } else {
+        (import::finalize(&config)?, "Kafka's files are deleted on this node.", "What Kafka had set aside")
+    };
+    console.line(outcome)?;
+    for path in kept {
+        console
+            .line(format_args!("{contents} is kept in {}. Remove it when you no longer need it.", path.display()))?;
+    }
+    Ok(())
+}
+
+const REVERTED: &str = "This node's directories are Kafka's again, as of the switch. Later writes are not in them: no \
+                        records, offsets, topics or other changes.\nRevert every node before you start Kafka, and restart \
+                        the clients.";
+
+fn dry_run(config: BrokerConfig, console: &mut Console<'_>) -> anyhow::Result<()> {
+    let directories = import::directories(&config)?;
+    let is_pending = |stage| matches!(stage, None | Some(Stage::Moving | Stage::Linking));
+    ensure!(
+        directories.iter().any(|directory| is_pending(directory.stage())),
+        "no directory of this node is Kafka's. Pass the same file and variables as to Kafka"
+    );
+    let examination = Examination::of(config, directories)?;
+    let (converted, end) = (examination.convert(1), examination.metadata.end());
+    let voters = Vec::from_iter(examination.voters().keys().map(ToString::to_string)).join(", ");
+    console.line(format_args!("Node {} of cluster {}", examination.config.node_id, converted.image.cluster_id))?;
+    for (directory, contents) in examination.directories.iter().zip(&examination.contents) {
+        let bytes: u64 = contents.logs.iter().flat_map(|log| log.segments.values()).map(|(_, bytes)| bytes).sum();
+        let (path, logs) = (directory.path().display(), contents.logs.len());
+        let state = if contents.is_clean || logs == 0 { "" } else { ", not stopped cleanly" };
+        console.line(format_args!("  {path}: {logs} partitions, {} MiB{state}", bytes.div_ceil(1 << 20)))?;
+    }
+    console.line(format_args!(
+        "Its metadata ends at offset {} in epoch {}. The import takes the most recent copy among the voters ({voters}).",
+        end.offset, end.epoch
+    ))?;
+    console.line("Carried over, by this node's copy:")?;
+    for (kind, count) in inventory(&converted.image) {
+        console.line(format_args!("  {kind}{}", count.map(|count| format!(": {count}")).unwrap_or_default()))?;
+    }
+    let both = [&examination.local, &converted];
+    let adjustments = both.iter().flat_map(|it| &it.adjustments).map(|adjustment| format!("Note: {adjustment}."));
+    BTreeSet::from_iter(adjustments).into_iter().try_for_each(|line| console.line(line))?;
+    let mut refusals = BTreeSet::from_iter(both.iter().flat_map(|it| &it.refusals).map(ToString::to_string));
+    refusals.extend(examination.check_stopped().err().map(|error| error.to_string()));
+    refusals.iter().try_for_each(|refusal| console.line(format_args!("Refused: {refusal}.")))?;
+    if !refusals.is_empty() {
+        bail!("this node cannot be imported yet; nothing was changed");
+    }
+    Ok(console.line("Nothing was changed. To import, start every node with vltava.import.kafka=true.")?)
+}
+
+/// The kinds of state in the image. Those that one internal topic holds have no count.
+fn inventory(image: &ClusterImage) -> BTreeMap<Kind, Option<usize>> {
+    let mut kinds = BTreeMap::new();
+    for record in image.to_records() {
+        match (Kind::of_metadata(&record), &record) {
+            (Kind::Topology, _) | (Kind::Topics, MetadataRecord::Config { .. }) => {}
+            (kind @ (Kind::Offsets | Kind::Producers | Kind::Schemas), _) => _ = kinds.insert(kind, None),
+            (kind, _) => *kinds.entry(kind).or_insert(Some(0)).get_or_insert(0) += 1,
+        }
+    }
+    kinds
+}

@@ -1,0 +1,128 @@
+//! Exchanges the reports by which the nodes of an import choose the metadata log (see [`vltava_kraft::founder`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use vltava_broker::controller_listener::ControllerClients;
+use vltava_broker::security::Security;
+use vltava_host::task::{self, JoinHandle};
+use vltava_kraft::LogEnd;
+use vltava_kraft::founder::{self, Report};
+use vltava_metadata::Endpoint;
+use vltava_peer::import::{self, Announcement};
+use vltava_peer::server::{self, Acceptor, Routes};
+use vltava_peer::{Plane, client};
+use vltava_quorum::recovery::has_recovered_node;
+use vltava_types::BrokerId;
+
+use super::Examination;
+use crate::node::{listen_for_nodes, voter_endpoint};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// A node that has stopped reporting may run Kafka again. Starting Kafka and changing its log takes longer than this.
+const REPORT_LIFETIME: Duration = Duration::from_secs(5);
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Bounds the memory for reports under made-up ids.
+const MAX_REPORTS: usize = 10_000;
+
+pub(super) struct Rendezvous {
+    own: Report,
+    voters: BTreeSet<Endpoint>,
+    received: Arc<Mutex<BTreeMap<BrokerId, (Instant, Report)>>>,
+    /// They listen and report.
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Rendezvous {
+    pub async fn open(examination: &Examination, security: &Security) -> anyhow::Result<Self> {
+        let Examination { config, metadata, options, lost, .. } = examination;
+        let (cluster_id, min_insync_replicas) = (options.cluster_id.clone(), options.min_insync_replicas);
+        let own = Report { cluster_id, log_end: metadata.end(), min_insync_replicas, lost: lost.clone() };
+        let (recorded, configured) = (examination.voters(), &config.quorum);
+        let addresses = recorded.values().chain(configured.voters.values()).chain(&configured.bootstrap_servers);
+        let voters = BTreeSet::from_iter(addresses.map(|address| voter_endpoint(config, address)));
+        let received = Arc::<Mutex<BTreeMap<_, _>>>::default();
+        let mut tasks = vec![];
+        if config.roles.controller {
+            let received = Arc::clone(&received);
+            let handler = Arc::new(move |announcement| {
+                let ((node_id, report), mut received) = (from_wire(announcement), received.lock());
+                if received.len() < MAX_REPORTS || received.contains_key(&node_id) {
+                    received.insert(node_id, (Instant::now(), report));
+                }
+            });
+            let control_plane = server::serve(Plane::Control, import::add_routes(Routes::new(), handler));
+            let acceptor = Acceptor::new(Some(Arc::new(control_plane)), None);
+            tasks = listen_for_nodes(config, security, &acceptor, &Arc::new(ControllerClients::new(config))).await?;
+        }
+        let announcement = to_wire(config.node_id, &own);
+        tasks.extend(voters.iter().map(|voter| task::spawn(keep_announcing(voter.clone(), announcement.clone()))));
+        Ok(Self { own, voters, received, tasks })
+    }
+
+    /// Returns the brokers' highest `min.insync.replicas` if this node forms the quorum, and `None` once another has.
+    pub async fn wait(&self, examination: &Examination) -> Option<i32> {
+        let (node_id, brokers) = (examination.config.node_id, examination.metadata.hosts());
+        let voters = examination.voters().into_keys().filter(|_| examination.config.roles.controller).collect();
+        let mut logged = None;
+        while !has_recovered_node(&self.voters, &self.own.cluster_id).await {
+            let mut reports = {
+                let mut received = self.received.lock();
+                received.retain(|_, (at, _)| at.elapsed() < REPORT_LIFETIME);
+                BTreeMap::from_iter(received.iter().map(|(id, (_, report))| (*id, report.clone())))
+            };
+            reports.insert(node_id, self.own.clone());
+            let wait = match founder::decide(node_id, &reports, &voters, &brokers) {
+                Ok(min_insync_replicas) => return Some(min_insync_replicas),
+                Err(wait) => wait,
+            };
+            if logged.as_ref().is_none_or(|(at, last): &(Instant, _)| *last != wait || at.elapsed() >= LOG_INTERVAL) {
+                tracing::info!("the import from Apache Kafka waits: {wait}");
+                logged = Some((Instant::now(), wait));
+            }
+            sleep(INTERVAL).await;
+        }
+        None
+    }
+
+    /// Frees the listeners' ports.
+    pub async fn close(self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+        join_all(self.tasks).await;
+    }
+}
+
+async fn keep_announcing(voter: Endpoint, announcement: Announcement) {
+    loop {
+        // A voter that misses the reports says so in its log.
+        if let Err(error) = import::announce(&voter, announcement.clone(), client::FIRST_CALL_TIMEOUT).await {
+            tracing::debug!(host = voter.host, port = voter.port, %error, "cannot report to a voter");
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+fn to_wire(node_id: BrokerId, report: &Report) -> Announcement {
+    Announcement {
+        node_id: node_id.value(),
+        cluster_id: report.cluster_id.clone(),
+        last_epoch: report.log_end.epoch,
+        end_offset: report.log_end.offset,
+        min_insync_replicas: report.min_insync_replicas,
+        lost_nodes: report.lost.iter().map(|id| id.value()).collect(),
+    }
+}
+
+fn from_wire(announcement: Announcement) -> (BrokerId, Report) {
+    let Announcement { node_id, cluster_id, last_epoch, end_offset, min_insync_replicas, lost_nodes } = announcement;
+    let (log_end, lost) =
+        (LogEnd { epoch: last_epoch, offset: end_offset }, lost_nodes.into_iter().map(BrokerId).collect());
+    (BrokerId(node_id), Report { cluster_id, log_end, min_insync_replicas, lost })
+}

@@ -1,0 +1,294 @@
+"""Vltava takes over the directories of a stopped Apache Kafka cluster, and gives them back."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from contextlib import closing, suppress
+
+import pytest
+from confluent_kafka import ShareConsumer
+from confluent_kafka.admin import AdminClient
+from mirroring import TIMEOUT, commit, committed, producer, purge, run
+from sources import jars
+
+from harness import doctor
+from harness.commands import run_vltava
+from harness.kafka import KafkaCluster
+from harness.processes import binary, wait_for
+from harness.secure import AUTHORIZER
+from harness.startup import refusal
+from harness.takeover import checksums, directories, import_kafka, successor
+from harness.topics import consume, create_topic, deliver, produce
+
+SETTINGS = {
+    "offsets_topic_num_partitions": "2",
+    "transaction_state_log_num_partitions": "1",
+    "log_cleaner_backoff_ms": "200",
+    "log_retention_check_interval_ms": "500",
+    # A killed Kafka forgets the deletions since this checkpoint.
+    "log_flush_start_offset_checkpoint_interval_ms": "100",
+    "log_initial_task_delay_ms": "0",
+    "log_segment_delete_delay_ms": "100",
+    "authorizer_class_name": AUTHORIZER,
+    "super_users": "User:ANONYMOUS",
+}
+TOPICS = ["orders", "table", "ledger"]
+ORIGINALS = "vltava-kafka"
+
+
+@pytest.fixture
+def new_kafka(new_cluster):
+    def new(release="4.4", brokers=1, **options):
+        return new_cluster(brokers, KafkaCluster, jars=jars(release), **SETTINGS | options)
+
+    return new
+
+
+@pytest.fixture
+def take_over(new_cluster):
+    """Vltava nodes on Kafka's directories, which end with the test."""
+    return lambda kafka, **overrides: new_cluster(0, lambda *_: successor(kafka, **overrides))
+
+
+def values(cluster, topic):
+    return [(it.offset(), it.key(), it.value()) for it in consume(cluster, topic)]
+
+
+def state(cluster):
+    """What must survive, as Vltava's commands see it."""
+    lines = ["acls list", "quotas list", "users list", "configs describe topic table"]
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    partitions = {topic: cluster.topic(topic)[0]["replicas"] for topic in TOPICS}
+    identity = admin.describe_cluster().result(TIMEOUT).cluster_id, committed(cluster, "readers", "orders")
+    rows = [row for line in lines for row in json.loads(run(cluster, line).stdout)]
+    rows = sorted(str(row) for row in rows if "BROKER" not in row.get("source", ""))
+    # Compaction may go on at any time.
+    table = {key: (offset, value) for offset, key, value in values(cluster, "table")}
+    return identity, partitions, rows, values(cluster, "orders"), values(cluster, "ledger"), table
+
+
+def fill(kafka):
+    """Returns a producer with an open transaction."""
+    create_topic(kafka, "orders", segment_ms="300")
+    create_topic(kafka, "ledger", segment_ms="300")
+    create_topic(kafka, "table", cleanup_policy="compact", segment_ms="1", min_cleanable_dirty_ratio="0.01")
+    writer, transactions = producer(kafka), producer(kafka, "ledger")
+    for step in range(6):
+        # Many small batches in flight, which a follower appends together.
+        produce(kafka, "orders", [{"value": b"%d" % n * 200} for n in range(200)], batch_num_messages=2, linger_ms=0)
+        # The end of each segment is overwritten by the next one.
+        for key in [b"once %d" % step if step % 2 else b"again", b"again"]:
+            deliver(writer, "table", [{"key": key, "value": b"%d" % step}])
+        transactions.begin_transaction()
+        deliver(transactions, "ledger", [{"value": b"%d" % step}])
+        (transactions.commit_transaction if step % 2 else transactions.abort_transaction)(TIMEOUT)
+        time.sleep(0.1)
+    wait_for("compaction", lambda: len(values(kafka, "table")) <= 5, TIMEOUT, 0.5)
+    purge(kafka, "orders", 7)
+    commit(kafka, "readers", "orders", 100)
+    run(kafka, "acls allow alice read --topic orders --topic gone")
+    run(kafka, "acls delete --principal alice --topic gone")
+    run(kafka, "quotas set --user alice consumer_byte_rate=1000000")
+    run_vltava("users", "set", "alice", "-b", kafka.bootstrap, input="secret")
+    wait_for("the user", lambda: "alice" in run(kafka, "users list").stdout, TIMEOUT)
+    transactions.begin_transaction()
+    deliver(transactions, "ledger", [{"value": b"open"}])
+    return transactions
+
+
+def spread(kafka):
+    """Gives each broker two log directories, and a third for the metadata."""
+    for node in kafka.brokers:
+        node.settings |= {"log.dirs": f"{node.data},{node.data}2", "metadata.log.dir": f"{node.data}-metadata"}
+
+
+@pytest.mark.long(except_ids=["4.4-killed-1"])
+@pytest.mark.parametrize(("release", "end", "brokers"), [
+    ("4.4", "killed", 1),
+    ("4.4", "stopped", 3),
+    ("4.4", "killed", 3),
+    ("3.9.0", "stopped", 3),
+    ("3.9.0", "killed", 3),
+    ("3.9.0", "dedicated", 2),
+])  # fmt: skip
+def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, end, brokers):
+    kafka = new_kafka(release, brokers, separate_controller=end == "dedicated")
+    if end == "dedicated":
+        spread(kafka)
+    for node in kafka.brokers:
+        node.settings["min.insync.replicas"] = str(min(brokers, 2))
+    transactions, vltava = fill(kafka.start()), take_over(kafka)
+    before = state(kafka)
+    assert "is running on" in refusal(vltava.brokers[0])
+    assert "Refused: Kafka or Vltava is running" in import_kafka(vltava.brokers[0], "--dry-run", 1)
+    if end == "killed":
+        kafka.destroy()
+    else:
+        for node in [*kafka.brokers, *kafka.controllers] if end == "dedicated" else []:
+            node.stop()
+        kafka.stop()
+    originals = checksums(kafka)
+    assert "vltava.import.kafka=true" in refusal(take_over(kafka, vltava_import_kafka="false").brokers[0])
+    assert "users: " in import_kafka(vltava.brokers[0], "--dry-run")
+    assert checksums(kafka) == originals
+
+    vltava.start().wait_in_sync(*TOPICS)
+    assert state(vltava) == before
+    assert f'"{min(brokers, 2)}"' in run(vltava, "configs describe broker default").stdout
+    # The producer that Kafka knew goes on with its transaction.
+    deliver(transactions, "ledger", [{"value": b"later"}])
+    transactions.commit_transaction(TIMEOUT)
+    wait_for("the commit", lambda: [it[2] for it in values(vltava, "ledger")] == [b"1", b"3", b"5", b"open", b"later"])
+    doctor.wait_named(vltava, "keeps Kafka's files")
+    assert all("keeps Kafka's files" in it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit")))
+    for node in vltava.nodes:
+        text = node.log_text()
+        assert not any(sign in text for sign in ["ERROR", "rebuilding transaction", "setting aside", "corrupt"]), text
+    vltava.stop()
+    for directory in (it for node in vltava.brokers for it in node.settings["log.dirs"].split(",")):
+        run_vltava("log", "verify", directory)
+
+    vltava.start().wait_in_sync(*TOPICS)
+    for value in [b"a", b"b"]:
+        produce(vltava, "table", [{"key": key, "value": value} for key in [b"once 1", b"again"]])
+    wait_for("compaction", lambda: (b"once 1", b"1") not in [it[1:] for it in values(vltava, "table")], TIMEOUT, 0.5)
+    run(vltava, "configs set topic orders retention.ms=1")
+    wait_for("retention", lambda: not values(vltava, "orders"), TIMEOUT, 0.5)
+    assert "is running on" in import_kafka(vltava.brokers[0], "--revert", 1)
+    vltava.stop()
+    assert checksums(kafka, ORIGINALS) == originals
+    for node in vltava.nodes:
+        assert "Later writes are not in them" in import_kafka(node, "--revert")
+    assert checksums(kafka) == originals
+    kafka.start().wait_in_sync(*TOPICS)
+    assert state(kafka) == before
+
+
+@pytest.mark.long
+def test_an_import_is_resumed_after_a_kill_at_every_step_and_then_finalized(new_kafka, take_over, tmp_path):
+    kafka = new_kafka()
+    spread(kafka)
+    fill(kafka.start())
+    before = state(kafka)
+    kafka.stop()
+    originals, vltava = checksums(kafka), take_over(kafka)
+    (node,) = vltava.brokers
+    overrides = [f"--override={name}={value}" for name, value in node.settings.items()]
+
+    def is_killed(count, *command):
+        """At this rename. A node that gets further stops at its first connection."""
+        rename = "rename,renameat,renameat2"
+        trace = ["strace", "-f", "-o", os.devnull, f"-einject={rename}:signal=KILL:when={count}", f"-etrace={rename}"]
+        with subprocess.Popen([*trace, binary(), *command, *overrides], stderr=subprocess.PIPE, text=True,
+                              start_new_session=True) as process:
+            is_done = any("imported this node's directories" in line for line in process.stderr)
+            if is_done:
+                os.killpg(process.pid, signal.SIGKILL)
+        return not is_done and process.returncode != 0
+
+    count = 1
+    while is_killed(count, "serve"):
+        if count % 2:
+            assert not is_killed(65535, "serve")
+        if is_killed(count, "import-kafka", "--revert"):
+            assert count == 1 or "was interrupted" in refusal(node)
+            import_kafka(node, "--revert")
+        assert checksums(kafka) == originals, count
+        count += 1
+    assert count > 20
+    assert state(vltava.start()) == before
+
+    assert "What Kafka had set aside is kept" in import_kafka(node, "--finalize")
+    assert not any((directory / ORIGINALS).exists() for directory in directories(node))
+    doctor.wait_cleared(vltava, "keeps Kafka's files")
+    vltava.stop()
+    assert "no directory of this node keeps" in import_kafka(node, "--revert", 1)
+    assert state(vltava.start()) == before
+
+
+@pytest.mark.long
+def test_the_most_recent_metadata_wins_and_a_lost_voter_is_the_operators_choice(new_kafka, take_over):
+    kafka = new_kafka(brokers=3).start()
+    create_topic(kafka, "orders")
+    produce(kafka, "orders", [{"value": b"early"}])
+    behind, *others = kafka.brokers
+    behind.stop()
+    bootstrap = ",".join(node.address for node in others)
+    run_vltava("topics", "create", "late", "--partitions", "1", "--replication-factor", "2", "-b", bootstrap)
+    for topic in ["orders", "late"]:
+        produce(bootstrap, topic, [{"value": b"late"}])
+    kafka.destroy()
+    originals, vltava = checksums(kafka), take_over(kafka)
+    for node in vltava.brokers[:2]:
+        node.start()
+    for node in vltava.brokers[:2]:
+        wait_for("the wait", lambda node=node: "node 3 has not reported" in node.log_text())
+    vltava.destroy()
+    assert checksums(kafka) == originals
+
+    vltava = take_over(kafka, vltava_import_lost_nodes="3")
+    del vltava.brokers[2]
+    vltava.start()
+    assert [[it[2] for it in values(vltava, topic)] for topic in ["orders", "late"]] == [[b"early", b"late"], [b"late"]]
+
+
+@pytest.mark.long
+def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, take_over):
+    kafka = new_kafka(share_coordinator_state_topic_num_partitions="1").start()
+    create_topic(kafka, "jobs")
+    with closing(ShareConsumer({"bootstrap.servers": kafka.bootstrap, "group.id": "workers"})) as worker:
+        worker.subscribe(["jobs"])
+        wait_for("a job", lambda: produce(kafka, "jobs", [{"value": b"job"}]) and len(worker.poll(1)), TIMEOUT)
+    jobs = values(kafka, "jobs")
+    kafka.stop()
+    originals = checksums(kafka)
+    assert "group workers has some. To go on without that, add queues" in refusal(take_over(kafka).brokers[0])
+    assert checksums(kafka) == originals
+    vltava = take_over(kafka, vltava_import_leave_behind="queues").start()
+    assert "leaves behind the progress of share groups" in vltava.brokers[0].log_text()
+    assert values(vltava, "jobs") == jobs and not vltava.topic("__share_group_state")
+
+
+@pytest.mark.long
+def test_what_cannot_be_imported_is_refused_without_a_change(new_kafka, take_over, tmp_path):
+    kafka = new_kafka("3.9.0")
+    spread(kafka)
+    create_topic(kafka.start(), "orders", segment_bytes="1000", message_downconversion_enable="false")
+    produce(kafka, "orders", [{"value": b"x"}])
+    kafka.stop()
+    vltava = take_over(kafka)
+    (node,) = vltava.brokers
+    first, second, metadata = directories(node)
+    (log,) = [directory / "orders-0" for directory in (first, second) if (directory / "orders-0").exists()]
+    segment, metadata_log = log / f"{0:020}.log", metadata / "__cluster_metadata-0" / f"{0:020}.log"
+
+    def change(path, position, byte):
+        contents = bytearray(path.read_bytes())
+        contents[position] = byte
+        path.write_bytes(contents)
+
+    cases = {
+        "format 0 or 1": lambda: change(segment, 16, 1),
+        "interrupted compaction": (log / f"{0:020}.log.swap").touch,
+        "unfinished move": (first / f"orders-0.{7:032x}-future").mkdir,
+        "no topic id": (log / "partition.metadata").unlink,
+        "uses ZooKeeper": lambda: (first / "meta.properties").write_text("#\nversion=0\nbroker.id=1\n"),
+        "directory.id is missing": lambda: (first / "meta.properties").write_text("#\nversion=1\nnode.id=1\n"),
+        "not among log.dirs": lambda: shutil.rmtree(second),
+        "metadata log is damaged": lambda: change(metadata_log, 70, 255),
+    }
+    backup = shutil.copytree(node.directory.parent, tmp_path / "backup")
+    for expected, damage in cases.items():
+        damage()
+        originals = checksums(kafka)
+        assert expected in refusal(node) and expected in import_kafka(node, "--dry-run", 1)
+        assert checksums(kafka) == originals and not list(node.directory.parent.glob("*/vltava-*"))
+        for directory in directories(node):
+            with suppress(FileNotFoundError):
+                shutil.rmtree(directory)
+            shutil.copytree(backup / directory.name, directory)
+    assert "segment.bytes of topic orders is raised" in import_kafka(node, "--dry-run")
+    assert values(vltava.start(), "orders") == [(0, None, b"x")]
