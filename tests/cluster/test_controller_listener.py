@@ -47,7 +47,8 @@ def test_the_java_admin_client_is_served_under_the_listeners_security(new_cluste
         for line, expected in zip(lines, cases.values(), strict=True):
             assert expected in line
 
-    controllers, nodes = f"bootstrap.controllers={address(controller)}", f"[{address(controller)} (id: {controller.node_id} "
+    controllers = f"bootstrap.controllers={address(controller)}"
+    nodes = f"[{address(controller)} (id: {controller.node_id} "
     check({
         f"{controllers}|{login('alice')}": "ClusterAuthorizationException",
         f"{controllers}|{login('node', 'wrong')}": "SaslAuthenticationException",

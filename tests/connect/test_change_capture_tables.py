@@ -144,11 +144,13 @@ def migrate(worker, cluster, database, migrations):
 def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, database):
     """By case: the tables, the settings, what happens after the start, and the gap."""
     numeric = "CREATE TABLE t (id numeric(5, 2) PRIMARY KEY)"
-    identity = "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE); ALTER TABLE t REPLICA IDENTITY USING INDEX t_n_key"
+    identity = """CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE);
+        ALTER TABLE t REPLICA IDENTITY USING INDEX t_n_key"""
+    publication = "CREATE PUBLICATION dbz_publication FOR TABLE t WITH (publish = 'insert, update, delete')"
     rename = "ALTER TABLE t RENAME id TO code; INSERT INTO t VALUES (1)"
     cases = {
         "root": (PARTITIONED, {}, "", "not published under its name"),
-        "operations": (f"{PLAIN}; CREATE PUBLICATION dbz_publication FOR TABLE t WITH (publish = 'insert')", {}, "", "leaves out"),
+        "operations": (f"{PLAIN}; {publication}", {}, "", "leaves out"),
         "unlogged": (f"{PARTITIONED}; ALTER TABLE t_2 SET UNLOGGED", ROOT, "", "unlogged partition"),
         "identity": (identity, {}, "", "lacks a column of its key"),
         "key_back": (PLAIN, {}, f"{rename}; ALTER TABLE t RENAME code TO id", "has another key"),
@@ -167,8 +169,20 @@ def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, databa
         wait_for(f"the gap of {case}", lambda case=case, gap=gap: gap in gaps(worker, f"brief_{case}"), TIMEOUT)
 
     sources["mode"].sql("CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1); DROP TABLE u")
-    last = wait_for("a later gap", lambda: re.search("public.u.*", worker.task("brief_mode")["last_gap"]["message"]), TIMEOUT)
+    last = wait_for("a later gap", lambda: re.search("public.u.*", worker.task("brief_mode")["last_gap"]["message"]))
     assert last[0].endswith("(earlier gaps concern public.t)")
+
+
+@pytest.mark.long
+def test_a_new_partition_of_a_published_root_is_no_gap(worker, source, name):
+    source.sql(f"{PARTITIONED}; {SIGNALS}")
+    reconfigure(worker, source, name, ROOT | {"snapshot.mode": "no_data", "signal.data.collection": "public.signals"})
+    wait_for_offset(worker, name)
+    source.sql("CREATE TABLE t_3 PARTITION OF t FOR VALUES FROM (20) TO (30)")
+    source.sql("INSERT INTO t VALUES (21)")
+    signal(source, "stop-snapshot")
+    catch_up(worker, source, name)
+    assert not worker.task(name)["gaps"]
 
 
 @pytest.mark.long

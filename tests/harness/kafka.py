@@ -45,6 +45,7 @@ class KafkaNode(Broker):
         super().__init__(like.node_id, like.directory, settings, like.port, like.home)
         self.jvm_options = jvm_options
         self.jars = jars
+        self.format_options: Sequence[str] = ()
 
     def start(self) -> None:
         """Formats the log directory if it is new, starts the process and returns. Call on the main thread only."""
@@ -55,7 +56,7 @@ class KafkaNode(Broker):
         is_formatted = Path(self.settings["log.dirs"].split(",")[0], "meta.properties").exists()
         if not is_formatted and "zookeeper.connect" not in self.settings:
             command = java_command("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file),
-                                   jars=self.jars)
+                                   *self.format_options, jars=self.jars)
             formatted = subprocess.run(command, capture_output=True, text=True, check=False)
             assert formatted.returncode == 0, formatted.stdout + formatted.stderr
         command = java_command("kafka.Kafka", str(file), jvm_options=self.jvm_options, jars=self.jars)

@@ -37,7 +37,7 @@ def directories(node: Broker) -> list[Path]:
 
 
 def checksums(cluster: Cluster, below: str = "") -> dict[Path, str]:
-    """Of the files in the nodes' directories, or in this subdirectory of each. Lock files and reverted data are left out."""
+    """Of the files in the nodes' directories, or in this subdirectory of each, except for locks and reverted data."""
     found = {}
     for directory in (directory for node in cluster.nodes for directory in directories(node)):
         for path in (directory / below).rglob("*"):

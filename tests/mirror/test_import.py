@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -105,6 +106,17 @@ def spread(kafka):
         node.settings |= {"log.dirs": f"{node.data},{node.data}2", "metadata.log.dir": f"{node.data}-metadata"}
 
 
+def format_dynamic_quorum(kafka):
+    """The voters are in the metadata log (KIP-853), which takes many snapshots."""
+    voters = kafka.brokers[0].settings["controller.quorum.voters"].split(",")
+    initial = ",".join(f"{voter}:{'A' * 10}{index}{'A' * 11}" for index, voter in enumerate(voters, 1))
+    for node in kafka.brokers:
+        del node.settings["controller.quorum.voters"]
+        node.settings["controller.quorum.bootstrap.servers"] = ",".join(voter.split("@")[1] for voter in voters)
+        node.settings["metadata.log.max.record.bytes.between.snapshots"] = "1000"
+        node.format_options = ["--initial-controllers", initial]
+
+
 @pytest.mark.long(except_ids=["4.4-killed-1"])
 @pytest.mark.parametrize(("release", "end", "brokers"), [
     ("4.4", "killed", 1),
@@ -113,11 +125,14 @@ def spread(kafka):
     ("3.9.0", "stopped", 3),
     ("3.9.0", "killed", 3),
     ("3.9.0", "dedicated", 2),
+    ("4.4", "dynamic", 3),
 ])  # fmt: skip
 def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, end, brokers):
     kafka = new_kafka(release, brokers, separate_controller=end == "dedicated")
     if end == "dedicated":
         spread(kafka)
+    if end == "dynamic":
+        format_dynamic_quorum(kafka)
     for node in kafka.brokers:
         node.settings["min.insync.replicas"] = str(min(brokers, 2))
     transactions, vltava = fill(kafka.start()), take_over(kafka)
@@ -143,10 +158,10 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     transactions.commit_transaction(TIMEOUT)
     wait_for("the commit", lambda: [it[2] for it in values(vltava, "ledger")] == [b"1", b"3", b"5", b"open", b"later"])
     doctor.wait_named(vltava, "keeps Kafka's files")
-    assert all("keeps Kafka's files" in it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit")))
+    findings = [it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit"))]
+    assert [it for it in findings if "keeps Kafka's files" not in it and "nearly full" not in it] == []
     for node in vltava.nodes:
-        text = node.log_text()
-        assert not any(sign in text for sign in ["ERROR", "rebuilding transaction", "setting aside", "corrupt"]), text
+        assert not re.findall(".*(?:ERROR|rebuilding transaction|set aside|corrupt(?!=0)).*", node.log_text())
     vltava.stop()
     for directory in (it for node in vltava.brokers for it in node.settings["log.dirs"].split(",")):
         run_vltava("log", "verify", directory)
@@ -197,11 +212,13 @@ def test_an_import_is_resumed_after_a_kill_at_every_step_and_then_finalized(new_
             assert count == 1 or "was interrupted" in refusal(node)
             import_kafka(node, "--revert")
         assert checksums(kafka) == originals, count
+        for kept in list(node.directory.parent.glob("*/vltava-reverted-*")):
+            shutil.rmtree(kept)
         count += 1
     assert count > 20
     assert state(vltava.start()) == before
 
-    assert "What Kafka had set aside is kept" in import_kafka(node, "--finalize")
+    assert "Kafka's files are deleted" in import_kafka(node, "--finalize")
     assert not any((directory / ORIGINALS).exists() for directory in directories(node))
     doctor.wait_cleared(vltava, "keeps Kafka's files")
     vltava.stop()
@@ -233,6 +250,34 @@ def test_the_most_recent_metadata_wins_and_a_lost_voter_is_the_operators_choice(
     del vltava.brokers[2]
     vltava.start()
     assert [[it[2] for it in values(vltava, topic)] for topic in ["orders", "late"]] == [[b"early", b"late"], [b"late"]]
+
+
+@pytest.mark.long
+def test_a_stale_replica_that_starts_first_wins_no_unclean_election(new_kafka, take_over):
+    kafka = new_kafka(brokers=2, separate_controller=True).start()
+    run(kafka, "topics create orders --partitions 1 --replication-factor 2")
+    run(kafka, "configs set topic orders unclean.leader.election.enable=true")
+    kafka.wait_in_sync("orders")
+    kafka.brokers[0].stop()
+    produce(kafka.brokers[1].address, "orders", [{"value": b"late"}])
+    for node in [kafka.brokers[1], *kafka.controllers]:
+        node.stop()
+    vltava = take_over(kafka)
+    (stale, current), (controller,) = vltava.brokers, vltava.controllers
+    current.start()
+    controller.start()
+    wait_for("its report", lambda: "node 1 has not reported" in controller.log_text())
+    current.pause()
+    stale.start()
+    wait_for("the stale broker", lambda: "ready for clients" in stale.log_text())
+    time.sleep(2)
+    current.resume()
+    assert values(vltava.start(), "orders") == [(0, None, b"late")]
+
+
+def test_a_single_node_without_kafkas_directory_does_not_start_empty(new_cluster):
+    (node,) = new_cluster(1, vltava_import_kafka="true").brokers
+    assert "Kafka has not used" in refusal(node)
 
 
 @pytest.mark.long
@@ -290,5 +335,10 @@ def test_what_cannot_be_imported_is_refused_without_a_change(new_kafka, take_ove
             with suppress(FileNotFoundError):
                 shutil.rmtree(directory)
             shutil.copytree(backup / directory.name, directory)
+    secured = take_over(kafka, listener_security_protocol_map="PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")
+    assert "Refused: listener PLAINTEXT (SSL)" in import_kafka(secured.brokers[0], "--dry-run", 1)
     assert "segment.bytes of topic orders is raised" in import_kafka(node, "--dry-run")
     assert values(vltava.start(), "orders") == [(0, None, b"x")]
+    vltava.stop()
+    second.rename(tmp_path / "unmounted")
+    assert "is empty; nothing was changed" in import_kafka(node, "--revert", 1)

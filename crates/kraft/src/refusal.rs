@@ -37,8 +37,8 @@ pub enum Damage {
 #[non_exhaustive]
 pub enum Refusal {
     #[error(
-        "Kafka's metadata log is damaged: {0}. Replace __cluster_metadata-0 with a copy of another controller's, or \
-         restore it from a backup"
+        "Kafka's metadata log is damaged: {0}. Restore __cluster_metadata-0 from a backup, or replace it with a copy \
+         of another controller's"
     )]
     Damaged(#[from] Damage),
     #[error(

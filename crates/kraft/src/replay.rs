@@ -41,13 +41,11 @@ pub struct Replay {
 impl Replay {
     /// Starts from the snapshot that ends at `end`.
     pub fn from_snapshot(end: LogEnd, snapshot: &Bytes) -> Result<Self, Refusal> {
-        let (mut replay, mut first, mut last) = (Self::default(), None, None);
+        let (mut replay, mut control_types) = (Self::default(), vec![]);
         for view in batch::batches(snapshot) {
-            let view = view.map_err(batch::RecordError::from)?;
-            last = replay.apply_batch(snapshot, &view)?;
-            first.get_or_insert(last);
+            control_types.extend(replay.apply_batch(snapshot, &view.map_err(batch::RecordError::from)?)?);
         }
-        if (first, last) != (Some(Some(SNAPSHOT_HEADER)), Some(SNAPSHOT_FOOTER)) {
+        if !matches!(control_types[..], [SNAPSHOT_HEADER, .., SNAPSHOT_FOOTER]) {
             return Err(Damage::IncompleteSnapshot.into());
         }
         if end.offset == 0 {
@@ -93,10 +91,10 @@ impl Replay {
         self.metadata
     }
 
-    /// Returns the type of the batch's last control record.
-    fn apply_batch(&mut self, file: &Bytes, view: &BatchView<'_>) -> Result<Option<i16>, Refusal> {
+    /// Returns the types of the batch's control records.
+    fn apply_batch(&mut self, file: &Bytes, view: &BatchView<'_>) -> Result<Vec<i16>, Refusal> {
         view.verify_crc().map_err(batch::RecordError::from)?;
-        let mut control_type = None;
+        let mut control_types = vec![];
         for record in batch::records(&file.slice_ref(view.bytes), MAX_BATCH_BYTES)? {
             let record = record?;
             let value = record.value.unwrap_or_default();
@@ -114,9 +112,9 @@ impl Replay {
             if kind == VOTERS {
                 self.metadata.voters = records::decode_voters(&value)?;
             }
-            control_type = Some(kind);
+            control_types.push(kind);
         }
-        Ok(control_type)
+        Ok(control_types)
     }
 
     fn apply(&mut self, record: Record) -> Result<(), Damage> {

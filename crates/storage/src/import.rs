@@ -104,7 +104,9 @@ impl Stage {
 
 /// Whether the log directory's linked files may be Kafka's. True if that is unknown.
 pub(crate) fn keeps_originals(log_dir: &Path) -> bool {
-    !matches!(Stage::of(log_dir), Ok(None))
+    let is_reverted =
+        || log_dir.parent().and_then(Path::file_name).is_some_and(|name| name.to_string_lossy().starts_with(REVERTED));
+    !matches!(Stage::of(log_dir), Ok(None)) || is_reverted()
 }
 
 impl KafkaDirectory {

@@ -38,15 +38,25 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
     if arguments.dry_run {
         return dry_run(config, console);
     }
-    let (kept, outcome, contents) = if arguments.revert {
-        (import::revert(&config)?, REVERTED, "What Vltava has written")
+    if arguments.revert {
+        let kept = import::revert(&config)?;
+        console.line(REVERTED)?;
+        for path in kept {
+            console.line(format_args!(
+                "What Vltava has written is kept in {}. It shares the older segments with Kafka, so copy it before you \
+                 start Kafka if you need it. Otherwise remove it.",
+                path.display()
+            ))?;
+        }
     } else {
-        (import::finalize(&config)?, "Kafka's files are deleted on this node.", "What Kafka had set aside")
-    };
-    console.line(outcome)?;
-    for path in kept {
-        console
-            .line(format_args!("{contents} is kept in {}. Remove it when you no longer need it.", path.display()))?;
+        let kept = import::finalize(&config)?;
+        console.line("Kafka's files are deleted on this node.")?;
+        for path in kept {
+            console.line(format_args!(
+                "Set-aside logs are kept in {}. Remove it when you no longer need them.",
+                path.display()
+            ))?;
+        }
     }
     Ok(())
 }
@@ -84,7 +94,8 @@ fn dry_run(config: BrokerConfig, console: &mut Console<'_>) -> anyhow::Result<()
     let adjustments = both.iter().flat_map(|it| &it.adjustments).map(|adjustment| format!("Note: {adjustment}."));
     BTreeSet::from_iter(adjustments).into_iter().try_for_each(|line| console.line(line))?;
     let mut refusals = BTreeSet::from_iter(both.iter().flat_map(|it| &it.refusals).map(ToString::to_string));
-    refusals.extend(examination.check_stopped().err().map(|error| error.to_string()));
+    let errors = [examination.check_stopped().err(), import::check_settings(&examination.config).err()];
+    refusals.extend(errors.into_iter().flatten().map(|error| format!("{error:#}")));
     refusals.iter().try_for_each(|refusal| console.line(format_args!("Refused: {refusal}.")))?;
     if !refusals.is_empty() {
         bail!("this node cannot be imported yet; nothing was changed");

@@ -199,6 +199,11 @@ impl<'a> Comparison<'a> {
         is_complete && (self.replicas.iter().any(has_log) || !self.has_members())
     }
 
+    /// Whether a member may still return.
+    pub(super) fn awaits_member(&self) -> bool {
+        self.members().any(|member| matches!(member.presence, Presence::Absent | Presence::LongAbsent))
+    }
+
     /// Whether all available replicas have reported their logs. A single one need not report.
     pub(super) fn have_all_reported(&self) -> bool {
         !self.has(Presence::Available) || self.replicas.iter().filter(|replica| replica.is_available()).count() == 1

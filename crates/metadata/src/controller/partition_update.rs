@@ -41,6 +41,7 @@ use crate::elections::{ElectionState, OutageState};
 use crate::features::BALANCER_VERSION;
 use crate::image::{ClusterImage, PartitionImage};
 use crate::record::{MetadataRecord, PartitionChange};
+use crate::recovery;
 
 /// The kind of election that a change runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -280,9 +281,16 @@ impl PartitionUpdate {
             }
             return Some(leader);
         }
+        // A recovery or an import starts all brokers anew, so the first one to arrive says nothing about the others.
+        let is_starting = self.before.leader.is_none()
+            && self.before.leader_epoch == state.unverified_epoch
+            && recovery::count(draft.image.offset) > 0
+            && comparison.awaits_member();
         let may_be_unclean = self.election == Election::Unclean
             || (state.outage.is_loss_accepted && comparison.have_all_reported() && !comparison.is_metadata_stale())
-            || (draft.allows_unclean_election(self.partition.topic_id) && comparison.is_ready_for_unclean_election())
+            || (draft.allows_unclean_election(self.partition.topic_id)
+                && !is_starting
+                && comparison.is_ready_for_unclean_election())
             || mutation::is_off("clean-election");
         let leader = comparison.best_available().filter(|_| may_be_unclean)?;
         // The new leader may lack committed records, so the other replicas' eligibility ends.

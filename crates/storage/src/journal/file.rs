@@ -292,7 +292,7 @@ impl JournalFile {
     pub fn end(&self) -> End {
         self.lock()
             .as_ref()
-            .map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.position })
+            .map_or(End::default(), |open| End { salt: open.writer.salt, position: open.writer.written })
     }
 
     /// Deletes the file, or its link. It must be sealed, and its segments synced.

@@ -49,8 +49,8 @@ impl Journal {
         if was_elsewhere && contents.lost_files.is_empty() {
             tracing::warn!(
                 log_dir = %log_dir.display(),
-                "the journal's last second is verified only against other replicas; records may be lost if the \
-                 journal volumes of all replicas were restored from snapshots"
+                "for partitions with several in-sync replicas, only the other replicas can verify the journal's last \
+                 second; records may be lost if the journal volumes of all of them were restored from snapshots"
             );
         }
         Ok(is_complete && contents.corrupt_files.is_empty() && !was_elsewhere)

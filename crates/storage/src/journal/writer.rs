@@ -38,6 +38,8 @@ pub(super) struct Writer {
     pub salt: u64,
     /// The end of the entries.
     pub position: u64,
+    /// `position` after the last write that has succeeded.
+    pub written: u64,
     /// The bytes from the last block boundary to `position`.
     last_block: Vec<u8>,
     spare: Blocks,
@@ -55,8 +57,16 @@ impl Writer {
         let (file, _) = LazyFile::create_or_open(path.to_owned())?;
         file.keep_open()?;
         let direct = direct_io::open(path).ok().map(Arc::new);
-        let mut writer =
-            Self { file, direct, salt: 0, position: 0, last_block: Vec::new(), spare: Blocks::default(), size: 0 };
+        let mut writer = Self {
+            file,
+            direct,
+            salt: 0,
+            position: 0,
+            written: 0,
+            last_block: Vec::new(),
+            spare: Blocks::default(),
+            size: 0,
+        };
         writer.grow_to(MIN_BYTES)?;
         writer.write_new_header()?;
         fs::sync_dir(directory).at(directory)?;
@@ -71,6 +81,7 @@ impl Writer {
         self.write_cached(&header, 0)?;
         self.file.sync_data()?;
         (self.salt, self.position, self.last_block, self.spare) = (salt, 0, Vec::new(), Blocks::default());
+        self.written = 0;
         header.resize(FIRST_ENTRY_POSITION, 0);
         self.advance(&header);
         Ok(())
@@ -124,7 +135,7 @@ impl Writer {
         if written.as_ref().is_err_and(StorageError::is_io) {
             self.fail();
         }
-        written
+        written.inspect(|()| self.written = self.position)
     }
 
     /// Makes all later writes fail, because the contents of the file are unknown.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vltava_host::fs;
 use vltava_storage::import::{KafkaDirectory, LinkPlan};
-use vltava_storage::{LoadedLog, LogDir};
+use vltava_storage::{LoadedLog, Log, LogDir, LogOptions};
 use vltava_types::{BrokerEpoch, Offset};
 
 use crate::batch::{append, batch, config, edit, everything, list, show, show_batches};
@@ -71,6 +71,20 @@ async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
         assert!(show(&log).ends_with(&format!("{offset}..={}@2", offset + 2)));
         assert_eq!(files(&root.path().join("vltava-kafka/orders-0")), originals);
     }
+}
+
+#[tokio::test]
+async fn the_logs_that_a_revert_keeps_do_not_change_kafkas_files() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    write_kafka(root.path(), &[(0, &[0, 2])], true);
+    let originals = files(&root.path().join("orders-0"));
+    drop(import(root.path(), true).await);
+    let mut directory = KafkaDirectory::new(root.path(), true).expect("readable");
+    directory.begin_revert().expect("begun");
+    let kept = directory.revert().expect("reverted").expect("kept").join("orders-0");
+    let (mut log, _) = Log::open(&kept, Arc::new(config()), LogOptions::default()).expect("opened");
+    log.truncate_to(Offset(2)).expect("truncated");
+    assert_eq!(files(&root.path().join("orders-0")), originals);
 }
 
 #[tokio::test]

@@ -11,18 +11,18 @@ mod examination;
 mod rendezvous;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use vltava_broker::config::BrokerConfig;
 use vltava_broker::security::Security;
-use vltava_host::{random, task};
+use vltava_host::{fs, random, task};
 use vltava_metadata::ClusterImage;
 use vltava_metadata::recovery::Recovery;
 use vltava_quorum::recovery;
 use vltava_storage::import::{KafkaDirectory, KafkaLock, LinkPlan, Stage};
-use vltava_storage::{StorageError, Survey};
+use vltava_storage::{MetaProperties, StorageError, Survey};
 use vltava_types::{BrokerEpoch, IncarnationId};
 
 use super::{initial_users, preflight, quorum_config, stopped};
@@ -47,7 +47,7 @@ pub async fn run_if_requested(config: &BrokerConfig) -> anyhow::Result<()> {
 /// The directories of the settings that are Kafka's, or keep its files.
 pub fn directories(config: &BrokerConfig) -> anyhow::Result<Vec<KafkaDirectory>> {
     let mut found = vec![];
-    for path in BTreeSet::from_iter(config.log_dirs.iter().chain([&config.metadata_log_dir])) {
+    for path in paths(config) {
         let survey = Survey::of(path)
             .with_context(|| format!("cannot use {}; repair it, or remove it from the settings", path.display()))?;
         if survey.is_apache_kafka || survey.import_stage.is_some() {
@@ -79,6 +79,22 @@ pub fn finalize(config: &BrokerConfig) -> anyhow::Result<Vec<PathBuf>> {
     Ok(directories.iter_mut().filter_map(|directory| directory.finalize().transpose()).collect::<Result<_, _>>()?)
 }
 
+/// Fails for settings that the start would refuse, which must not happen only after the directories have changed.
+pub fn check_settings(config: &BrokerConfig) -> anyhow::Result<Security> {
+    initial_users::read(config)?;
+    vltava_broker::remote::store::open(config).map_err(anyhow::Error::msg)?;
+    Ok(Security::load(config)?)
+}
+
+fn paths(config: &BrokerConfig) -> BTreeSet<&PathBuf> {
+    config.log_dirs.iter().chain([&config.metadata_log_dir]).collect()
+}
+
+/// Whether neither Kafka nor Vltava has used the directory.
+fn is_unused(path: &Path) -> bool {
+    matches!(Stage::of(path), Ok(None)) && fs::metadata(path.join(MetaProperties::FILE_NAME)).is_err()
+}
+
 fn imported(config: &BrokerConfig) -> anyhow::Result<Vec<KafkaDirectory>> {
     let mut directories = directories(config)?;
     directories.retain(|directory| directory.stage().is_some());
@@ -87,6 +103,9 @@ fn imported(config: &BrokerConfig) -> anyhow::Result<Vec<KafkaDirectory>> {
         "no directory of this node keeps Kafka's files: the import has not begun, or was reverted or finalized. Pass the \
          same file and variables as to `vltava serve`"
     );
+    if let Some(path) = config.log_dirs.iter().find(|path| config.roles.broker && is_unused(path)) {
+        bail!("{} is empty; nothing was changed. Mount it, or remove it from log.dirs", path.display());
+    }
     Ok(directories)
 }
 
@@ -106,22 +125,33 @@ fn explain_lock(error: StorageError) -> anyhow::Error {
 /// `None` if there is nothing to import. The start itself refuses an interrupted revert.
 fn prepare(config: BrokerConfig) -> anyhow::Result<Option<(Examination, Security, Vec<KafkaLock>)>> {
     // A node that has completed its import starts without a failed directory.
-    let Ok(directories) = directories(&config).map_err(|error| tracing::warn!("{error:#}")) else { return Ok(None) };
-    let has_stage = |stages: &[Option<Stage>]| directories.iter().any(|directory| stages.contains(&directory.stage()));
-    if !has_stage(&[None, Some(Stage::Moving), Some(Stage::Linking)])
-        || has_stage(&[Some(Stage::Reverting), Some(Stage::Returning)])
-    {
+    let surveys = Vec::from_iter(paths(&config).into_iter().filter_map(|path| Survey::of(path).ok()));
+    let has_stage =
+        |stages: [Stage; 2]| surveys.iter().any(|it| it.import_stage.is_some_and(|it| stages.contains(&it)));
+    if has_stage([Stage::Reverting, Stage::Returning]) {
         return Ok(None);
     }
+    if !surveys.iter().any(|survey| survey.is_apache_kafka) && !has_stage([Stage::Moving, Stage::Linking]) {
+        let has_data = surveys.iter().any(|survey| survey.has_metadata_log || survey.has_partitions);
+        return if has_data { Ok(None) } else { check_may_start_empty(&config).map(|()| None) };
+    }
+    let directories = directories(&config).context(REFUSED)?;
     let locks = lock(&directories).context(REFUSED)?;
-    // Settings that the start would refuse must not be found only after the directories have changed.
-    let security = Security::load(&config)?;
-    initial_users::read(&config)?;
-    vltava_broker::remote::store::open(&config).map_err(anyhow::Error::msg)?;
+    let security = check_settings(&config)?;
     let examination = Examination::of(config, directories).context(REFUSED)?;
     examination.check(&examination.local)?;
     security.install();
     Ok(Some((examination, security, locks)))
+}
+
+/// A node that replaces or joins others may have the setting too.
+fn check_may_start_empty(config: &BrokerConfig) -> anyhow::Result<()> {
+    let path = config.metadata_log_dir.display();
+    let problem = format!("vltava.import.kafka is set, but Kafka has not used {path}; check log.dirs and the mounts");
+    let is_only_voter = config.is_alone() || config.quorum.voters.keys().eq([&config.node_id]);
+    ensure!(!is_only_voter, "{problem}. For a new cluster, remove that setting");
+    tracing::warn!("{problem}. This node starts empty");
+    Ok(())
 }
 
 const REFUSED: &str = "cannot import from Apache Kafka; nothing was changed";

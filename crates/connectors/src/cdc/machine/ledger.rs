@@ -26,7 +26,7 @@ pub(crate) struct Ledger {
     restricted: BTreeMap<u32, Readability>,
     /// What the stream says about tables before this position is known already.
     known_end: Lsn,
-    /// Those of the last survey that was applied.
+    /// Those of the start, or of the last survey that was applied.
     labels: BTreeSet<u32>,
 }
 
@@ -93,6 +93,7 @@ impl Ledger {
             tables
         });
         tables.restrict(survey, &self.offset.newcomers);
+        self.labels.clone_from(&survey.labels);
         self.set_tables(tables);
     }
 

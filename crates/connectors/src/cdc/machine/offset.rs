@@ -81,7 +81,7 @@ impl Offset {
         self.tables.as_ref().map(SharedTables::get)
     }
 
-    /// Without `tables`, it concerns the tables that `description` names, or else all. Returns [`Gaps::summary`].
+    /// Without `tables`, it concerns the tables that `description` names, or else all. Returns the text for the status.
     pub(crate) fn record_gap(&mut self, description: &str, mut tables: BTreeSet<String>, time_ms: i64) -> String {
         if tables.is_empty() {
             let known = self.tables().into_iter().flat_map(|tables| tables.by_id.values());
@@ -96,16 +96,20 @@ impl Offset {
         let last = description[..description.floor_char_boundary(MAX_GAP_BYTES)].to_owned();
         self.gaps
             .insert(Gaps { count: count.saturating_add(1), last_time_ms: time_ms, last, tables, earlier_tables })
-            .summary()
+            .with_earlier(description)
     }
 }
 
 impl Gaps {
-    /// The status shows only the last gap, which must not hide the tables of the others.
     pub(crate) fn summary(&self) -> String {
+        self.with_earlier(&self.last)
+    }
+
+    /// The status shows only the last gap, which must not hide the tables of the others.
+    fn with_earlier(&self, last: &str) -> String {
         match Vec::from_iter(self.earlier_tables.iter().map(String::as_str)).join(", ") {
-            earlier if earlier.is_empty() => self.last.clone(),
-            earlier => format!("{} (earlier gaps concern {earlier})", self.last),
+            earlier if earlier.is_empty() => last.to_owned(),
+            earlier => format!("{last} (earlier gaps concern {earlier})"),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::survey::{
-    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Survey, column_checksum,
+    Deficiency, ObservedColumn, ObservedPart, ObservedTable, PublicationVersion, Readability, Survey, column_checksum,
 };
 
 /// Stands for a part's file after a `TRUNCATE` that the stream has reported.
@@ -45,8 +45,6 @@ pub(crate) struct TableState {
     #[serde(default)]
     key_form: u32,
     key_version: u32,
-    #[serde(default)]
-    dropped_columns: i16,
     version: u32,
     /// `None` while its topic has records, but gets no changes.
     membership: Option<u32>,
@@ -163,7 +161,11 @@ impl Tables {
             }
         }
         for (&id, table) in survey.captured.iter().filter(|(id, _)| !self.by_id.contains_key(id)) {
-            let has_records = newcomers.get(&id).is_some_and(|newcomer| newcomer.name.is_some());
+            // The stream also describes a partition whose changes it sends as its root's.
+            let was_always_relative = table.deficiency == Some(Deficiency::PublishedAsRelative)
+                && table.parts.iter().any(|part| part.id == id && !part.was_attached);
+            let has_records =
+                !was_always_relative && newcomers.get(&id).is_some_and(|newcomer| newcomer.name.is_some());
             if has_records && table.memberships.is_empty() {
                 find(id, &survey.names[&id], Difference::Unpublished);
             } else if has_records && self.publication.map(|it| it.id) != survey.publication.map(|it| it.id) {
@@ -187,7 +189,11 @@ impl Tables {
             let is_news = match deficiency {
                 // It is found above if the table has left the publication.
                 Deficiency::Unpublished => self.by_id.get(&id).is_none_or(|state| state.membership.is_none()),
-                Deficiency::PublishedAsRelative => is_read(id),
+                // An earlier release may have read it.
+                Deficiency::PublishedAsRelative => {
+                    let was_adopted = self.by_id.get(&id).is_some_and(|state| state.membership.is_none());
+                    is_read(id) || (was_adopted && survey.captured[&id].readability != Readability::Excluded)
+                }
                 _ => true,
             };
             next.deficiencies.insert((id, deficiency));
@@ -267,7 +273,7 @@ impl Tables {
     fn is_fully_streamed(&self, id: u32, table: &ObservedTable, newcomer: Option<&Newcomer>) -> bool {
         self.newest < id
             && table.is_published_since_creation
-            && table.dropped_columns == 0
+            && (table.dropped_columns == 0 || table.readability != Readability::Repeatable)
             && table.parts.iter().all(|part| part.file == part.id && (part.id == id || !part.was_attached))
             && newcomer.is_none_or(|newcomer| newcomer.shape == Some(table.shape))
     }
@@ -286,12 +292,15 @@ impl Tables {
             Some(membership) if table.memberships.contains(&membership) => {}
             _ => return vec![Difference::Republished],
         }
+        // It may have had the name and the type of a present one.
+        let new_columns = table.columns.iter().filter(|column| column.number > state.last_column).count();
+        let has_lost_new_column = table.last_column - state.last_column > new_columns as i16;
         let is_changed = |column: &ObservedColumn| match state.columns.iter().find(|(it, _)| *it == column.number) {
             Some((_, checksum)) => *checksum != column.checksum(self.newest),
             None => {
                 column.number <= state.last_column
                     || column.fills_old_rows
-                    || (table.dropped_columns != state.dropped_columns
+                    || (has_lost_new_column
                         && state.unseen_columns.contains_key(&column_checksum(&column.name, column.type_id)))
                     || state.column_names.contains(&column.name_checksum())
                     || survey.selection != self.selection
@@ -363,7 +372,6 @@ impl TableState {
             key_checksum: table.key_checksum,
             key_form: table.key_form,
             key_version: table.key_version,
-            dropped_columns: table.dropped_columns,
             version: table.version,
             membership: table.memberships.first().copied(),
             parts: table.parts.iter().map(part).collect(),

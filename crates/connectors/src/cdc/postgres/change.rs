@@ -66,7 +66,12 @@ impl Changes {
             if !table.admits(row) {
                 let mut definition = table.definition.clone();
                 definition.admit(&mut session.sql, row).await?;
-                super::descriptions::note_labels(change.table, &definition, &mut session.machine);
+                super::descriptions::note_labels(
+                    change.table,
+                    &definition,
+                    Some(&table.definition),
+                    &mut session.machine,
+                );
                 *table = Table::new(definition, &session.options, batch)?;
             }
         }

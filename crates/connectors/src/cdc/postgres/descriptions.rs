@@ -82,7 +82,7 @@ impl Descriptions {
             let of_key = relation.columns.iter().filter(|column| table.key_names().any(|name| *name == column.name));
             let key = Some(key_checksum(of_key.map(|column| (&*column.name, type_id(column))))).filter(|key| *key != 0);
             key.into_iter().for_each(|key| session.machine.on_sighting(relation.oid, Sighting::Key(key)));
-            note_labels(relation.oid, &table.definition, &mut session.machine);
+            note_labels(relation.oid, &table.definition, None, &mut session.machine);
         }
         Ok(())
     }
@@ -149,9 +149,11 @@ impl Descriptions {
     }
 }
 
-pub(crate) fn note_labels(table: u32, definition: &Definition, machine: &mut Machine) {
+/// Leaves out those that `noted` has.
+pub(crate) fn note_labels(table: u32, definition: &Definition, noted: Option<&Definition>, machine: &mut Machine) {
     for (type_oid, found) in &definition.types {
-        for label in found.labels.iter().flatten() {
+        let noted = noted.and_then(|noted| noted.types.get(type_oid)?.labels.as_deref()).unwrap_or_default();
+        for label in found.labels.iter().flatten().filter(|label| !noted.contains(label)) {
             machine.on_sighting(table, Sighting::Label(label_checksum(*type_oid, label)));
         }
     }

@@ -224,8 +224,9 @@ impl Publication {
         let name = escape_identifier(&self.name);
         identity::review(connection, &self.name, batch).await?;
         let operations = self.existing(connection).await?.map(|existing| existing.operations).unwrap_or_default();
-        let is_missing =
-            |operation: &Operation| !options.skipped.contains(operation) && !operations.contains(operation.code());
+        // By default a truncate is skipped with a gap, for which the stream must have it.
+        let is_unwanted = |operation| options.has_skipped_operations && options.skipped.contains(&operation);
+        let is_missing = |operation: &Operation| !is_unwanted(*operation) && !operations.contains(operation.code());
         let omits_operations = Operation::CHANGES.iter().any(is_missing);
         if omits_operations {
             batch.warn(format!(

@@ -79,7 +79,7 @@ impl History {
             trace: vec![format!("seed {seed}")],
         };
         history.database.publication = Some(history.database.new_id());
-        history.database.publishes_all = history.allows_losses && seed % 3 != 0;
+        history.database.publishes_all = history.allows_losses && !seed.is_multiple_of(3);
         history.database.has_toast_tables = seed % 7 < 4;
         for name in &NAMES[..2] {
             let table = history.database.create(name);
