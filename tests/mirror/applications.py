@@ -214,7 +214,7 @@ class Accounts(Application):
         self.ledgers = (Ledger("accounts"),)
 
     def install(self, site: Site) -> None:
-        configs = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0"}
+        configs = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.0"}
         create(site.cluster, "accounts", configs=configs)
         self.grant_topics(site)
 

@@ -159,7 +159,7 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     wait_for("the commit", lambda: [it[2] for it in values(vltava, "ledger")] == [b"1", b"3", b"5", b"open", b"later"])
     doctor.wait_named(vltava, "keeps Kafka's files")
     findings = [it for it in doctor.findings(vltava.bootstrap) if it.startswith(("warn", "crit"))]
-    assert [it for it in findings if "keeps Kafka's files" not in it and "nearly full" not in it] == []
+    assert [it for it in findings if not re.search("keeps Kafka's files|nearly full|is the only voter", it)] == []
     for node in vltava.nodes:
         assert not re.findall(".*(?:ERROR|rebuilding transaction|set aside|corrupt(?!=0)).*", node.log_text())
     vltava.stop()

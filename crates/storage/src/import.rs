@@ -234,7 +234,7 @@ impl KafkaDirectory {
                 || (self.is_log_dir && name.parse::<PartitionName>().is_ok() && is_directory(&directory.join(name)))
         };
         let named = list(directory)?.into_iter().map(|path| (name_of(&path).to_owned(), path));
-        Ok(named.filter(|(name, _)| NAMES.contains(&name.as_str()) || is_log(name)).collect())
+        Ok(named.filter(|(name, _)| NAMES.contains(&name.trim_end_matches(".tmp")) || is_log(name)).collect())
     }
 
     /// Vltava's entries, once Kafka's are in the subdirectory.
