@@ -38,7 +38,7 @@ pub(super) struct Writer {
     pub salt: u64,
     /// The end of the entries.
     pub position: u64,
-    /// `position` after the last write that has succeeded.
+    /// The end of the entries that are known to be on disk.
     pub written: u64,
     /// The bytes from the last block boundary to `position`.
     last_block: Vec<u8>,
@@ -50,6 +50,8 @@ pub(super) struct Writer {
 pub(super) struct Write {
     pub blocks: Blocks,
     pub position: u64,
+    /// The salt and the end of its entries.
+    end: Option<(u64, u64)>,
 }
 
 impl Writer {
@@ -81,9 +83,9 @@ impl Writer {
         self.write_cached(&header, 0)?;
         self.file.sync_data()?;
         (self.salt, self.position, self.last_block, self.spare) = (salt, 0, Vec::new(), Blocks::default());
-        self.written = 0;
         header.resize(FIRST_ENTRY_POSITION, 0);
         self.advance(&header);
+        self.written = self.position;
         Ok(())
     }
 
@@ -93,7 +95,7 @@ impl Writer {
             let length = MIN_BYTES.min(size.next_multiple_of(STEP_BYTES) - self.size);
             let mut blocks = std::mem::take(&mut self.spare);
             blocks.fill(length as usize, |zeros| zeros.resize(zeros.len() + length as usize, 0));
-            self.write_durably(Write { blocks, position: self.size })?;
+            self.write_durably(Write { blocks, position: self.size, end: None })?;
             self.size += length;
         }
         Ok(())
@@ -103,7 +105,8 @@ impl Writer {
     /// reach the disk, and a cancel entry must come after them.
     pub fn encode<'a>(&mut self, appends: impl Iterator<Item = &'a JournalAppend>, length: usize) -> Write {
         let repeated = self.last_block.len();
-        let mut write = Write { blocks: std::mem::take(&mut self.spare), position: self.position - repeated as u64 };
+        let (position, end) = (self.position - repeated as u64, Some((self.salt, self.position + length as u64)));
+        let mut write = Write { blocks: std::mem::take(&mut self.spare), position, end };
         write.blocks.fill(repeated + length, |buffer| {
             buffer.extend_from_slice(&self.last_block);
             appends.for_each(|append| format::put_append(buffer, self.salt, append));
@@ -135,7 +138,10 @@ impl Writer {
         if written.as_ref().is_err_and(StorageError::is_io) {
             self.fail();
         }
-        written.inspect(|()| self.written = self.position)
+        if let Some((_, end)) = write.end.filter(|(salt, _)| written.is_ok() && *salt == self.salt) {
+            self.written = self.written.max(end);
+        }
+        written
     }
 
     /// Makes all later writes fail, because the contents of the file are unknown.
@@ -153,6 +159,9 @@ impl Writer {
         format::put_cancel(&mut cancel, self.salt, log);
         self.write_cached(&cancel, self.position)?;
         self.file.sync_data()?;
+        if self.written == self.position {
+            self.written += cancel.len() as u64;
+        }
         self.advance(&cancel);
         Ok(())
     }

@@ -103,8 +103,9 @@ fn imported(config: &BrokerConfig) -> anyhow::Result<Vec<KafkaDirectory>> {
         "no directory of this node keeps Kafka's files: the import has not begun, or was reverted or finalized. Pass the \
          same file and variables as to `vltava serve`"
     );
-    if let Some(path) = config.log_dirs.iter().find(|path| config.roles.broker && is_unused(path)) {
-        bail!("{} is empty; nothing was changed. Mount it, or remove it from log.dirs", path.display());
+    let log_dirs = config.log_dirs.iter().filter(|_| config.roles.broker);
+    if let Some(path) = log_dirs.chain([&config.metadata_log_dir]).find(|path| is_unused(path)) {
+        bail!("{} is empty; nothing was changed. Mount it, or correct the settings", path.display());
     }
     Ok(directories)
 }
@@ -131,11 +132,14 @@ fn prepare(config: BrokerConfig) -> anyhow::Result<Option<(Examination, Security
     if has_stage([Stage::Reverting, Stage::Returning]) {
         return Ok(None);
     }
-    if !surveys.iter().any(|survey| survey.is_apache_kafka) && !has_stage([Stage::Moving, Stage::Linking]) {
-        let has_data = surveys.iter().any(|survey| survey.has_metadata_log || survey.has_partitions);
-        return if has_data { Ok(None) } else { check_may_start_empty(&config).map(|()| None) };
+    let is_pending = surveys.iter().any(|survey| survey.is_apache_kafka) || has_stage([Stage::Moving, Stage::Linking]);
+    if !is_pending && surveys.iter().any(|survey| survey.has_metadata_log || survey.has_partitions) {
+        return Ok(None);
     }
     let directories = directories(&config).context(REFUSED)?;
+    if !is_pending {
+        return check_may_start_empty(&config).map(|()| None);
+    }
     let locks = lock(&directories).context(REFUSED)?;
     let security = check_settings(&config)?;
     let examination = Examination::of(config, directories).context(REFUSED)?;

@@ -35,7 +35,8 @@ pub(crate) struct ObservedTable {
     pub(crate) columns: Vec<ObservedColumn>,
     /// The highest number that a column has had.
     pub(crate) last_column: i16,
-    pub(crate) dropped_columns: i16,
+    /// The highest number of a dropped column, or 0.
+    pub(crate) last_dropped_column: i16,
     /// The numbers of the key's columns.
     pub(crate) key: Vec<i16>,
     /// As [`key_checksum`] gives it. 0 if the stream may show another key.

@@ -178,6 +178,8 @@ impl Tables {
                 rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
+            } else if has_records && table.last_dropped_column > 0 {
+                find(id, &survey.names[&id], Difference::ColumnsChanged);
             }
         }
         for (&id, state) in next.by_id.iter().filter(|(_, state)| state.membership.is_some()) {
@@ -273,7 +275,6 @@ impl Tables {
     fn is_fully_streamed(&self, id: u32, table: &ObservedTable, newcomer: Option<&Newcomer>) -> bool {
         self.newest < id
             && table.is_published_since_creation
-            && (table.dropped_columns == 0 || table.readability != Readability::Repeatable)
             && table.parts.iter().all(|part| part.file == part.id && (part.id == id || !part.was_attached))
             && newcomer.is_none_or(|newcomer| newcomer.shape == Some(table.shape))
     }
@@ -293,8 +294,7 @@ impl Tables {
             _ => return vec![Difference::Republished],
         }
         // It may have had the name and the type of a present one.
-        let new_columns = table.columns.iter().filter(|column| column.number > state.last_column).count();
-        let has_lost_new_column = table.last_column - state.last_column > new_columns as i16;
+        let has_lost_new_column = table.last_dropped_column > state.last_column;
         let is_changed = |column: &ObservedColumn| match state.columns.iter().find(|(it, _)| *it == column.number) {
             Some((_, checksum)) => *checksum != column.checksum(self.newest),
             None => {

@@ -199,7 +199,8 @@ impl Surveyor<'_> {
         batch: &mut SourceBatch,
     ) -> ObservedTable {
         let (options, key) = (self.options, key.unwrap_or_default());
-        let dropped_columns = last_column - columns.len() as i16;
+        let is_dropped = |number: &i16| columns.iter().all(|column| column.number != *number);
+        let last_dropped_column = (1..=last_column).rfind(is_dropped).unwrap_or(0);
         let is_sent = |column: &Attribute| published.is_none_or(|it| it.sends(&column.name, column.is_generated));
         let (sent, withheld): (Vec<_>, Vec<_>) = columns.into_iter().partition(is_sent);
         for column in withheld.iter().filter(|it| it.is_generated && options.captures_column(name, &it.name)) {
@@ -229,7 +230,7 @@ impl Surveyor<'_> {
         let hides_key_changes = identity.is_some_and(|identity| key.iter().any(|name| !identity.contains(name)))
             && !options.skipped.contains(&Operation::Update);
         ObservedTable {
-            dropped_columns,
+            last_dropped_column,
             key_checksum: if of_key.len() == key.len() { key_checksum(typed_key) } else { 0 },
             key_form: if of_key.iter().all(|column| PLAIN_OIDS.contains(&column.type_oid)) {
                 0

@@ -150,7 +150,7 @@ impl Database {
             let observed = ObservedTable {
                 columns: vec![column],
                 last_column: 1,
-                dropped_columns: 0,
+                last_dropped_column: 0,
                 key: vec![0],
                 key_checksum: 0,
                 key_form: 0,
