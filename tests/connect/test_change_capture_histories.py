@@ -172,6 +172,8 @@ def test_a_history_ends_with_equal_tables_or_a_named_gap(
     server.back_up()
     server.sql("INSERT INTO a VALUES (-1)")
     catch_up(worker, server, name)
+    # An offset is shown before it is on disk, but the next one only after that.
+    catch_up(worker, server, name)
     worker.kill()
     server.restore(is_promoted=generator.random() < 0.5)
     server.sql("INSERT INTO a SELECT generate_series(100, 20000)")

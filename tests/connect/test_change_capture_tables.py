@@ -174,6 +174,19 @@ def test_what_no_single_survey_shows_is_a_gap_that_keeps_its_name(worker, databa
 
 
 @pytest.mark.long
+def test_a_rewrite_from_before_a_table_is_captured_is_no_gap(worker, cluster, source, name):
+    source.sql(f"{PLAIN}; CREATE TABLE u (id serial PRIMARY KEY); INSERT INTO u DEFAULT VALUES")
+    source.sql("VACUUM FULL u")
+    reconfigure(worker, source, name, {"table.include.list": "public.t"})
+    wait_for_offset(worker, name)
+    switch(worker, name, "stop")
+    source.sql("INSERT INTO u DEFAULT VALUES")
+    reconfigure(worker, source, name, {"table.include.list": "public.[tu]"})
+    switch(worker, name, "resume")
+    assert expect_copy(worker, cluster, source, name, "u") == [] and not worker.task(name)["gaps"]
+
+
+@pytest.mark.long
 def test_a_new_partition_of_a_published_root_is_no_gap(worker, source, name):
     source.sql(f"{PARTITIONED}; {SIGNALS}")
     reconfigure(worker, source, name, ROOT | {"snapshot.mode": "no_data", "signal.data.collection": "public.signals"})

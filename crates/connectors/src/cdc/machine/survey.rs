@@ -15,6 +15,8 @@ pub(crate) struct Survey {
     pub(crate) selection: u32,
     /// The highest id of a table or an enum's label. Those that are created later have higher ones.
     pub(crate) newest: u32,
+    /// The highest file of any table. Later rewrites give higher ones.
+    pub(crate) newest_file: u32,
     /// The checksums of all enums' labels.
     pub(crate) labels: BTreeSet<u32>,
     /// The names of all tables, captured or not.
@@ -41,6 +43,8 @@ pub(crate) struct ObservedTable {
     pub(crate) key: Vec<i16>,
     /// As [`key_checksum`] gives it. 0 if the stream may show another key.
     pub(crate) key_checksum: u32,
+    /// Whether a column of the key was altered after the transaction that created the table.
+    pub(crate) has_altered_key: bool,
     /// Changes with the settings that can give a key another form.
     pub(crate) key_form: u32,
     /// As [`shape`] gives it for the stream's description of the table.

@@ -23,6 +23,8 @@ pub(crate) struct Tables {
     pub(crate) publication: Option<PublicationVersion>,
     selection: u32,
     newest: u32,
+    #[serde(default)]
+    newest_file: u32,
     pub(crate) by_id: BTreeMap<u32, TableState>,
     /// The names of tables that were dropped or renamed while they were not streamed. Their topics still have rows.
     retired: BTreeSet<String>,
@@ -100,11 +102,12 @@ impl Tables {
     /// Takes the topics to be right as of `survey`.
     pub(crate) fn adopt(survey: &Survey) -> Self {
         let state = |(id, table): (&u32, &ObservedTable)| (*id, TableState::new(*id, table, survey));
-        let Survey { publication, selection, newest, .. } = *survey;
+        let Survey { publication, selection, newest, newest_file, .. } = *survey;
         Self {
             publication,
             selection,
             newest,
+            newest_file,
             by_id: survey.captured.iter().map(state).collect(),
             retired: BTreeSet::new(),
             deficiencies: BTreeSet::new(),
@@ -173,9 +176,12 @@ impl Tables {
             } else if table.memberships.is_empty() && !is_read(id) {
                 next.by_id.remove(&id);
             } else if has_records
-                && table.parts.iter().any(|part| part.file != part.id && !(part.id == id && part.was_truncated))
+                && table
+                    .parts
+                    .iter()
+                    .any(|part| self.is_rewritten_since(part) && !(part.id == id && part.was_truncated))
             {
-                rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
+                self.rewrites_of_newcomer(id, table).for_each(|difference| find(id, &survey.names[&id], difference));
             } else if !self.is_fully_streamed(id, table, newcomers.get(&id)) {
                 find(id, &survey.names[&id], Difference::Added);
             } else if has_records && table.last_dropped_column > 0 {
@@ -271,6 +277,24 @@ impl Tables {
         self.by_id.iter().filter(|(_, state)| state.membership.is_some()).map(|(id, state)| (*id, state))
     }
 
+    const fn is_rewritten_since(&self, part: &ObservedPart) -> bool {
+        part.file != part.id && part.file > self.newest_file
+    }
+
+    /// What the rewrite of a table that no survey has shown before may have done to its streamed rows.
+    fn rewrites_of_newcomer(&self, id: u32, table: &ObservedTable) -> impl Iterator<Item = Difference> {
+        let has_new_file =
+            |is_own| table.parts.iter().any(|part| self.is_rewritten_since(part) && (part.id == id) == is_own);
+        let may_be_unlogged = table.may_be_unlogged && has_new_file(true);
+        [
+            Some(if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
+            has_new_file(false).then_some(Difference::PartitionTruncated),
+            table.has_altered_key.then_some(Difference::KeyChanged),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
     /// Whether the stream has delivered every row that a new table has had, with its present name and columns.
     fn is_fully_streamed(&self, id: u32, table: &ObservedTable, newcomer: Option<&Newcomer>) -> bool {
         self.newest < id
@@ -341,19 +365,6 @@ impl Tables {
         .filter_map(|(is_found, difference)| is_found.then_some(difference))
         .collect()
     }
-}
-
-/// What the rewrite of a table that no survey has shown before may have done to its streamed rows.
-fn rewrites_of_newcomer(id: u32, table: &ObservedTable) -> impl Iterator<Item = Difference> {
-    let has_new_file = |is_own| table.parts.iter().any(|part| part.file != part.id && (part.id == id) == is_own);
-    let may_be_unlogged = table.may_be_unlogged && has_new_file(true);
-    [
-        Some(if may_be_unlogged { Difference::PossiblyUnlogged } else { Difference::Rewritten }),
-        has_new_file(false).then_some(Difference::PartitionTruncated),
-        (table.key_version != 0).then_some(Difference::KeyChanged),
-    ]
-    .into_iter()
-    .flatten()
 }
 
 impl TableState {

@@ -63,6 +63,8 @@ struct Attribute {
     modifier: i32,
     /// The transaction that has last altered it, or 0 if it is as the table was created.
     version: u32,
+    /// By a later transaction than the one that created the table.
+    was_altered: bool,
     is_generated: bool,
     fills_old_rows: bool,
     labels: Vec<(u32, String)>,
@@ -172,6 +174,7 @@ impl Surveyor<'_> {
             publication: members.publication,
             selection: self.options.selection,
             newest: tables.last().map_or(0, |table| table.oid).max(newest_label),
+            newest_file: placements.values().map(|placement| placement.part.file).max().unwrap_or(0),
             labels: labels.iter().map(|label| label_checksum(label.type_oid, &label.text)).collect(),
             names: tables.iter().map(|table| (table.oid, table.name.to_string())).collect(),
             captured,
@@ -232,6 +235,7 @@ impl Surveyor<'_> {
         ObservedTable {
             last_dropped_column,
             key_checksum: if of_key.len() == key.len() { key_checksum(typed_key) } else { 0 },
+            has_altered_key: of_key.iter().any(|column| column.was_altered),
             key_form: if of_key.iter().all(|column| PLAIN_OIDS.contains(&column.type_oid)) {
                 0
             } else {
@@ -343,7 +347,7 @@ async fn details(connection: &mut Connection, oids: impl Iterator<Item = &u32>) 
                 ELSE relreplident = 'i' AND is_identity END) AS identity, \
             ARRAY(SELECT json_build_object('number', attnum, 'name', attname, 'type_oid', atttypid::int8, 'modifier', atttypmod, \
                 'version', CASE WHEN a.xmin = s.xmin AND a.cmin = s.cmin THEN 0 ELSE a.xmin::text::int8 END, \
-                'is_generated', attgenerated <> '', \
+                'was_altered', NOT a.xmin = s.xmin, 'is_generated', attgenerated <> '', \
                 'fills_old_rows', atthasmissing OR attgenerated <> '' OR (relkind = 'p' AND atthasdef) \
                     OR attname = ANY (filled_in_partitions), \
                 'labels', ARRAY(SELECT json_build_array(e.oid::int8, enumlabel) FROM pg_enum e \

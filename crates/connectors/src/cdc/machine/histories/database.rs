@@ -153,6 +153,7 @@ impl Database {
                 last_dropped_column: 0,
                 key: vec![0],
                 key_checksum: 0,
+                has_altered_key: false,
                 key_form: 0,
                 deficiency: None,
                 shape: table.shape(),
@@ -173,6 +174,7 @@ impl Database {
             selection: 0,
             labels: BTreeSet::new(),
             newest: self.tables.keys().copied().max().unwrap_or(0),
+            newest_file: self.tables.values().map(|table| table.file).max().unwrap_or(0),
             names: self.tables.iter().map(|(id, table)| (*id, table.name.to_owned())).collect(),
             captured: self.tables.iter().filter(|(_, table)| captured.contains(table.name)).map(observe).collect(),
         }
