@@ -22,6 +22,11 @@ TOPIC = "orders"
 BATCH = wire.record_batch([os.urandom(1000) for _ in range(490)])
 
 
+def connect(node: Broker) -> wire.Connection:
+    assert node.port
+    return wire.Connection(node.port, 120)
+
+
 def serves_all(node: Broker, partitions: int) -> None:
     for partition in range(partitions):
         while not leads(node, TOPIC, partition):
@@ -30,7 +35,7 @@ def serves_all(node: Broker, partitions: int) -> None:
 
 
 def fill(node: Broker, partitions: int, batches: range) -> None:
-    with wire.Connection(node.port, 120) as connection:
+    with connect(node) as connection:
         for index in batches:
             assert wire.produce(connection, TOPIC, index % partitions, BATCH)[0] == "NONE"
 
@@ -61,7 +66,7 @@ def main() -> None:
         (old,), (new,), written = kafka.brokers, successor(kafka).brokers, 0
         try:
             kafka.start()
-            with wire.Connection(old.port, 120) as connection:
+            with connect(old) as connection:
                 create_topic(connection, TOPIC, options.partitions)
             serves_all(old, options.partitions)
             print("| GB | import, s | Kafka's own restart, s |\n|---|---|---|")
