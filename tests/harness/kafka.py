@@ -4,6 +4,7 @@ import os
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from . import process_logs
 from .processes import Broker, Cluster
@@ -69,11 +70,11 @@ class KafkaNode(Broker):
 
 
 class KafkaCluster(Cluster):
-    """Kafka nodes, by default in combined mode. `overrides` are broker settings; `_` in a name stands for `.`."""
+    """Kafka nodes, by default in combined mode. `overrides` are as for `Cluster`."""
 
     def __init__(self, directory: Path, brokers: int = 1, jvm_options: Sequence[str] = QUICK_START_JVM,
-                 jars: str | None = None, separate_controller: bool = False, **overrides: str) -> None:
-        settings = {
+                 jars: str | None = None, **overrides: Any) -> None:
+        settings: dict[str, Any] = {
             # Vltava lowers these to the number of brokers by itself.
             "offsets.topic.replication.factor": str(min(brokers, 3)),
             "transaction.state.log.replication.factor": str(min(brokers, 3)),
@@ -82,7 +83,7 @@ class KafkaCluster(Cluster):
             "share.coordinator.state.topic.min.isr": "2" if brokers >= 3 else "1",
             **overrides,
         }
-        super().__init__(directory, brokers, separate_controller, None, None, None, **settings)
+        super().__init__(directory, brokers, log_format=None, **settings)
         self.brokers = [KafkaNode(broker, jvm_options, jars) for broker in self.brokers]
         self.controllers = [KafkaNode(controller, jvm_options, jars) for controller in self.controllers]
 
