@@ -80,7 +80,9 @@ def test_released_data_is_whole_before_and_after_the_logged_command(upgraded):
     assert_whole(upgraded.start())
     assert levels(broker) == (1, 2)
     assert "alice" in command(broker, "quotas", "list")
-    assert fixture.send_event(broker, fixture.EVENTS) == ("NONE", fixture.EVENTS)
+    # The first event rolls the fixture's old segment, and such a flush does not use the journal.
+    for sequence in (fixture.EVENTS, fixture.EVENTS + 1):
+        assert fixture.send_event(broker, sequence) == ("NONE", sequence)
     wait_for("the journal", lambda: len(journal_files(broker)) == 2)
 
 
