@@ -167,7 +167,7 @@ impl Files {
             }
             Some((_, "tmp" | "deleted" | "cleaned" | "swap")) => return "temporary".to_owned(),
             Some((_, "log")) => "segments",
-            Some((stem, extension)) if stem.starts_with('0') => extension,
+            Some((stem, extension)) if stem.bytes().all(|byte| byte.is_ascii_digit()) && !stem.is_empty() => extension,
             _ if name.is_empty() => WHOLE_DISK,
             _ if name == METADATA => "directory",
             _ if name.ends_with("-offset-limits") => "offset-limits",
