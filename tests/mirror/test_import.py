@@ -180,6 +180,12 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     assert checksums(kafka) == originals
     kafka.start().wait_in_sync(*TOPICS)
     assert state(kafka) == before
+    # Kafka's writes do not reach what is kept of Vltava's.
+    for topic in TOPICS:
+        produce(kafka, topic, [{"key": b"again", "value": b"reverted"}])
+    for node in kafka.brokers:
+        (kept,) = directories(node)[0].glob("vltava-reverted-*/data")
+        run_vltava("log", "verify", kept)
 
 
 @pytest.mark.long
@@ -295,6 +301,54 @@ def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, 
     vltava = take_over(kafka, vltava_import_leave_behind="queues").start()
     assert "leaves behind the progress of share groups" in vltava.brokers[0].log_text()
     assert values(vltava, "jobs") == jobs and not vltava.topic("__share_group_state")
+
+
+@pytest.mark.long
+def test_gaps_of_a_topic_that_is_no_longer_compacted_are_the_operators_choice(new_kafka, take_over):
+    kafka = new_kafka().start()
+    fill(kafka)
+    run(kafka, "configs set topic table cleanup.policy=delete")
+    kafka.stop()
+    # As on a replica that has copied the log since.
+    (kafka.brokers[0].data / "cleaner-offset-checkpoint").write_text("0\n0\n")
+    before = values(kafka.start(), "table")
+    kafka.stop()
+    originals = checksums(kafka)
+    assert re.search("table-0 lacks offsets .* add missing-records", refusal(take_over(kafka).brokers[0]))
+    assert checksums(kafka) == originals
+    vltava = take_over(kafka, vltava_import_leave_behind="missing-records").start()
+    assert values(vltava, "table") == before
+    vltava.stop()
+    run_vltava("log", "verify", vltava.brokers[0].settings["log.dirs"])
+
+
+@pytest.mark.long
+def test_an_unfinished_reassignment_is_refused_until_kafka_cancels_it(new_kafka, take_over, tmp_path):
+    kafka = new_kafka(brokers=2, separate_controller=True).start()
+    tool = ["--bootstrap-server", kafka.brokers[0].address]
+    run_vltava("kafka-topics", *tool, "--create", "--topic", "orders", "--replica-assignment", "1")
+    produce(kafka, "orders", [{"value": b"x"}])
+    kafka.brokers[1].stop()
+    plan = tmp_path / "plan.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}))
+    tool += ["--reassignment-json-file", plan]
+    run_vltava("kafka-reassign-partitions", *tool, "--execute")
+    running = [kafka.brokers[0], *kafka.controllers]
+    for node in running:
+        node.stop()
+    originals, vltava = checksums(kafka), take_over(kafka)
+    assert "Refused: orders-0 is being reassigned" in import_kafka(vltava.controllers[0], "--dry-run", 1)
+    for node in vltava.brokers:
+        node.start()
+    assert "orders-0 is being reassigned" in refusal(vltava.controllers[0])
+    vltava.destroy()
+    assert checksums(kafka) == originals
+    for node in running:
+        node.start()
+    wait_for("Kafka", lambda: run_vltava("kafka-reassign-partitions", *tool, "--cancel", code=None).returncode == 0, 120)
+    for node in running:
+        node.stop()
+    assert values(take_over(kafka).start(), "orders") == [(0, None, b"x")]
 
 
 @pytest.mark.long

@@ -7,7 +7,10 @@ from confluent_kafka import KafkaException, TopicPartition
 from tiering import EARLIEST_LOCAL, LATEST_TIERED, MIB, Topic
 
 from harness.kafka import KafkaCluster
-from harness.processes import wait_for
+from harness.processes import running, wait_for
+from harness.startup import refusal
+from harness.takeover import checksums, successor
+from harness.topics import consume, produce
 
 CONFIGS = [
     {"cleanup.policy": "compact"},
@@ -74,9 +77,9 @@ def offsets(cluster):
     yield from lookups("nothing uploaded")
 
 
-@pytest.mark.long
-def test_config_errors_and_offsets_are_kafkas(start, files, tmp_path):
-    kafka = start(None, kind=KafkaCluster, **{
+@pytest.fixture
+def kafka(start, tmp_path):
+    return start(None, kind=KafkaCluster, **{
         "remote.log.storage.system.enable": "true",
         "remote.log.storage.manager.class.name": "org.apache.kafka.server.log.remote.storage.LocalTieredStorage",
         "remote.log.metadata.manager.listener.name": "PLAINTEXT",
@@ -86,6 +89,25 @@ def test_config_errors_and_offsets_are_kafkas(start, files, tmp_path):
         "rsm.config.dir": str(tmp_path / "kafka-store"),
         "log.initial.task.delay.ms": "0",
     })
+
+
+@pytest.mark.long
+def test_an_import_leaves_kafkas_tiered_segments_behind_only_on_request(kafka):
+    topic = Topic(kafka, "orders", retention_ms=-1)
+    produce(kafka, "orders", [{"value": b"%d" % number * (MIB // 3)} for number in range(10)], batch_num_messages=1)
+    wait_for("uploads", lambda: topic.offset(EARLIEST_LOCAL) > 0, 120)
+    kafka.stop()
+    first_local = min(int(path.stem) for path in (kafka.brokers[0].data / "orders-0").glob("*.log"))
+    originals, local = checksums(kafka), {"remote_log_storage_system_enable": "false"}
+    assert "topic orders is tiered. To go on without that, add tiered-segments" in refusal(successor(kafka, **local).brokers[0])
+    assert checksums(kafka) == originals
+    with running(successor(kafka, vltava_import_leave_behind="tiered-segments", **local)) as vltava:
+        expected = [(number, b"%d" % number * (MIB // 3)) for number in range(first_local, 10)]
+        assert [(it.offset(), it.value()) for it in consume(vltava, "orders")] == expected
+
+
+@pytest.mark.long
+def test_config_errors_and_offsets_are_kafkas(start, files, kafka):
     vltava = start(files, vltava_remote_storage_upload_interval_ms="3600000")
     expected, found = (dict([*offsets(cluster), *config_errors(cluster)]) for cluster in (kafka, vltava))
     expected |= INTENDED

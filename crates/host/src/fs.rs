@@ -107,6 +107,21 @@ pub fn has_hard_link(metadata: &Metadata) -> bool {
     }
 }
 
+/// The device and the inode, which all names of a file share. Always `None` in the simulator.
+#[must_use]
+pub fn file_id(metadata: &Metadata) -> Option<(u64, u64)> {
+    #[cfg(not(vltava_sim))]
+    {
+        use std::os::unix::fs::MetadataExt as _;
+        Some((metadata.dev(), metadata.ino()))
+    }
+    #[cfg(vltava_sim)]
+    {
+        let _ = metadata;
+        None
+    }
+}
+
 /// Creates a directory and its missing parents, all durable on return. Existing directories are not synced.
 #[cfg_attr(vltava_sim, track_caller)]
 pub fn create_dir_all_durably(path: &Path) -> io::Result<()> {

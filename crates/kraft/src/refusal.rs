@@ -14,6 +14,8 @@ pub enum Unsupported {
     Queues,
     TieredSegments,
     DelegationTokens,
+    /// Offsets that a log lacks although its topic is not compacted.
+    MissingRecords,
 }
 
 /// A metadata log that cannot be read.
@@ -76,13 +78,14 @@ pub enum Refusal {
 }
 
 impl Unsupported {
-    const ALL: [Self; 3] = [Self::Queues, Self::TieredSegments, Self::DelegationTokens];
+    const ALL: [Self; 4] = [Self::Queues, Self::TieredSegments, Self::DelegationTokens, Self::MissingRecords];
 
     const fn name(self) -> &'static str {
         match self {
             Self::Queues => "queues",
             Self::TieredSegments => "tiered-segments",
             Self::DelegationTokens => "delegation-tokens",
+            Self::MissingRecords => "missing-records",
         }
     }
 
@@ -91,6 +94,7 @@ impl Unsupported {
             Self::Queues => "the progress of share groups",
             Self::TieredSegments => "tiered segments",
             Self::DelegationTokens => "delegation tokens",
+            Self::MissingRecords => "records that a log lacks",
         }
     }
 
@@ -101,6 +105,7 @@ impl Unsupported {
             }
             Self::TieredSegments => "the topics then have only their local records, and are no longer tiered",
             Self::DelegationTokens => "clients then need another way to log in",
+            Self::MissingRecords => "consumers of this replica then skip those offsets, as they do with Kafka",
         }
     }
 }

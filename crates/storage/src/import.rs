@@ -6,6 +6,7 @@
 
 mod contents;
 mod linking;
+mod unlinking;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -104,9 +105,7 @@ impl Stage {
 
 /// Whether the log directory's linked files may be Kafka's. True if that is unknown.
 pub(crate) fn keeps_originals(log_dir: &Path) -> bool {
-    let is_reverted =
-        || log_dir.parent().and_then(Path::file_name).is_some_and(|name| name.to_string_lossy().starts_with(REVERTED));
-    !matches!(Stage::of(log_dir), Ok(None)) || is_reverted()
+    !matches!(Stage::of(log_dir), Ok(None))
 }
 
 impl KafkaDirectory {
@@ -157,6 +156,7 @@ impl KafkaDirectory {
     pub fn revert(&mut self) -> Result<Option<PathBuf>, StorageError> {
         let mut kept = None;
         if self.stage == Some(Stage::Reverting) {
+            self.unlink()?;
             // Its subdirectory hides the files from Kafka, which opens it as a log.
             let stray = self.originals().join(unique_name(REVERTED, STRAY_SUFFIX));
             let (own, data) = (self.own_entries()?, stray.join("data"));
@@ -200,16 +200,8 @@ impl KafkaDirectory {
 
     /// The size of Kafka's files that no log uses, and that a finalization frees.
     pub fn held_bytes(&self) -> Result<u64, StorageError> {
-        let (mut pending, mut bytes) = (Vec::from_iter(self.stage.map(|_| self.originals())), 0);
-        while let Some(path) = pending.pop() {
-            let metadata = fs::metadata(&path).at(&path)?;
-            if metadata.is_dir() {
-                pending.extend(list(&path)?);
-            } else if !fs::has_hard_link(&metadata) {
-                bytes += metadata.len();
-            }
-        }
-        Ok(bytes)
+        let files = files_below(Vec::from_iter(self.stage.map(|_| self.originals())))?;
+        Ok(files.iter().filter(|(_, metadata)| !fs::has_hard_link(metadata)).map(|(_, metadata)| metadata.len()).sum())
     }
 
     /// The subdirectory, or the directory itself before the import.
@@ -270,6 +262,21 @@ fn list(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
         paths.sort();
         paths
     })
+}
+
+/// The files among these paths and below them. Symbolic links are skipped.
+fn files_below(mut pending: Vec<PathBuf>) -> Result<Vec<(PathBuf, fs::Metadata)>, StorageError> {
+    let mut files = vec![];
+    while let Some(path) = pending.pop() {
+        if fs::read_link(&path).is_ok() {
+            continue;
+        }
+        match fs::metadata(&path).at(&path)? {
+            metadata if metadata.is_dir() => pending.extend(list(&path)?),
+            metadata => files.push((path, metadata)),
+        }
+    }
+    Ok(files)
 }
 
 fn is_directory(path: &Path) -> bool {

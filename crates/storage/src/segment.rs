@@ -93,6 +93,18 @@ impl Segment {
         Self::open_files(base_offset, |suffix| file_path(directory, base_offset, suffix))
     }
 
+    /// For lookups by offset. It creates and changes no file.
+    pub fn for_reading(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
+        let (path_of, base) = (|suffix| file_path(directory, base_offset, suffix), base_offset.value());
+        let file = LazyFile::for_reading(path_of(LOG_SUFFIX))?;
+        let size = file.handle()?.metadata().at(file.path())?.len();
+        let offset_index = match path_of(OFFSET_INDEX_SUFFIX) {
+            path if fs::metadata(&path).is_ok() => OffsetIndex::for_reading(path, base)?,
+            path => OffsetIndex::deferred(path, base),
+        };
+        Ok(Self::new(base_offset, file, size, offset_index, TimeIndex::deferred(path_of(TIME_INDEX_SUFFIX), base)))
+    }
+
     /// Creates the empty `.cleaned` files of a segment for compaction. Overwrites the leftovers of an earlier attempt.
     pub fn create_cleaned(directory: &Path, base_offset: Offset) -> Result<Self, StorageError> {
         let segment = Self::open_files(base_offset, |suffix| {

@@ -43,8 +43,7 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
         console.line(REVERTED)?;
         for path in kept {
             console.line(format_args!(
-                "What Vltava has written is kept in {}. It shares the older segments with Kafka, so copy it before you \
-                 start Kafka if you need it. Otherwise remove it.",
+                "What Vltava has written since the switch is kept in {}. Remove it when you no longer need it.",
                 path.display()
             ))?;
         }

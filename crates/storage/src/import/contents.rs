@@ -1,6 +1,7 @@
-//! Examines a directory of Kafka without changing it. It reads only the first bytes of each segment.
+//! Examines a directory of Kafka without changing it. It reads only the ends of each segment.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use vltava_host::fs::{self, FileExt as _};
@@ -8,12 +9,12 @@ use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
 use vltava_types::Offset;
 
 use super::{FUTURE_SUFFIX, KafkaDirectory, list};
-use crate::error::AtPath;
+use crate::error::{AtPath, none_if_corrupt};
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT, split_log_file, strip_unique_suffix,
 };
-use crate::segment::{LOG_SUFFIX, SWAP_SUFFIX};
+use crate::segment::{LOG_SUFFIX, SWAP_SUFFIX, Segment};
 use crate::{
     METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, partition_metadata,
 };
@@ -113,6 +114,28 @@ impl KafkaDirectory {
         let (is_clean, metadata_log) =
             (entries.contains_key(CLEAN_SHUTDOWN_FILE), entries.get(METADATA_TOPIC_DIRECTORY).cloned());
         Ok(Contents { identity, is_clean, metadata_log, logs })
+    }
+}
+
+impl KafkaLog {
+    /// The first offsets that the log lacks, unless its cleaner checkpoint explains that. Either the topic is or was
+    /// compacted, or a segment is lost.
+    pub fn unexplained_gap(&self) -> Result<Option<Range<Offset>>, StorageError> {
+        if self.cleaned_below.is_some() {
+            return Ok(None);
+        }
+        Ok(self.gaps()?.into_iter().find(|gap| self.log_start_offset < gap.end))
+    }
+
+    /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.
+    pub(super) fn gaps(&self) -> Result<Vec<Range<Offset>>, StorageError> {
+        let mut gaps = vec![];
+        for (&base_offset, &next) in self.segments.keys().zip(self.segments.keys().skip(1)) {
+            let segment = Segment::for_reading(&self.directory, base_offset)?;
+            let end_offset = none_if_corrupt(segment.end_below(Offset(i64::MAX)).map(Some))?;
+            gaps.extend(end_offset.map(|end_offset| end_offset..next).filter(|gap| !gap.is_empty()));
+        }
+        Ok(gaps)
     }
 }
 

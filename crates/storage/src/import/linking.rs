@@ -1,7 +1,8 @@
 //! Builds a log directory from Kafka's originals: links the segments and their indexes, and copies the small files.
 //!
 //! The result needs no special case in recovery. Kafka's cleaner leaves gaps between segments, where Vltava's keeps an
-//! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch.
+//! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch. The caller
+//! has refused those that may be lost records ([`KafkaLog::unexplained_gap`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,13 +14,13 @@ use vltava_types::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs};
 
 use super::{KafkaDirectory, KafkaLog, Stage, is_directory, list};
 use crate::epoch_checkpoint::{self, EpochCheckpoint};
-use crate::error::{AtPath, none_if_corrupt};
+use crate::error::AtPath;
 use crate::import::ImportError;
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
     RECOVERY_POINT_CHECKPOINT, mark_metadata_replaced, name_of, split_log_file, write_last_broker_epoch,
 };
-use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, Segment, TIME_INDEX_SUFFIX, file_path};
+use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
 use crate::{MetaProperties, OffsetCheckpoint, StorageError, partition_metadata};
 
@@ -28,7 +29,6 @@ pub struct LinkPlan<'a> {
     /// Of the broker's last run.
     pub broker_epoch: BrokerEpoch,
     pub is_left_out: &'a dyn Fn(&str) -> bool,
-    pub is_compacted: &'a dyn Fn(&str) -> bool,
 }
 
 impl KafkaDirectory {
@@ -43,8 +43,7 @@ impl KafkaDirectory {
         let mut contents = self.examine()?;
         contents.logs.retain(|log| !(plan.is_left_out)(&log.partition.topic));
         for log in &contents.logs {
-            let may_have_gaps = log.cleaned_below.is_some() || (plan.is_compacted)(&log.partition.topic);
-            link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean, may_have_gaps)?;
+            link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean)?;
         }
         if self.is_log_dir {
             let write = |name: &str, offset: fn(&KafkaLog) -> Option<Offset>| {
@@ -71,7 +70,7 @@ impl KafkaDirectory {
     }
 }
 
-fn link_log(log: &KafkaLog, target: &Path, is_clean: bool, may_have_gaps: bool) -> Result<(), StorageError> {
+fn link_log(log: &KafkaLog, target: &Path, is_clean: bool) -> Result<(), StorageError> {
     fs::create_dir(target).at_or_full(target)?;
     let mut transaction_indexes = BTreeSet::new();
     for path in list(&log.directory)? {
@@ -89,15 +88,12 @@ fn link_log(log: &KafkaLog, target: &Path, is_clean: bool, may_have_gaps: bool) 
         }
     }
     TransactionIndexFiles::adopt(target, &transaction_indexes)?;
-    let (mut segments, mut end_offset) = (log.segments.iter().peekable(), None);
+    let mut segments = log.segments.iter().peekable();
     while let Some((&base_offset, (path, bytes))) = segments.next() {
         let is_last = segments.peek().is_none();
-        if let Some(end_offset) = end_offset.filter(|_| may_have_gaps) {
-            fill_gap(target, end_offset..base_offset)?;
-        }
-        end_offset = Some(base_offset);
         if *bytes == 0 {
-            if is_last || !may_have_gaps {
+            // Any other is a gap.
+            if is_last {
                 copy(path, target)?;
             }
             continue;
@@ -110,11 +106,8 @@ fn link_log(log: &KafkaLog, target: &Path, is_clean: bool, may_have_gaps: bool) 
                 fs::hard_link(&source, file_path(target, base_offset, suffix)).at_or_full(&source)?;
             }
         }
-        if may_have_gaps && !is_last {
-            end_offset = none_if_corrupt(Segment::open(target, base_offset)?.end_below(Offset(i64::MAX)).map(Some))?;
-        }
     }
-    Ok(())
+    log.gaps()?.into_iter().try_for_each(|gap| fill_gap(target, gap))
 }
 
 /// Writes segments without records that cover these offsets. One covers as many as its indexes can count.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use vltava_host::fs;
 use vltava_storage::import::{KafkaDirectory, LinkPlan};
-use vltava_storage::{LoadedLog, Log, LogDir, LogOptions};
+use vltava_storage::{LoadedLog, LogDir};
 use vltava_types::{BrokerEpoch, Offset};
 
 use crate::batch::{append, batch, config, edit, everything, list, show, show_batches};
@@ -28,7 +28,7 @@ fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
 }
 
 async fn import(root: &Path, is_clean: bool) -> LoadedLog {
-    let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false, is_compacted: &|_| true };
+    let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false };
     let mut directory = KafkaDirectory::new(root, true).expect("readable");
     directory.move_originals().expect("moved");
     directory.link(&plan).expect("linked");
@@ -73,18 +73,43 @@ async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
     }
 }
 
+#[test]
+fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
+    for (checkpoint, expected) in [("other", Some(2..4)), ("cleaner-offset", None), ("log-start-offset", None)] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0]), (4, &[4]), (6, &[])], true);
+        fs::write(root.path().join(format!("{checkpoint}-checkpoint")), "0\n1\norders 0 4\n").expect("written");
+        let originals = files(&root.path().join("orders-0"));
+        let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
+        let gap = contents.logs[0].unexplained_gap().expect("readable");
+        assert_eq!(gap.map(|gap| gap.start.value()..gap.end.value()), expected);
+        assert_eq!(files(&root.path().join("orders-0")), originals);
+    }
+}
+
 #[tokio::test]
-async fn the_logs_that_a_revert_keeps_do_not_change_kafkas_files() {
-    let root = tempfile::tempdir().expect("a temporary directory");
-    write_kafka(root.path(), &[(0, &[0, 2])], true);
+async fn a_revert_keeps_the_later_records_and_shares_no_file_with_kafka() {
+    let (root, backup) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    write_kafka(root.path(), &[(0, &[0]), (4, &[4])], true);
     let originals = files(&root.path().join("orders-0"));
-    drop(import(root.path(), true).await);
+    let mut log = import(root.path(), true).await.log;
+    append(&mut log, 3, 2);
+    log.close().expect("closed");
+    drop(log);
+    // A second name alone does not make a file Kafka's.
+    fs::hard_link(root.path().join(format!("orders-0/{:020}.log", 6)), backup.path().join("log")).expect("linked");
     let mut directory = KafkaDirectory::new(root.path(), true).expect("readable");
     directory.begin_revert().expect("begun");
-    let kept = directory.revert().expect("reverted").expect("kept").join("orders-0");
-    let (mut log, _) = Log::open(&kept, Arc::new(config()), LogOptions::default()).expect("opened");
-    log.truncate_to(Offset(2)).expect("truncated");
+    let kept = directory.revert().expect("reverted").expect("kept");
     assert_eq!(files(&root.path().join("orders-0")), originals);
+
+    let kept_files = files(&kept.join("orders-0"));
+    edit(&root.path().join(format!("orders-0/{:020}.log", 4)), |bytes| bytes.extend(batch(6, 2, 1)));
+    assert_eq!(files(&kept.join("orders-0")), kept_files);
+    let log_dir = Arc::new(LogDir::open(&kept).expect("opened"));
+    let (loaded, _) = log_dir.load(1, false, |_| Arc::new(config())).await.expect("readable");
+    assert_eq!((loaded[0].recovery.hole_from, loaded[0].recovery.lost_below), (None, None));
+    assert_eq!(show(&loaded[0].log), "6..=8@2");
 }
 
 #[tokio::test]

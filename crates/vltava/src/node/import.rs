@@ -164,13 +164,8 @@ const REFUSED: &str = "cannot import from Apache Kafka; nothing was changed";
 fn take_over(examination: &Examination, min_insync_replicas: Option<i32>) -> anyhow::Result<()> {
     let image = min_insync_replicas.map(|minimum| first_image(examination, minimum)).transpose()?;
     let Examination { config, metadata, .. } = examination;
-    let is_compacted = |topic: &str| {
-        let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
-        let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
-        policy.is_some_and(|policy| policy.contains("compact"))
-    };
     let broker_epoch = metadata.broker(config.node_id).map_or(BrokerEpoch::NONE, |broker| broker.broker_epoch);
-    let plan = LinkPlan { broker_epoch, is_left_out: &vltava_kraft::is_left_out, is_compacted: &is_compacted };
+    let plan = LinkPlan { broker_epoch, is_left_out: &vltava_kraft::is_left_out };
     let (mut directories, member) = (examination.directories.clone(), quorum_config(config, IncarnationId::ZERO));
     let mut convert = || {
         directories.iter_mut().try_for_each(KafkaDirectory::move_originals)?;

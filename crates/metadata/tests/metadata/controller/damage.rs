@@ -2,6 +2,7 @@
 
 use vltava_metadata::ElectionState;
 use vltava_metadata::controller::ControllerConfig;
+use vltava_metadata::recovery::Recovery;
 use vltava_types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::controller::world::World;
@@ -73,6 +74,20 @@ fn another_replicas_high_watermark_disproves_a_complete_log() {
     start(&mut world, 3, "end=t-0:0:50 epochs=0@0 committed=0@40");
     assert_eq!(wait_a_minute(&mut world), None);
     assert_eq!(start(&mut world, 2, INTACT), Some(2));
+}
+
+#[test]
+fn an_abandoned_reassignment_does_not_end_the_wait_for_the_first_election_after_a_recovery() {
+    for command in ["cancel t-0", "reassign t-0 1,2", "reassign t-0 1"] {
+        let mut world = World::new(ControllerConfig::default());
+        leader_after(&mut world, "up 1 2 3; create t on=1,2 unclean.leader.election.enable=true; reassign t-0 1,2,3");
+        world.image = Recovery::default().image(&world.image).unwrap();
+        world.elect_controller();
+        leader_after(&mut world, command);
+        assert_eq!(start(&mut world, 1, "end=t-0:0:30 epochs=0@0 committed=0@30"), None, "{command}");
+        start(&mut world, 3, "end=t-0:0:10 epochs=0@0 committed=0@10");
+        assert_eq!(start(&mut world, 2, "end=t-0:0:100 epochs=0@0 committed=0@30"), Some(2), "{command}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
-use vltava_kraft::{Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay};
+use vltava_kraft::{Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
 use vltava_storage::import::{Contents, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
 use vltava_types::BrokerId;
@@ -58,7 +58,18 @@ impl Examination {
         };
         let mut local = Converted::default();
         for log in contents.iter().flat_map(|contents| &contents.logs) {
-            let Some(mut internal) = InternalLog::of(&log.partition.topic) else { continue };
+            let topic = &log.partition.topic;
+            let may_have_gaps = is_compacted(&config, &metadata, topic) || vltava_kraft::is_left_out(topic);
+            if !may_have_gaps && let Some(gap) = log.unexplained_gap()? {
+                let (path, last) = (log.directory.display(), gap.end.plus(-1));
+                let detail = format!(
+                    "{path} lacks offsets {} to {last}. That is harmless if the topic was once compacted. Otherwise a \
+                     segment is lost, which a backup or another replica may have",
+                    gap.start
+                );
+                local.leave_behind(Unsupported::MissingRecords, detail, &options);
+            }
+            let Some(mut internal) = InternalLog::of(topic) else { continue };
             for (path, _) in log.segments.values() {
                 internal.segment(&read(path)?);
             }
@@ -93,6 +104,12 @@ impl Examination {
         converted.adjustments.iter().for_each(|adjustment| tracing::warn!("{adjustment}"));
         Ok(())
     }
+}
+
+fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
+    let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
+    let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
+    policy.is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the directory of Kafka's metadata log.
