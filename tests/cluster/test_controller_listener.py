@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import sasl, wire
+from harness import certificates, sasl, wire
 from harness.commands import run_vltava
 from harness.kafka import KafkaCluster, java_command
 from harness.processes import Cluster
@@ -73,6 +73,27 @@ def test_our_tools_describe_a_quorum_without_brokers(new_cluster):
     }.items():
         assert expected in run_vltava(*line.split()).stdout
     assert "Use --bootstrap-server" in run_vltava(*f"kafka-cluster unregister -i 1 {option}".split(), code=1).stderr
+
+
+def test_a_listener_with_tls_serves_only_the_certificates_that_it_allows(new_cluster, tmp_path):
+    authority = certificates.shared()
+    cluster = new_cluster(1, separate_controller=True)
+    for node in cluster.nodes:
+        node.settings |= authority.settings() | authority.issue("node").settings() | {
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "ssl.client.auth": "required",
+            "authorizer.class.name": AUTHORIZER, "super.users": "User:CN=node;User:CN=admin;User:ANONYMOUS",
+        }  # fmt: skip
+    (controller,) = cluster.start().controllers
+
+    def describe(user):
+        settings = {"security.protocol": "SSL"} | authority.settings() | authority.issue(user).settings()
+        (tmp_path / user).write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        options = ["--bootstrap-controller", address(controller), "--command-config", tmp_path / user]
+        done = run_vltava("kafka-metadata-quorum", *options, "describe", "--status", code=None)
+        return done.stdout + done.stderr
+
+    assert f"LeaderId:               {controller.node_id}" in describe("admin")
+    assert "authorization failed" in describe("alice").lower()
 
 
 def test_nothing_else_is_served(make_cluster):

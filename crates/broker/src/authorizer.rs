@@ -1,6 +1,6 @@
-//! Reads the authorizer's settings.
+//! The authorizer of a node, which may have none.
 
-use vltava_acl::Authorizer;
+use vltava_acl::{AclSet, Authorizer, Operation, Requester, Resource};
 
 use crate::config::BrokerConfig;
 
@@ -14,4 +14,17 @@ pub(crate) fn configured_authorizer(config: &BrokerConfig) -> Option<Authorizer>
         allow_everyone_if_no_acl_found: setting("allow.everyone.if.no.acl.found")
             .is_some_and(|value| value.eq_ignore_ascii_case("true")),
     })
+}
+
+/// The value of an `authorized_operations` field. Without an authorizer, everything is allowed.
+pub(crate) fn authorized_operations(
+    authorizer: Option<&Authorizer>,
+    acls: &AclSet,
+    requester: Requester<'_>,
+    resource: Resource<'_>,
+) -> i32 {
+    match authorizer {
+        Some(authorizer) => authorizer.authorized_operations(acls, requester, resource),
+        None => Operation::bit_field(resource.resource_type.operations().iter().copied()),
+    }
 }

@@ -44,10 +44,10 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A broker that was fenced for applying metadata late gets more time for this long, because each fencing adds to its work.
-const PATIENCE_PERIOD: Duration = Duration::from_secs(120);
+const OVERLOAD_PERIOD: Duration = Duration::from_secs(120);
 
 /// How long after the end of its lease such a broker asks to be fenced.
-const PATIENCE: Duration = Duration::from_secs(20);
+const OVERLOAD_GRACE: Duration = Duration::from_secs(20);
 
 /// The longest wait for followers before a controlled shutdown. It takes at most half of that shutdown's timeout.
 const MAX_FOLLOWER_WAIT: Duration = Duration::from_secs(5);
@@ -475,9 +475,9 @@ impl<R: Replicas> Session<R> {
     /// This becomes true only with the first acknowledged heartbeat after the lease ends. A process that was paused, or
     /// has just found the new controller, may be about to catch up.
     fn is_stuck(&self) -> bool {
-        let is_overloaded = self.applied_late_at.is_some_and(|at| at.elapsed() < PATIENCE_PERIOD);
-        let patience = if is_overloaded { PATIENCE } else { Duration::ZERO };
-        self.pending_lease.is_some_and(|(_, end)| end + patience <= self.acknowledged_at)
+        let is_overloaded = self.applied_late_at.is_some_and(|at| at.elapsed() < OVERLOAD_PERIOD);
+        let grace = if is_overloaded { OVERLOAD_GRACE } else { Duration::ZERO };
+        self.pending_lease.is_some_and(|(_, end)| end + grace <= self.acknowledged_at)
     }
 
     /// The replicas need no notification: they read the end of the lease themselves.

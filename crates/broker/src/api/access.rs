@@ -18,6 +18,7 @@ use crate::api::audit::{self, Change, PendingChange};
 use crate::api::grants::Grants;
 use crate::api::memory::Budget;
 use crate::api::{Caller, RequestContext};
+use crate::authorizer::authorized_operations;
 use crate::loggers::AUTHORIZER;
 use crate::quotas::Meter;
 use crate::shares::sessions::ShareConnection;
@@ -201,10 +202,7 @@ impl<'a> AccessContext<'a> {
 
     /// The value of an `authorized_operations` field.
     pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
-        match &self.broker.authorizer {
-            Some(authorizer) => authorizer.authorized_operations(self.acls(), self.requester(), resource),
-            None => Operation::bit_field(resource.resource_type.operations().iter().copied()),
-        }
+        authorized_operations(self.broker.authorizer.as_ref(), self.acls(), self.requester(), resource)
     }
 
     /// The value of a `cluster_authorized_operations` field, which itself needs Describe on the cluster.
@@ -226,7 +224,12 @@ impl<'a> AccessContext<'a> {
     }
 
     pub(super) const fn origin(&self) -> audit::Origin<'a> {
-        audit::Origin { request: self.request, api: self.api, principal: self.principal }
+        audit::Origin {
+            connection: self.request.connection,
+            client_id: self.request.client_id,
+            api: self.api,
+            principal: self.principal,
+        }
     }
 
     fn authorizer(&self, operation: Operation, resource_type: ResourceType) -> Option<&Authorizer> {

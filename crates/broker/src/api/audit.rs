@@ -8,7 +8,8 @@ use vltava_protocol::versions::ApiKey;
 use vltava_security::{AUDIT, Principal};
 use vltava_types::ErrorCode;
 
-use crate::api::RequestContext;
+use crate::api::ConnectionInfo;
+use crate::api::access::AccessContext;
 
 /// Emits an event about a request. The rate limit is per call site, so one kind of event cannot crowd out another.
 macro_rules! event {
@@ -16,9 +17,9 @@ macro_rules! event {
         tracing::info!(
             target: AUDIT,
             principal = $origin.principal.as_str(),
-            peer = %$origin.request.connection.peer,
-            listener = $origin.request.connection.listener.as_str(),
-            client_id = $origin.request.client_id,
+            peer = %$origin.connection.peer,
+            listener = $origin.connection.listener.as_str(),
+            client_id = $origin.client_id,
             api = $origin.api.name(),
             $($fields)*
         )
@@ -27,8 +28,9 @@ macro_rules! event {
 
 /// The request that an event is about, and its sender.
 #[derive(Clone, Copy)]
-pub(super) struct Origin<'a> {
-    pub request: &'a RequestContext<'a>,
+pub(crate) struct Origin<'a> {
+    pub connection: &'a ConnectionInfo,
+    pub client_id: Option<&'a str>,
     pub api: ApiKey,
     pub principal: &'a Principal,
 }
@@ -53,7 +55,7 @@ impl<'a> PendingChange<'a> {
 
     pub(super) fn finish(mut self, changes: &[Change]) {
         self.is_finished = true;
-        changes.iter().for_each(|change| record_change(self.origin, change));
+        changes.iter().for_each(|change| emit_change(self.origin, change));
     }
 }
 
@@ -65,10 +67,13 @@ impl Drop for PendingChange<'_> {
     }
 }
 
-pub(super) fn record_change(origin: Origin<'_>, change: &Change) {
-    if !origin.request.broker.is_audited {
-        return;
+pub(super) fn record_change(context: &AccessContext<'_>, change: &Change) {
+    if context.broker.is_audited {
+        emit_change(context.origin(), change);
     }
+}
+
+fn emit_change(origin: Origin<'_>, change: &Change) {
     let description = change.description.as_str();
     if change.error_code == ErrorCode::None.code() {
         event!(origin, change = description, outcome = "OK", "changed");
@@ -77,7 +82,7 @@ pub(super) fn record_change(origin: Origin<'_>, change: &Change) {
     }
 }
 
-pub(super) fn record_denial(origin: Origin<'_>, operation: Operation, resource: Resource<'_>, decision: Decision<'_>) {
+pub(crate) fn record_denial(origin: Origin<'_>, operation: Operation, resource: Resource<'_>, decision: Decision<'_>) {
     let resource_type = resource.resource_type.name();
     event!(origin, operation = operation.name(), resource_type, resource = resource.name, reason = %decision, "denied");
 }

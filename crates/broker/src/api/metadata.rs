@@ -183,7 +183,7 @@ fn audit_creation(
         let missing = refused.get(name).copied().unwrap_or(ErrorCode::RequestTimedOut);
         let error_code = image.topic_id(name).map_or(missing, |_| ErrorCode::None).code();
         audit::record_change(
-            context.origin(),
+            context,
             &Change { description: format!("create topic {name} automatically"), error_code },
         );
     }

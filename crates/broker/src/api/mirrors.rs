@@ -39,7 +39,7 @@ pub fn audit_result<T>(context: &AccessContext<'_>, description: String, result:
         Err(failure) if failure.is_retriable => ErrorCode::RequestTimedOut,
         Err(_) => ErrorCode::InvalidRequest,
     };
-    audit::record_change(context.origin(), &Change { description, error_code: error.code() });
+    audit::record_change(context, &Change { description, error_code: error.code() });
 }
 
 fn authorize(context: &AccessContext<'_>, fields: &TaggedFields) -> Result<Request, Failure> {

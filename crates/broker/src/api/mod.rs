@@ -22,7 +22,7 @@ mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod answer;
 pub(crate) mod api_versions;
-mod audit;
+pub(crate) mod audit;
 mod balancer;
 mod catch_up;
 mod certificate_reload;

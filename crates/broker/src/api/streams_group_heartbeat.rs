@@ -82,7 +82,7 @@ fn create(context: &AccessContext<'_>, topics: &[InternalTopic]) -> Result<(), S
         let is_admitted = context.meter.admit_automatic_creation(usize::try_from(topic.partitions).unwrap_or(0));
         if is_admitted {
             let description = format!("begin to create topic {} for a streams group", topic.name);
-            audit::record_change(context.origin(), &Change { description, error_code: 0 });
+            audit::record_change(context, &Change { description, error_code: 0 });
         }
         is_admitted
     };

@@ -23,15 +23,15 @@ use vltava_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumResponse, SaslHandshakeResponse,
 };
 use vltava_protocol::versions::ApiKey;
-use vltava_security::{AUDIT, Principal};
+use vltava_security::Principal;
 use vltava_types::{BrokerId, ErrorCode};
 
 use crate::api::describe_cluster::{self, CONTROLLERS};
-use crate::api::{ConnectionInfo, api_versions, describe_quorum};
-use crate::authorizer::configured_authorizer;
+use crate::api::{ConnectionInfo, api_versions, audit, describe_quorum};
+use crate::authorizer::{authorized_operations, configured_authorizer};
 use crate::config::BrokerConfig;
 use crate::controller::Controller;
-use crate::network::conversation::{Conversation, Failure, Line, encode};
+use crate::network::conversation::{Conversation, Failure, LoginChannel, encode};
 
 const SERVED: [ApiKey; 5] = [
     ApiKey::SaslHandshake,
@@ -129,6 +129,10 @@ impl Client<'_> {
             let response = match frame::read_header(request).ok()? {
                 // The client renews its session, which it does on a new connection.
                 Incoming::Request { header, .. } if header.api == ApiKey::SaslHandshake && expires_at.is_some() => None,
+                Incoming::Request { header, body } if header.api == ApiKey::ApiVersions => {
+                    self.send_api_versions(&header, body).await.ok()?;
+                    continue;
+                }
                 Incoming::Request { header, body } => self.respond(&header, body).await,
                 Incoming::ApiVersionsTooNew { correlation_id } => Some(api_versions::too_new(correlation_id)),
                 Incoming::NotBuilt { .. } => None,
@@ -140,10 +144,6 @@ impl Client<'_> {
     async fn respond(&self, header: &Header, body: Bytes) -> Option<Bytes> {
         let (image, version) = (self.image(), header.version);
         Some(match header.api {
-            ApiKey::ApiVersions => {
-                let request = frame::decode_body(header, body).ok()?;
-                encode(header, &api_versions::respond(&request, version, self.node.node_id, &image, SERVED))
-            }
             ApiKey::SaslHandshake => {
                 encode(header, &make!(SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.code() }))
             }
@@ -191,10 +191,8 @@ impl Client<'_> {
             brokers: nodes.collect(),
         });
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = match &self.node.authorizer {
-                Some(authorizer) => authorizer.authorized_operations(&image.acls, self.requester(), Resource::CLUSTER),
-                None => Operation::bit_field(Resource::CLUSTER.resource_type.operations().iter().copied()),
-            };
+            response.cluster_authorized_operations =
+                authorized_operations(self.node.authorizer.as_ref(), &image.acls, self.requester(), Resource::CLUSTER);
         }
         response
     }
@@ -206,19 +204,9 @@ impl Client<'_> {
         if decision.is_allowed() {
             return Ok(());
         }
-        tracing::info!(
-            target: AUDIT,
-            principal = self.principal.as_str(),
-            peer = %self.info.peer,
-            listener = self.info.listener,
-            client_id = header.client_id.as_deref(),
-            api = header.api.name(),
-            operation = operation.name(),
-            resource_type = Resource::CLUSTER.resource_type.name(),
-            resource = Resource::CLUSTER.name,
-            reason = %decision,
-            "denied"
-        );
+        let (client_id, principal) = (header.client_id.as_deref(), &self.principal);
+        let origin = audit::Origin { connection: &self.info, client_id, api: header.api, principal };
+        audit::record_denial(origin, operation, Resource::CLUSTER, decision);
         Err(ErrorCode::ClusterAuthorizationFailed)
     }
 
@@ -231,7 +219,7 @@ impl Client<'_> {
     }
 }
 
-impl Line for Client<'_> {
+impl LoginChannel for Client<'_> {
     async fn read_frame(&mut self) -> Result<Bytes, Failure> {
         let mut reader = (&mut self.first_bytes).chain(&mut self.transport);
         let length = reader.read_u32().await.map_err(|_| Failure::disconnect())? as usize;
@@ -257,7 +245,7 @@ impl Line for Client<'_> {
         Ok(response.error_code == ErrorCode::None.code())
     }
 
-    async fn wait_for_turn(&mut self) -> Arc<ClusterImage> {
+    async fn admit_step(&mut self) -> Arc<ClusterImage> {
         self.image()
     }
 }

@@ -23,7 +23,7 @@ use crate::api::{ConnectionInfo, api_versions};
 use crate::security::scram_credential;
 
 /// What a login needs from its connection and its node.
-pub(super) trait Line {
+pub(super) trait LoginChannel {
     async fn read_frame(&mut self) -> Result<Bytes, Failure>;
 
     async fn send(&mut self, frame: Bytes);
@@ -32,7 +32,7 @@ pub(super) trait Line {
     async fn send_api_versions(&mut self, header: &Header, body: Bytes) -> Result<bool, Failure>;
 
     /// Waits until a step of the mechanism may begin, and returns the metadata with the SCRAM users.
-    async fn wait_for_turn(&mut self) -> Arc<ClusterImage>;
+    async fn admit_step(&mut self) -> Arc<ClusterImage>;
 }
 
 /// A successful login.
@@ -44,7 +44,7 @@ pub(super) struct Login {
 
 /// One login in progress.
 pub(super) struct Conversation<'a, L> {
-    line: &'a mut L,
+    channel: &'a mut L,
     config: &'a ServerConfig,
     /// Set during a re-authentication.
     previous: Option<&'a Login>,
@@ -70,9 +70,9 @@ enum Envelope {
     Request(Header),
 }
 
-impl<'a, L: Line> Conversation<'a, L> {
-    pub(super) const fn new(line: &'a mut L, config: &'a ServerConfig, previous: Option<&'a Login>) -> Self {
-        Self { line, config, previous, mechanism: None }
+impl<'a, L: LoginChannel> Conversation<'a, L> {
+    pub(super) const fn new(channel: &'a mut L, config: &'a ServerConfig, previous: Option<&'a Login>) -> Self {
+        Self { channel, config, previous, mechanism: None }
     }
 
     /// The enabled mechanism that the client chose, if it has chosen one.
@@ -115,7 +115,7 @@ impl<'a, L: Line> Conversation<'a, L> {
         let (mechanism, mut exchange) = self.choose_mechanism(&header, body).await?;
         if self.previous.is_some_and(|previous| previous.mechanism != mechanism) {
             // Kafka accepts the handshake, and closes the connection at the next request.
-            let _ = self.line.read_frame().await;
+            let _ = self.channel.read_frame().await;
             return Err(Failure::new("the mechanism differs from that of the first login"));
         }
         loop {
@@ -123,15 +123,15 @@ impl<'a, L: Line> Conversation<'a, L> {
                 Ok(read) => read,
                 Err(failure) => return Err(exchange.pending_failure().map_or(failure, Failure::from)),
             };
-            let image = self.line.wait_for_turn().await;
+            let image = self.channel.admit_step().await;
             let find = |mechanism, user: &str| scram_credential(&image, mechanism, user);
             match exchange.step(&message, ScramUsers { find: &find, decoy_seed: image.cluster_id.as_bytes() }).await {
-                Ok(Step::Continue(challenge)) => self.line.send(envelope.wrap(challenge, None)).await,
+                Ok(Step::Continue(challenge)) => self.channel.send(envelope.wrap(challenge, None)).await,
                 Ok(Step::Done { response, login }) => {
                     self.check_same_principal(&login.principal, &envelope)?;
                     let lifetime = self.config.session_lifetime(mechanism, &login, clock::now());
                     let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
-                    self.line.send(envelope.wrap(response, lifetime)).await;
+                    self.channel.send(envelope.wrap(response, lifetime)).await;
                     return Ok(Login { principal: login.principal, mechanism, expires_at });
                 }
                 Err(error) => {
@@ -146,13 +146,13 @@ impl<'a, L: Line> Conversation<'a, L> {
     async fn read_handshake(&mut self) -> Result<(Header, Bytes), Failure> {
         let mut knows_versions = false;
         loop {
-            match frame::read_header(self.line.read_frame().await?)? {
+            match frame::read_header(self.channel.read_frame().await?)? {
                 Incoming::Request { header, body } if header.api == ApiKey::SaslHandshake => return Ok((header, body)),
                 Incoming::Request { header, body } if header.api == ApiKey::ApiVersions && !knows_versions => {
-                    knows_versions = self.line.send_api_versions(&header, body).await?;
+                    knows_versions = self.channel.send_api_versions(&header, body).await?;
                 }
                 Incoming::ApiVersionsTooNew { correlation_id } if !knows_versions => {
-                    self.line.send(api_versions::too_new(correlation_id)).await;
+                    self.channel.send(api_versions::too_new(correlation_id)).await;
                 }
                 other => {
                     let name =
@@ -178,12 +178,12 @@ impl<'a, L: Line> Conversation<'a, L> {
             return Err(Failure { response: Some(encode(header, &response)), ..failure });
         };
         self.mechanism = Some(mechanism);
-        self.line.send(encode(header, &response)).await;
+        self.channel.send(encode(header, &response)).await;
         Ok((mechanism, exchange))
     }
 
     async fn read_message(&mut self, handshake_version: i16) -> Result<(Envelope, Bytes), Failure> {
-        let frame = self.line.read_frame().await?;
+        let frame = self.channel.read_frame().await?;
         if handshake_version == 0 {
             return Ok((Envelope::Raw, frame));
         }

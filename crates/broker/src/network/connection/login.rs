@@ -23,7 +23,7 @@ use crate::metrics::LoginOutcome;
 use crate::network::connection::reader::{FrameReader, ReadError};
 use crate::network::connection::writer::ResponseQueue;
 use crate::network::connection::{Ended, MAX_UNWRITTEN_BYTES, begin};
-use crate::network::conversation::{Conversation, Failure, Line, Login};
+use crate::network::conversation::{Conversation, Failure, Login, LoginChannel};
 use crate::quotas::Meter;
 
 /// Kafka's limit on how often a connection may log in again.
@@ -38,7 +38,7 @@ pub(super) struct Channel<'a, R> {
 }
 
 /// A channel during one login.
-struct BrokerLine<'a, 'c, R> {
+struct BrokerLoginChannel<'a, 'c, R> {
     channel: &'a mut Channel<'c, R>,
     /// The reader keeps the memory of a large frame, so its share of the budget is held until the login ends.
     memory: Vec<Share>,
@@ -109,13 +109,13 @@ async fn attempt<R: AsyncRead + Unpin>(
         (channel.broker, channel.info, renewal.as_ref().map(|renewal| &renewal.session.login));
     let max_frame_bytes = broker.config.network.socket_request_max_bytes;
     channel.frames.set_limits(config.max_receive_size().min(max_frame_bytes), broker.login_frames.clone());
-    let mut line = BrokerLine { channel, memory: Vec::new() };
-    let mut conversation = Conversation::new(&mut line, config, previous);
+    let mut login_channel = BrokerLoginChannel { channel, memory: Vec::new() };
+    let mut conversation = Conversation::new(&mut login_channel, config, previous);
     let outcome = conversation.run(info, renewal.map(|renewal| (renewal.header.clone(), renewal.body.clone()))).await;
     let mechanism = conversation.mechanism();
     match outcome {
         Ok(login) => {
-            drop(line);
+            drop(login_channel);
             channel.frames.set_limits(max_frame_bytes, broker.frames.clone());
             let outcome = if previous.is_some() { LoginOutcome::Reauthenticated } else { LoginOutcome::Success };
             broker.logins.count(&info.listener, mechanism, outcome);
@@ -125,7 +125,7 @@ async fn attempt<R: AsyncRead + Unpin>(
         Err(Some(Failure { response, .. })) => {
             broker.logins.count(&info.listener, mechanism, LoginOutcome::Failure);
             tokio::time::sleep(config.failure_delay()).await;
-            drop(line);
+            drop(login_channel);
             // A client that reads nothing must not hold the connection open.
             let response = channel.responses.send(response.map_or(Answer::Nothing, Answer::Frame));
             let _ = tokio::time::timeout(super::CLOSING_TIMEOUT, response).await;
@@ -134,7 +134,7 @@ async fn attempt<R: AsyncRead + Unpin>(
     }
 }
 
-impl<R: AsyncRead + Unpin> Line for BrokerLine<'_, '_, R> {
+impl<R: AsyncRead + Unpin> LoginChannel for BrokerLoginChannel<'_, '_, R> {
     async fn read_frame(&mut self) -> Result<Bytes, Failure> {
         self.channel.responses.wait_until_below(MAX_UNWRITTEN_BYTES).await;
         match self.channel.frames.next().await {
@@ -183,7 +183,7 @@ impl<R: AsyncRead + Unpin> Line for BrokerLine<'_, '_, R> {
         Ok(is_success)
     }
 
-    async fn wait_for_turn(&mut self) -> Arc<ClusterImage> {
+    async fn admit_step(&mut self) -> Arc<ClusterImage> {
         // A step may wait for an identity provider, so it only starts in turn and keeps no permit.
         drop(self.channel.broker.login_pacer.permit().await);
         self.channel.broker.image()
