@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
-from harness import doctor
+from harness import doctor, log_files
 from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
@@ -128,7 +128,7 @@ def test_a_copy_with_two_topics_is_not_served_if_its_segment_lists_cannot_separa
         advice = wait_for("advice", lambda pattern=pattern: pattern.search(broker.log_text()))
         (broker.data / f"{topic}-0" / second).unlink()
         set_aside(*advice[1].split())
-    assert re.search(f"segments in doubt.*{second}", broker.log_text())
+    assert re.search(f"segments of unknown origin.*{second}", broker.log_text())
     for _ in range(2):
         cluster.stop()
         assert_served(cluster.start(), topics)
@@ -283,3 +283,26 @@ def test_a_copy_without_deletions_serves_only_the_recreated_topic(make_cluster, 
     assert len(read_all(cluster.bootstrap, "kept", 1)) == len(old)
     for topic, count in counts.items():
         assert [value[:3] for value in read_all(cluster.bootstrap, topic, 1).values()] == [b"new"] * count
+
+
+@pytest.mark.parametrize("loss", ["corrupt", "missing segment"])
+def test_a_transaction_whose_marker_is_lost_does_not_get_the_next_ones_outcome(make_cluster, tmp_path, loss):
+    cluster = make_cluster(1, transaction_state_log_num_partitions="1")
+    create_topic(cluster, "ledger")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "ledger"})
+    producer.init_transactions(60)
+    for end in (producer.commit_transaction, producer.abort_transaction, producer.commit_transaction):
+        producer.begin_transaction()
+        producer.produce("ledger", b"x")
+        producer.flush(60)
+        end(60)
+    wait_for("the last marker", lambda: len(read_all(cluster.bootstrap, "ledger", 1)) == 2)
+    cluster.stop()
+    batches = [batch for _, batch in log_files.batches(cluster.broker(1).data / "ledger-0")]
+    files = {0: batches[:3], 4: batches[4:]}
+    if loss == "corrupt":
+        files = {0: [*batches[:3], batches[3][:-1] + b"?", *batches[4:]]}
+    (item := tmp_path / "ledger-0").mkdir()
+    for base_offset, contents in files.items():
+        (item / f"{base_offset:020}.log").write_bytes(b"".join(contents))
+    assert [record["transaction"] for record in export(item)] == ["committed", "open", "committed"]

@@ -148,8 +148,9 @@ async fn adopt(arguments: &Adopt, console: &mut Console<'_>) -> Outcome {
     let records = contents.records()?.filter(|stored| stored.as_ref().map_or(true, &mut is_wanted));
     republish::run(common, settings, topic, partition, records.map(|stored| Ok(stored?.record)), console).await?;
     if undecided > 0 {
-        console
-            .complain(format_args!("warning: left out {undecided} records of open transactions; `export` has them"))?;
+        console.complain(format_args!(
+            "warning: left out {undecided} records of transactions without a marker; `export` has them"
+        ))?;
     }
     Ok(())
 }

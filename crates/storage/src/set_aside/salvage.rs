@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use vltava_host::fs::{self, FileExt};
 use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, MAX_DECOMPRESSED_BYTES, batches};
+use vltava_types::Offset;
 
 use crate::error::AtPath;
-use crate::log_dir::{STRAY_SUFFIX, name_of, strip_unique_suffix};
+use crate::log_dir::{STRAY_SUFFIX, name_of, split_log_file, strip_unique_suffix};
 use crate::segment::LOG_SUFFIX;
 use crate::{StorageError, journal};
 
@@ -22,6 +23,8 @@ pub struct Salvage {
     segment: Option<SegmentFile>,
     journaled: VecDeque<SalvagedBatch>,
     damaged_files: Vec<PathBuf>,
+    /// Where the last batch of a segment ended.
+    end_offset: Option<Offset>,
 }
 
 /// An intact batch.
@@ -32,6 +35,8 @@ pub struct SalvagedBatch {
     pub log: String,
     pub header: BatchHeader,
     pub bytes: Bytes,
+    /// Whether batches of its log may be missing just before it. Those that compaction has removed do not count.
+    pub follows_loss: bool,
 }
 
 #[derive(Debug)]
@@ -43,6 +48,10 @@ struct SegmentFile {
     /// The bytes from `position` on.
     buffer: Bytes,
     is_damaged: bool,
+    /// Where the last batch ended, or else the segment's base offset.
+    end_offset: Option<Offset>,
+    /// Whether bytes were skipped just before the last batch.
+    has_skipped: bool,
 }
 
 impl Salvage {
@@ -58,7 +67,14 @@ impl Salvage {
         }
         let name = name_of(directory);
         let log = strip_unique_suffix(name, STRAY_SUFFIX).unwrap_or(name).to_owned();
-        Ok(Self { log, files: files.into(), segment: None, journaled: VecDeque::new(), damaged_files: Vec::new() })
+        Ok(Self {
+            log,
+            files: files.into(),
+            segment: None,
+            journaled: VecDeque::new(),
+            damaged_files: Vec::new(),
+            end_offset: None,
+        })
     }
 
     /// The header of the last intact batch of a directory's segments. Reads the segment that holds it.
@@ -91,9 +107,11 @@ impl Salvage {
                 return Ok(Some(batch));
             }
             if let Some(mut segment) = self.segment.take() {
+                let is_connected = segment.end_offset <= self.end_offset;
                 if let Some((header, bytes)) = segment.next_batch()? {
-                    self.segment = Some(segment);
-                    return Ok(Some(SalvagedBatch { log: self.log.clone(), header, bytes }));
+                    let follows_loss = segment.has_skipped || !is_connected;
+                    (self.end_offset, self.segment) = (segment.end_offset, Some(segment));
+                    return Ok(Some(SalvagedBatch { log: self.log.clone(), header, bytes, follows_loss }));
                 }
                 self.damaged_files.extend(segment.is_damaged.then_some(segment.path));
             }
@@ -119,6 +137,7 @@ impl Salvage {
                         log: log.clone(),
                         header: batch.header,
                         bytes: bytes.slice_ref(batch.bytes),
+                        follows_loss: true,
                     });
                 }
             }
@@ -126,6 +145,10 @@ impl Salvage {
         }
         found.sort_by(|one, other| (&one.log, one.header.base_offset).cmp(&(&other.log, other.header.base_offset)));
         found.dedup_by(|one, other| one.log == other.log && one.bytes == other.bytes);
+        for next in 1..found.len() {
+            let (one, other) = (&found[next - 1], &found[next]);
+            found[next].follows_loss = one.log != other.log || one.header.next_offset() != other.header.base_offset;
+        }
         self.journaled = found.into();
         Ok(())
     }
@@ -143,18 +166,32 @@ impl SegmentFile {
     fn open(path: PathBuf) -> Result<Self, StorageError> {
         let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
         let end = file.metadata().at(&path)?.len();
-        Ok(Self { path, file, position: 0, end, buffer: Bytes::new(), is_damaged: false })
+        let end_offset = split_log_file(&path).and_then(|(stem, _)| stem.parse().ok()).map(Offset);
+        Ok(Self {
+            path,
+            file,
+            position: 0,
+            end,
+            buffer: Bytes::new(),
+            is_damaged: false,
+            end_offset,
+            has_skipped: false,
+        })
     }
 
     /// After corruption, tries each following position.
     fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, StorageError> {
+        self.has_skipped = false;
         while self.position < self.end {
             let header = self.intact_header()?;
             let bytes = self.buffer.split_to(header.map_or(1, |header| header.size()));
             self.position += bytes.len() as u64;
             match header {
-                Some(header) => return Ok(Some((header, bytes))),
-                None => self.is_damaged = true,
+                Some(header) => {
+                    self.end_offset = Some(header.next_offset());
+                    return Ok(Some((header, bytes)));
+                }
+                None => (self.is_damaged, self.has_skipped) = (true, true),
             }
         }
         Ok(None)

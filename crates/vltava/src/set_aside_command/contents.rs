@@ -1,6 +1,7 @@
 //! The records of an item. A first pass finds the outcomes of their transactions, since the indexes may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -14,8 +15,11 @@ pub struct Contents {
     path: PathBuf,
     pub logs: BTreeSet<String>,
     /// The markers of each log and producer. Of consecutive ones with the same outcome, only the last is kept.
-    markers: BTreeMap<(String, ProducerId), Vec<(Offset, Transaction)>>,
+    markers: BTreeMap<(String, ProducerId), Vec<Marker>>,
 }
+
+/// The offsets that it decides, and their outcome.
+type Marker = (Range<Offset>, Transaction);
 
 pub struct StoredRecord {
     pub log: String,
@@ -28,7 +32,7 @@ pub struct StoredRecord {
 pub enum Transaction {
     Committed,
     Aborted,
-    /// The item has no marker for it.
+    /// The item has no marker for it, or may have lost that marker.
     Open,
 }
 
@@ -37,12 +41,17 @@ impl Contents {
     pub fn survey(path: &Path, console: &mut Console<'_>) -> anyhow::Result<Self> {
         let mut contents = Self { path: path.to_owned(), logs: BTreeSet::new(), markers: BTreeMap::new() };
         let mut salvage = Salvage::of(path)?;
+        // A marker says nothing about the records before a loss, because their own marker may be among the lost batches.
+        let mut intact_from = Offset(0);
         for batch in &mut salvage {
             let batch = batch?;
+            if batch.follows_loss {
+                intact_from = batch.header.base_offset;
+            }
             if let Some(outcome) = outcome_of(&batch)? {
                 let markers = contents.markers.entry((batch.log.clone(), batch.header.producer_id)).or_default();
-                markers.pop_if(|(_, last)| *last == outcome);
-                markers.push((batch.header.base_offset, outcome));
+                markers.pop_if(|(decided, last)| *last == outcome && decided.start == intact_from);
+                markers.push((intact_from..batch.header.base_offset, outcome));
             }
             contents.logs.insert(batch.log);
         }
@@ -68,8 +77,9 @@ impl Contents {
         }
         let transaction = header.is_transactional().then(|| {
             let markers = self.markers.get(&(log.clone(), header.producer_id)).map_or(&[][..], Vec::as_slice);
-            let next = markers.partition_point(|(offset, _)| *offset < header.base_offset);
-            markers.get(next).map_or(Transaction::Open, |(_, outcome)| *outcome)
+            let next = markers.partition_point(|(decided, _)| decided.end < header.base_offset);
+            let marker = markers.get(next).filter(|(decided, _)| decided.contains(&header.base_offset));
+            marker.map_or(Transaction::Open, |(_, outcome)| *outcome)
         });
         Ok(decode(batch)?.into_iter().map(|record| StoredRecord { log: log.clone(), transaction, record }).collect())
     }
