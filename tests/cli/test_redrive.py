@@ -83,6 +83,15 @@ def test_a_dead_letter_without_a_copy_is_not_read_from_a_recreated_topic(address
     assert [record["value"] for record in queue.records()] == ["failed", "accepted", "failed"]
 
 
+def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(address):
+    queue, kafkas = Queue(address, "imported").create(), {"vltava.copied": "false"}
+    old = [letter(queue, 0, "copy", **kafkas), letter(queue, 1, None, **kafkas)]
+    queue.produce([it | {"timestamp": int(time.time() * 1000) - 60_000} for it in old], "dlq.imported")
+    queue.shell.run("produce imported new new")
+    assert "0:1: it has no copy, and is older than offset 1" in queue.shell.run("queues redrive imported", 1).stderr
+    assert values(queue) == ["new", "new", "copy"]
+
+
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),

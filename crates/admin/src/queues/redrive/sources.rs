@@ -60,10 +60,20 @@ impl Sources {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
         let source = if letter.is_copy { None } else { self.read(admin, partition, offset).await? };
-        let (key, value, headers) = match (source, letter.record) {
-            (Some(record), _) => (&record.key, &record.value, &record.headers[..]),
-            (None, copy) if letter.is_copy || copy.key.is_some() || copy.value.is_some() => {
-                (&copy.key, &copy.value, letter.own_headers)
+        let dead = letter.record;
+        let has_copy = letter.is_copy || dead.key.is_some() || dead.value.is_some();
+        // Without a topic id, only the contents or the time can show that the topic was recreated.
+        let is_another = |record: &Record| match has_copy {
+            true => (&record.key, &record.value) != (&dead.key, &dead.value),
+            false => dead.timestamp < record.timestamp,
+        };
+        let (key, value, headers) = match (source, dead) {
+            (Some(record), _) if letter.topic_id.is_some() || !is_another(record) => {
+                (&record.key, &record.value, &record.headers[..])
+            }
+            (_, copy) if has_copy => (&copy.key, &copy.value, letter.own_headers),
+            (Some(_), _) => {
+                return Ok(Err(format!("it has no copy, and is older than offset {offset} of {topic}-{index}")));
             }
             (None, _) => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),
         };
