@@ -207,7 +207,14 @@ fn modes(config: &Config) -> Result<(Deletes, bool), ConfigError> {
     let old_modes = [("drop", Deletes::Nothing), ("none", Deletes::Null), ("rewrite", Deletes::Row)];
     let deletes = match (is_set(OLD_DELETE_MODE), is_set(OLD_DROP_TOMBSTONES)) {
         (true, _) => config.choice(OLD_DELETE_MODE, &old_modes)?,
-        (false, true) => Deletes::Nothing,
+        (false, true) => {
+            if !keeps_tombstones {
+                let statement =
+                    format!("drops every delete, as it did in Debezium 2. Set {MODE}=tombstone to keep them");
+                config.note(OLD_DROP_TOMBSTONES, statement);
+            }
+            Deletes::Nothing
+        }
         (false, false) => Deletes::Null,
     };
     Ok((deletes, keeps_tombstones))
