@@ -38,7 +38,7 @@ class Registry:
             connection.request(method, path, data, self.headers)
             response = connection.getresponse()
             answer = json.load(response)
-        assert response.headers["content-type"] == "application/vnd.schemaregistry.v1+json"
+        assert response.headers["content-type"] == self.headers.get("accept", "application/vnd.schemaregistry.v1+json")
         if response.status != 200:
             assert str(answer["error_code"]).startswith(str(response.status))
             raise Refused(answer["error_code"], answer["message"])

@@ -10,6 +10,12 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from schemas.rest import Registry, record, referring
 
 
+def test_responses_and_errors_have_the_media_type_that_the_client_accepts(registry):
+    plain = Registry(registry.broker, accept="application/json")
+    assert plain.get("/config/") == registry.get("/config")
+    assert plain.refusal("GET", "/no/such/route").code == 404
+
+
 def test_equal_schemas_share_an_id_however_they_are_written(registry):
     first = registry.register("same-a", {"schema": '{"type": "string"}'})
     assert registry.register("same-a", {"schema": '"string"', "schemaType": None, "references": None}) == first

@@ -14,7 +14,7 @@ from schemas.rest import Refused, Registry, record
 from schemas.tools import success
 from schemas.topics import configure, read
 
-PATIENCE = 120
+TIMEOUT = 120
 EAGER_COMPACTION = {"segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
 
 
@@ -38,7 +38,7 @@ def persist(action):
                 raise
             return None
 
-    return wait_for("an answer", attempt, PATIENCE)[0]
+    return wait_for("an answer", attempt, TIMEOUT)[0]
 
 
 def only_field(schema):
@@ -60,8 +60,8 @@ def test_racing_writers_agree_and_every_broker_reads_their_writes_at_once(new_cl
     with ThreadPoolExecutor(3) as pool:
         assert list(pool.map(write, ["same"] * 3, registries, [record("R")] * 3)) == [1, 1, 1]
         for number in range(2, 7):
-            rivals = [record(f"{name}{number}") for name in "ABC"]
-            assert sorted(pool.map(write, [f"race-{number}"] * 3, registries, rivals)) == [number, 40901, 40901]
+            competing = [record(f"{name}{number}") for name in "ABC"]
+            assert sorted(pool.map(write, [f"race-{number}"] * 3, registries, competing)) == [number, 40901, 40901]
 
 
 def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long):
@@ -91,7 +91,7 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long)
 
     def wait_for_progress(writers):
         goals = {writer: counts[writer] + 3 for writer in writers}
-        wait_for("progress", lambda: all(counts[w] >= goal or running[w].done() for w, goal in goals.items()), PATIENCE)
+        wait_for("progress", lambda: all(counts[w] >= goal or running[w].done() for w, goal in goals.items()), TIMEOUT)
 
     with ThreadPoolExecutor(6) as pool:
         running = [pool.submit(write, writer) for writer in range(6)]
@@ -120,7 +120,7 @@ def test_no_id_is_lost_or_reused_through_kills_and_compaction(new_cluster, long)
         persist(lambda: registries[0].call("PUT", "/config/filler", {"compatibility": next(levels)}))
         return not any(b"topmost" in message.key() for message in read(cluster, "_schemas"))
 
-    wait_for("compaction", is_compacted, PATIENCE, 0.2)
+    wait_for("compaction", is_compacted, TIMEOUT, 0.2)
     assert "topmost" not in persist(lambda: registries[2].get("/subjects?deleted=true"))
     configure(cluster, "_schemas", {"delete.retention.ms": "3600000"})
     cluster.destroy()
@@ -157,7 +157,7 @@ def test_a_deletion_that_outlasts_its_first_attempt_is_answered_as_done(new_clus
     follower.pause()
     with ThreadPoolExecutor(1) as pool:
         deletion = pool.submit(Registry(leader).call, "DELETE", "/subjects/s")
-        wait_for("the append to time out", lambda: answered_appends() > before, PATIENCE, 0.2)
+        wait_for("the append to time out", lambda: answered_appends() > before, TIMEOUT, 0.2)
         follower.resume()
         assert deletion.result() == [1]
     kinds = [json.loads(each.key())["keytype"] for each in read(cluster, "_schemas")]
@@ -178,10 +178,10 @@ def test_the_command_line_passes_a_hung_broker_and_an_outage_is_explained(new_cl
     latest = persist(lambda: Registry(follower).get("/subjects/s/versions/latest"))
     kill_together(cluster.others(follower))
     assert Registry(follower).get("/subjects/s/versions/latest") == latest
-    impatient = Registry(follower, **{"vltava-wait-ms": "200"})
-    assert impatient.refusal("GET", "/subjects/unknown/versions/latest").code == 50301
+    short_timeout = Registry(follower, **{"vltava-wait-ms": "200"})
+    assert short_timeout.refusal("GET", "/subjects/unknown/versions/latest").code == 50301
     wait_for("the cause", lambda: re.search(r"(broker \d|_schemas).* may still take effect",
-                                            impatient.refusal("DELETE", "/subjects/s").message), PATIENCE)
+                                            short_timeout.refusal("DELETE", "/subjects/s").message), TIMEOUT)
 
 
 @pytest.mark.long
@@ -191,5 +191,5 @@ def test_consume_leaves_a_hung_leader_without_waiting_for_its_request(new_cluste
     success(cluster, "produce", "t", "v")
     cluster.wait_in_sync("t")
     cluster.leader("t").pause()
-    patient = [f"--set={name}.timeout.ms=600000" for name in ("request", "socket.connection.setup")]
-    assert success(cluster, "consume", "t", "--values", *patient) == "v\n"
+    long_timeouts = [f"--set={name}.timeout.ms=600000" for name in ("request", "socket.connection.setup")]
+    assert success(cluster, "consume", "t", "--values", *long_timeouts) == "v\n"

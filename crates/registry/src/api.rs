@@ -18,8 +18,8 @@ use vltava_schema::Format;
 
 use crate::Registry;
 pub use call::Call;
-pub use output::with_error_body;
 use output::{Reply, reply};
+pub use output::{accepted_media_type, with_error_body};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CLUSTER_ID_PATH: &str = "/v1/metadata/id";

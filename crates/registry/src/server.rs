@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, HttpBody as _, to_bytes};
-use axum::http::header::{AUTHORIZATION, ORIGIN};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use axum::http::{Request, Uri};
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
@@ -114,9 +114,10 @@ impl Server {
     async fn converse(&self, stream: TcpStream, address: SocketAddr, slot: &Slot) {
         let Some((stream, principal)) = self.handshake(stream, address).await else { return };
         let peer = &Peer { address, principal, slot };
-        let answer = |request| async move {
-            let started = Instant::now();
-            let response = self.answer(request, peer).await.into_response();
+        let answer = |request: Request<Incoming>| async move {
+            let (started, media_type) = (Instant::now(), api::accepted_media_type(request.headers()));
+            let mut response = self.answer(request, peer).await.into_response();
+            response.headers_mut().insert(CONTENT_TYPE, media_type);
             self.registry.0.metrics.on_response(response.status().as_u16(), started.elapsed());
             Ok::<_, Infallible>(response)
         };
@@ -182,8 +183,8 @@ impl Server {
         let shared = &self.registry.0;
         let failure = shared.reader.failure().or_else(|| shared.writer.failure().filter(|_| may_change));
         let cause = failure.as_ref().map_or("the request did not finish in time", |failure| failure.cause());
-        let doubt = if may_change { " A change may still take effect." } else { "" };
-        Code::Unavailable.error(format!("The registry is unavailable: {cause}.{doubt}"))
+        let caveat = if may_change { " A change may still take effect." } else { "" };
+        Code::Unavailable.error(format!("The registry is unavailable: {cause}.{caveat}"))
     }
 }
 

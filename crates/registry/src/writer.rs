@@ -43,7 +43,7 @@ struct Proposal<T> {
     batch: Vec<Encoded>,
     response: T,
     /// An append of it got no clear answer.
-    is_in_doubt: bool,
+    is_indeterminate: bool,
 }
 
 impl Writer {
@@ -88,7 +88,7 @@ impl Writer {
             }
             sleep(backoff).await;
             snapshot = reader.current().await?;
-            if !proposal.is_in_doubt && !proposal.follows(&snapshot) {
+            if !proposal.is_indeterminate && !proposal.follows(&snapshot) {
                 proposal = Proposal::new(Arc::clone(&snapshot), Arc::clone(&decide)).await?;
             }
         }
@@ -108,7 +108,7 @@ impl<T: Send + 'static> Proposal<T> {
             {
                 records.insert(0, Record::OwnedTopic(leader.topic_id.to_string()));
             }
-            Ok(Self { batch: basis.state.encode(&records), basis, response, is_in_doubt: false })
+            Ok(Self { batch: basis.state.encode(&records), basis, response, is_indeterminate: false })
         })
         .await
     }
@@ -125,10 +125,10 @@ impl<T: Send + 'static> Proposal<T> {
         let leader = snapshot.leader.ok_or_else(|| LogError::Transient("_schemas is being created".to_owned()))?;
         let offset = Offset(self.basis.end);
         if self.follows(snapshot) {
-            return log.append(leader, offset, &self.batch).await.inspect_err(|_| self.is_in_doubt = true);
+            return log.append(leader, offset, &self.batch).await.inspect_err(|_| self.is_indeterminate = true);
         }
         let is_ours = holds(log, leader, offset, &self.batch).await?;
-        self.is_in_doubt = false;
+        self.is_indeterminate = false;
         Ok(if is_ours { Append::Committed } else { Append::Conflict })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -69,6 +69,14 @@ pub fn listing(call: &Call, value: &impl Serialize) -> Reply {
         .try_acquire_owned()
         .map_err(|_| Code::Busy.error("Too many large lists are being sent. Try again, or use offset and limit."))?;
     Ok(verbatim(Bytes::from_owner(LargeListing { text, _permit: permit })))
+}
+
+/// Every response is JSON. Some clients, such as Provectus's UI, decode only the type that they have asked for.
+pub fn accepted_media_type(headers: &HeaderMap) -> HeaderValue {
+    let accepted = || headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accepts = |media_type: &&str| accepted().any(|value| value.contains(media_type));
+    let known = [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+    HeaderValue::from_static(known.into_iter().find(accepts).unwrap_or(MEDIA_TYPE))
 }
 
 pub fn verbatim(text: impl Into<Body>) -> Response {

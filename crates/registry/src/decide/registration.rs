@@ -146,8 +146,8 @@ fn import(state: &State, submission: &Submission, candidate: Candidate<'_>, id: 
         }
         return if candidate.is(stored) { Ok(Registered::new(stored, version)) } else { taken(format!("The id {id}")) };
     }
-    let is_rival = |other: &Stored| *other.context == *context && !candidate.is(other);
-    if let Some(guid) = submission.guid.filter(|guid| state.with_digest(guid.0).any(|other| is_rival(other))) {
+    let is_conflict = |other: &Stored| *other.context == *context && !candidate.is(other);
+    if let Some(guid) = submission.guid.filter(|guid| state.with_digest(guid.0).any(|other| is_conflict(other))) {
         return taken(format!("The GUID {guid}"));
     }
     let is_unsuited =
