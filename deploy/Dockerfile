@@ -1,8 +1,8 @@
-# The image of a broker, a Connect worker or a schema registry:
-# one binary, the libraries it needs, and links by Kafka's names. No shell, no package manager.
+# The image of a broker, a Connect worker or a schema registry: one binary, links by Kafka's names, and bash, BusyBox,
+# curl and netcat for health checks and scripts. The target `shell` is the same.
 #   docker build -t vltava -f deploy/Dockerfile .
-# The variant with bash, BusyBox, curl and netcat, for Testcontainers, CMD-SHELL health checks and scripts:
-#   docker build -t vltava:shell --target shell -f deploy/Dockerfile .
+# The variant without a shell:
+#   docker build -t vltava:minimal --target minimal -f deploy/Dockerfile .
 # The context has no git history. Add --build-arg VLTAVA_COMMIT=$(git rev-parse --short=7 HEAD) to record the commit.
 # Where no registry is at hand, `just image` builds the same from the machine's own toolchain.
 
@@ -37,5 +37,3 @@ ENV PATH=/usr/local/bin:/opt/kafka/bin:/bin
 HEALTHCHECK --interval=1s --timeout=3s --retries=45 CMD ["/usr/local/bin/vltava", "health", "--ready"]
 ENTRYPOINT ["/usr/local/bin/entrypoint"]
 CMD ["serve"]
-
-FROM minimal

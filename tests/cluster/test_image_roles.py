@@ -1,10 +1,12 @@
 """The image takes its role and its settings from the variables of Confluent's, Debezium's and Strimzi's images."""
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
+from harness.commands import run_vltava
 from harness.kafka import KafkaCluster
 from harness.processes import binary, free_ports, wait_for
 
@@ -139,7 +141,8 @@ def test_debeziums_broker_creates_its_topics_and_has_its_commands(check, tmp_pat
     environment = {
         "VLTAVA_DEFAULT_SETTINGS": str(tmp_path / "defaults.properties"), "KAFKA_LISTENERS": f"PLAINTEXT://{address}",
         "KAFKA_VLTAVA_HTTP_LISTENER": f"127.0.0.1:{http_port}", "KAFKA_BROKER": address,
-        "CREATE_TOPICS": "orders:3:1, wrong, large:1:2,state:1:1:compact",
+        "CREATE_TOPICS": "orders:3:1, wrong, large:1:2",
+        "KAFKA_CREATE_TOPICS": "state:1:1:compact,delete;", "KAFKA_CREATE_TOPICS_SEPARATOR": ";",
     }
 
     def run(*arguments):
@@ -171,3 +174,13 @@ def test_a_registry_refuses_apache_kafka(tmp_path, request):
     file.write_text(f"kafkastore.bootstrap.servers={cluster.start().bootstrap}\nlisteners=http://127.0.0.1:0\n")
     done = subprocess.run([binary(), "schema-registry", file], capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 1 and "Apache Kafka or an older Vltava" in done.stderr, done.stderr
+
+
+def test_the_advice_for_redpandas_command_gives_the_same_listeners(check):
+    done = run_vltava(
+        "redpanda", "start", "--smp 1", "--kafka-addr internal://0.0.0.0:9092,external://0.0.0.0:19092",
+        "--advertise-kafka-addr=internal://redpanda:9092,external://localhost:19092",
+        "--schema-registry-addr", "internal://0.0.0.0:8081", code=1)
+    found = settings(check(dict(re.findall(r"(KAFKA_\w+): (\S+)", done.stderr))))
+    assert found["advertised.listeners"] == "INTERNAL://redpanda:9092,EXTERNAL://localhost:19092"
+    assert found["vltava.schema.registry.listener"] == "0.0.0.0:8081"

@@ -65,17 +65,19 @@ def test_data_in_the_previous_default_directory_is_found(compose, tmp_path):
     assert "data in /var/lib/vltava/data," in project.run("logs", "--no-color", "kafka")
 
 
-def test_advertised_listeners_are_bound_and_tools_run_as_commands(compose, tmp_path):
-    project = compose(compose_file(tmp_path, environment=CONFLUENT))
+@pytest.mark.parametrize("image", ["vltava", "vltava:minimal"])
+def test_advertised_listeners_are_bound_and_tools_run_as_commands(compose, tmp_path, image):
+    project = compose(compose_file(tmp_path, image=image, environment=CONFLUENT | {"KAFKA_CREATE_TOPICS": "listed:2:1"}))
     project.wait_ready("kafka")
     check_round_trip(BOOTSTRAP)
     assert "this broker runs alone" in project.run("logs", "--no-color", "kafka")
-    assert "greetings" in project.run("run", "--rm", "-T", "kafka", *TOPICS.split(), "--list")
+    assert {"greetings", "listed"} <= set(project.run("run", "--rm", "-T", "kafka", *TOPICS.split(), "--list").split())
+    assert project.succeeds("kafka", "sh", "-c", "true") == (image == "vltava")
 
 
-def test_the_shell_variant_runs_health_checks_and_scripts(compose, tmp_path):
+def test_the_default_image_runs_health_checks_and_scripts(compose, tmp_path):
     healthcheck = {"test": ["CMD-SHELL", f"nc -z localhost 9092 && {TOPICS} --list >/dev/null"], "interval": "500ms"}
-    project = compose(compose_file(tmp_path, image="vltava:shell", environment=CONFLUENT, healthcheck=healthcheck))
+    project = compose(compose_file(tmp_path, environment=CONFLUENT, healthcheck=healthcheck))
     project.wait_ready("kafka")
     script = f"{TOPICS} --create --topic orders && kafka-topics --bootstrap-server kafka:29092 --list | grep -c orders"
     assert project.run("run", "--rm", "-T", "kafka", "bash", "-c", script).split()[-1] == "1"

@@ -18,7 +18,7 @@ from test_compose_console import COMPOSE, ask
 from harness.processes import wait_for
 
 HERE = Path(__file__).parent
-PATIENCE = 120
+TIMEOUT = 120
 CUSTOMERS = "dbserver1.inventory.customers"
 STAND_INS = {"postgres", "example-postgres", "zookeeper"}
 SOURCE = {
@@ -54,7 +54,7 @@ def stack(compose, tmp_path):
 
 
 def sql(project, statement, service="postgres", user="postgres", database="postgres"):
-    wait_for(service, lambda: project.succeeds(service, "pg_isready", "--host", "localhost"), PATIENCE, 0.5)
+    wait_for(service, lambda: project.succeeds(service, "pg_isready", "--host", "localhost"), TIMEOUT, 0.5)
     return project.exec(service, "psql", "-U", user, "-d", database, "-At", "-c", statement)
 
 
@@ -62,7 +62,7 @@ def rest(project, path, body=None):
     project.wait_ready("connect")
     url = f"http://{project.run('port', 'connect', '8083').strip()}{path}"
     request = urllib.request.Request(url, body and json.dumps(body).encode(), {"content-type": "application/json"})
-    with urllib.request.urlopen(request, timeout=PATIENCE) as response:
+    with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
         return json.load(response)
 
 
@@ -122,7 +122,7 @@ def test_the_worker_creates_topics_where_the_broker_does_not(stack):
     register(project, SOURCE | {f"topic.creation.{name}": value for name, value in groups.items()})
     for topic, partitions in {CUSTOMERS: 5, "dbserver1.inventory.products": 10}.items():
         describe = ["/kafka/bin/kafka-topics.sh", "--bootstrap-server", "kafka:9092", "--describe", "--topic", topic]
-        wait_for(topic, partial(project.succeeds, "kafka", *describe), PATIENCE, 0.5)
+        wait_for(topic, partial(project.succeeds, "kafka", *describe), TIMEOUT, 0.5)
         assert f"PartitionCount: {partitions}\t" in project.exec("kafka", *describe)
     assert sorted(changes(project, 2, "kafka")) == [("r", "Alena"), ("r", "Bohumil")]
 
@@ -162,7 +162,7 @@ def test_the_outbox_routes_events_by_their_aggregate(stack):
 def test_confluents_stack_has_a_registry_a_worker_and_their_tools(stack):
     project = stack("all-in-one.yml", "vltava:shell")
     project.wait_ready("broker", "schema-registry", "connect")
-    wait_for("the topic", lambda: "created" in project.run("logs", "--no-color", "create-topics"), PATIENCE, 0.5)
+    wait_for("the topic", lambda: "created" in project.run("logs", "--no-color", "create-topics"), TIMEOUT, 0.5)
     schema = json.dumps({"type": "record", "name": "Visit", "fields": [{"name": "page", "type": "string"}]})
     project.exec("schema-registry", "kafka-avro-console-producer", "--broker-list", "broker:29092", "--topic", "visits",
                  "--property", f"value.schema={schema}", given='{"page": "/home"}\n')
@@ -174,6 +174,7 @@ def test_confluents_stack_has_a_registry_a_worker_and_their_tools(stack):
 
 @pytest.mark.parametrize(("image", "command"), [
     ("vltava", "/etc/confluent/docker/run"),
+    ("vltava:minimal", "/etc/confluent/docker/run"),
     ("vltava:shell", "bash -c '/etc/confluent/docker/run & sleep infinity'"),
     ("vltava:shell", "bash -c 'dub wait broker 29092 60 && /docker-entrypoint.sh start'"),
 ])
@@ -200,8 +201,8 @@ def test_the_example_copies_one_database_to_another(stack, tmp_path):
 
     def wait_equal():
         tables = ["psql", "-U", "shop", "-c", "TABLE customers; TABLE orders"]
-        wait_for("the tables", lambda: project.succeeds("target", *tables), PATIENCE, 0.5)
-        wait_for("the copy", lambda: rows("target") == rows("source"), PATIENCE, 0.5)
+        wait_for("the tables", lambda: project.succeeds("target", *tables), TIMEOUT, 0.5)
+        wait_for("the copy", lambda: rows("target") == rows("source"), TIMEOUT, 0.5)
 
     wait_equal()
     sql(project, "UPDATE customers SET city = 'Brno'; DELETE FROM customers WHERE id = 1; "

@@ -19,7 +19,10 @@ def load_all(binary: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         broker, pause, client = (Path(name, image) for image in ("broker", "pause", "client"))
         subprocess.run([DEPLOY / "image/assemble", binary, broker], check=True)
-        load("docker.io/library/vltava:latest", broker, dockerfile_settings())
+        load("docker.io/library/vltava:minimal", broker, dockerfile_settings("\nFROM minimal"))
+        subprocess.run([DEPLOY / "image/assemble-shell", broker.with_name("shell"), binary], check=True)
+        subprocess.run(["cp", "-a", f"{broker.with_name('shell')}/.", broker], check=True)
+        load("docker.io/library/vltava:latest", broker.rename(broker.with_name("latest")), dockerfile_settings())
         subprocess.run([DEPLOY / "image/copy-program", str(shutil.which("sleep")), pause, "/sleep"], check=True)
         load(PAUSE, pause, {"Entrypoint": ["/sleep", "infinity"]})
         client.mkdir()
@@ -28,13 +31,13 @@ def load_all(binary: Path) -> None:
         load(CLIENT, client, {})
 
 
-def dockerfile_settings() -> dict[str, Any]:
-    """The image configuration that the stage `minimal` of deploy/Dockerfile sets."""
-    stage = (DEPLOY / "Dockerfile").read_text().split("FROM scratch AS minimal\n")[1].split("\nFROM ")[0]
+def dockerfile_settings(end: str = "\0") -> dict[str, Any]:
+    """The image configuration that deploy/Dockerfile sets before `end`."""
+    stage = (DEPLOY / "Dockerfile").read_text().split("FROM scratch AS minimal\n")[1].split(end)[0]
     instructions = [line.split(" ", 1) for line in stage.splitlines() if line]
     last = {keyword: value for keyword, value in instructions}
     return {
-        "Env": [value for keyword, value in instructions if keyword == "ENV"],
+        "Env": list({value.split("=")[0]: value for keyword, value in instructions if keyword == "ENV"}.values()),
         "User": last["USER"], "WorkingDir": last["WORKDIR"], "StopSignal": last["STOPSIGNAL"],
         "Entrypoint": json.loads(last["ENTRYPOINT"]), "Cmd": json.loads(last["CMD"]),
     }

@@ -56,6 +56,14 @@ def test_the_leaders_pod_is_deleted(brokers, load, options):
     load.check()
 
 
+def test_the_minimal_image_takes_the_place_of_the_default_one(brokers, load):
+    for image in ("vltava:minimal", "vltava:latest"):
+        brokers.kubectl("set", "image", "statefulset/vltava", f"broker={image}")
+        brokers.kubectl("rollout", "status", "statefulset/vltava", "--timeout=240s")
+        brokers.wait_ready()
+        load.check()
+
+
 def test_rollout_restart(brokers, load):
     before = brokers.pod_ids()
     brokers.kubectl("rollout", "restart", "statefulset/vltava")

@@ -2,6 +2,7 @@
 //! those images' commands. A broker's variables are in `settings`.
 
 pub mod commands;
+pub mod redpanda;
 pub mod role;
 pub mod topics;
 mod wait;

@@ -1,4 +1,4 @@
-//! `vltava kubernetes`: the steps that the Helm chart runs in its hooks and its init container, since the image has no shell.
+//! `vltava kubernetes`: the steps that the Helm chart runs in its hooks and its init container, since the image may lack a shell.
 //!
 //! The chart of one release may run the image of a later one, so these commands must keep their flags.
 

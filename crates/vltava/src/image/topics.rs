@@ -1,4 +1,5 @@
-//! Creates the topics of Debezium's `CREATE_TOPICS`, a list of `name:partitions:replicas[:cleanup.policy]`.
+//! Creates the topics of wurstmeister's `KAFKA_CREATE_TOPICS` and Debezium's `CREATE_TOPICS`. Each is a list of
+//! `name:partitions:replicas[:cleanup.policy]`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,13 +12,17 @@ use vltava_types::{ErrorCode, TopicId};
 
 use crate::settings;
 
+/// Both names end like this.
 const VARIABLE: &str = "CREATE_TOPICS";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A malformed entry is logged and left out, because it is no reason to keep a broker from starting.
 pub fn requested() -> Vec<CreateTopic> {
-    let list = std::env::var(VARIABLE).ok().filter(|_| settings::is_image()).unwrap_or_default();
+    let variable = |name| std::env::var(name).unwrap_or_default();
+    // Any other program may have set a variable without the prefix.
+    let debeziums = if settings::is_image() { variable("CREATE_TOPICS") } else { String::new() };
+    let (kafkas, separators) = (variable("KAFKA_CREATE_TOPICS"), variable("KAFKA_CREATE_TOPICS_SEPARATOR"));
     let parse_or_warn = |entry: &str| {
         let topic = parse(entry);
         if topic.is_none() {
@@ -25,7 +30,16 @@ pub fn requested() -> Vec<CreateTopic> {
         }
         topic
     };
-    list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).filter_map(parse_or_warn).collect()
+    entries(&debeziums, "").chain(entries(&kafkas, &separators)).filter_map(parse_or_warn).collect()
+}
+
+/// The separators are a set of characters, as in a shell's `IFS`. Files write a line break there as `$'\n'`.
+fn entries<'a>(list: &'a str, separators: &'a str) -> impl Iterator<Item = &'a str> {
+    let separators = if separators.is_empty() { "," } else { separators.trim_start_matches('$') };
+    let is_separator = move |character: char| {
+        character.is_whitespace() || (!separators.starts_with('\'') && separators.contains(character))
+    };
+    list.split(is_separator).filter(|entry| !entry.is_empty())
 }
 
 /// Leaves existing topics alone. A topic waits until there are enough brokers for its replicas.
@@ -73,4 +87,16 @@ fn parse(entry: &str) -> Option<CreateTopic> {
         configs: policy.map(|policy| ("cleanup.policy".to_owned(), policy.to_owned())).into_iter().collect(),
         clamp_replication_factor: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn lists_are_split_as_compose_files_write_them() {
+        for (list, separators) in
+            [("an:1:1, b:2:1,", ""), ("an:1:1;b:2:1", ";"), ("an:1:1\nb:2:1\n", r"$'\n'"), ("an:1:1 b:2:1", " ")]
+        {
+            assert_eq!(Vec::from_iter(super::entries(list, separators)), ["an:1:1", "b:2:1"], "{separators}");
+        }
+    }
 }

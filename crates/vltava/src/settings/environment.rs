@@ -8,8 +8,10 @@ use vltava_metadata::configs::broker_config;
 use super::bitnami;
 
 /// Variables that configure Kafka's scripts and its JVM, and are not properties.
-const NOT_PROPERTIES: [&str; 16] = [
+const NOT_PROPERTIES: [&str; 18] = [
     "KAFKA_CLUSTERS_DIR",
+    "KAFKA_CREATE_TOPICS",
+    "KAFKA_CREATE_TOPICS_SEPARATOR",
     "KAFKA_DEBUG",
     "KAFKA_ENABLE_KRAFT",
     "KAFKA_GC_LOG_OPTS",

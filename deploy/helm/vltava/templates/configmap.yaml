@@ -10,7 +10,7 @@ data:
   # Tells the hooks of the next update whether it is a scale-in.
   replicas: {{ int .Values.replicas | quote }}
   {{- if and .Values.external.enabled (eq .Values.external.type "NodePort") }}
-  # Each pod reads its own port, because the image has no shell to calculate it.
+  # Each pod reads its own port, because the minimal image has no shell to calculate it.
   {{- range until (int .Values.replicas) }}
   {{ $name }}-{{ . }}.port: {{ add $.Values.external.nodePort 1 . | quote }}
   {{- end }}
