@@ -40,8 +40,8 @@ public class ChaosClient {
         String topic = arguments[3];
         int partitions = Integer.parseInt(arguments[4]);
         double perSecond = Double.parseDouble(arguments[5]);
-        int patience = Integer.parseInt(arguments[6]);
-        Thread producer = start(() -> produce(name, bootstrap, topic, partitions, perSecond, patience));
+        int timeoutMs = Integer.parseInt(arguments[6]);
+        Thread producer = start(() -> produce(name, bootstrap, topic, partitions, perSecond, timeoutMs));
         Thread member = start(() -> consume(group, bootstrap, topic));
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in));
         String line = input.readLine();
@@ -71,10 +71,10 @@ public class ChaosClient {
     }
 
     private static void produce(
-            String name, String bootstrap, String topic, int partitions, double perSecond, int patience) {
+            String name, String bootstrap, String topic, int partitions, double perSecond, int timeoutMs) {
         Map<String, Object> settings = Map.of(
                 "bootstrap.servers", bootstrap, "acks", "all", "enable.idempotence", true, "linger.ms", 5,
-                "delivery.timeout.ms", patience, "request.timeout.ms", 8_000, "max.block.ms", patience,
+                "delivery.timeout.ms", timeoutMs, "request.timeout.ms", 8_000, "max.block.ms", timeoutMs,
                 "reconnect.backoff.max.ms", 200, "buffer.memory", 8 << 20);
         int[] counts = new int[partitions];
         double due = System.nanoTime() / 1e9;

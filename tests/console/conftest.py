@@ -3,12 +3,12 @@
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-from console.pages import PATIENCE_MS, launch
+from console.pages import TIMEOUT_MS, launch
 from harness.processes import Cluster, running
 
 SMALL = {"offsets_topic_num_partitions": "3", "transaction_state_log_num_partitions": "3"}
 
-expect.set_options(timeout=PATIENCE_MS)
+expect.set_options(timeout=TIMEOUT_MS)
 
 
 @pytest.fixture(scope="session")
@@ -20,7 +20,7 @@ def browser():
 @pytest.fixture
 def page(browser, tmp_path):
     context = browser.new_context(timezone_id="UTC", viewport={"width": 1360, "height": 900})
-    context.set_default_timeout(PATIENCE_MS)
+    context.set_default_timeout(TIMEOUT_MS)
     page, problems = context.new_page(), []
     page.on("pageerror", lambda error: problems.append(error.stack))
     page.on("dialog", lambda dialog: (problems.append(f"a script ran: {dialog.message}"), dialog.dismiss()))

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Locator, Page, Playwright
 
 from harness.processes import Broker, Cluster, wait_for
 
-PATIENCE_MS = 60_000
+TIMEOUT_MS = 60_000
 
 
 def launch(playwright: Playwright) -> Browser:

@@ -14,7 +14,7 @@ from harness.processes import binary
 from harness.secure import SecureCluster, jaas
 
 #: So long that a tool which retried a refusal would outlast the test's own limit.
-PATIENT = {"max.block.ms": "600000", "default.api.timeout.ms": "600000"}
+LONG_TIMEOUTS = {"max.block.ms": "600000", "default.api.timeout.ms": "600000"}
 
 
 def run(line, stdin="", code=0, **variables):
@@ -99,7 +99,7 @@ def test_credentials_also_come_from_librdkafka_names_and_jaas_files(every_login,
 ])
 def test_a_wrong_password_is_reported_and_not_retried(every_login, tmp_path, line):
     wrong = {"sasl.jaas.config": jaas("SCRAM-SHA-512", "alice").replace("alice-secret", "wrong-secret")}
-    file = write_properties(tmp_path / "client.properties", every_login.properties("SCRAM-SHA-512") | wrong | PATIENT)
+    file = write_properties(tmp_path / "client.properties", every_login.properties("SCRAM-SHA-512") | wrong | LONG_TIMEOUTS)
     error = run(f"{line} --bootstrap-server {every_login.bootstrap} --command-config {file}", "record\n", code=1)
     assert "the broker refused the SASL login" in error and "invalid credentials" in error
     assert "wrong-secret" not in error

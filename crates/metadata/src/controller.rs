@@ -22,8 +22,8 @@ mod isr;
 mod liveness;
 mod log_comparison;
 mod log_evidence;
-mod metric_names;
 pub mod mirrors;
+mod name_collisions;
 mod partition_update;
 mod placement;
 mod planned_elections;
@@ -44,7 +44,7 @@ use crate::image::ClusterImage;
 use crate::record::MetadataRecord;
 use balancing::Balancing;
 use handover::Handovers;
-use metric_names::MetricNames;
+use name_collisions::NameCollisions;
 use planned_elections::PlannedElections;
 use sessions::Sessions;
 
@@ -134,7 +134,7 @@ pub struct Controller {
     next_balancing_ms: Option<i64>,
     next_growth_ms: Option<i64>,
     next_retry_ms: Option<i64>,
-    metric_names: MetricNames,
+    name_collisions: NameCollisions,
     balancing: Balancing,
 }
 
@@ -151,9 +151,15 @@ impl Controller {
             next_balancing_ms: None,
             next_growth_ms: None,
             next_retry_ms: None,
-            metric_names: MetricNames::default(),
+            name_collisions: NameCollisions::default(),
             balancing: Balancing::default(),
         }
+    }
+
+    /// Refuses new topics that differ from another only by case, for a file system that would give them one directory.
+    #[must_use]
+    pub fn with_case_insensitive_names(self) -> Self {
+        Self { name_collisions: NameCollisions::ignoring_case(), ..self }
     }
 
     /// Starts a term. Every unfenced broker gets a new session. Returns these brokers, which the caller should probe.

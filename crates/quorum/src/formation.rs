@@ -70,6 +70,8 @@ pub(crate) async fn run(
 ) {
     let (mut configured, mut dialed_at) = (dial_configured(&identity), Instant::now());
     let mut reported: Option<(JoinRefusal, Instant)> = None;
+    // Nodes that start together find each other within milliseconds.
+    let mut interval = ATTEMPT_INTERVAL / 16;
     loop {
         if is_recorded(&identity, &metrics::current(&raft)) {
             sleep(RECHECK_INTERVAL).await;
@@ -121,7 +123,8 @@ pub(crate) async fn run(
             }
             reported = Some((refusal, Instant::now()));
         }
-        sleep(ATTEMPT_INTERVAL).await;
+        sleep(interval).await;
+        interval = ATTEMPT_INTERVAL.min(2 * interval);
     }
 }
 

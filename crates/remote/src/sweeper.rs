@@ -132,7 +132,7 @@ struct TopicDirectory {
 }
 
 impl Sweep<'_> {
-    /// A long sweep must notice a hold or a rival.
+    /// A long sweep must notice a hold or a conflicting claim.
     fn access(&self) -> Result<Access, StoreError> {
         let is_same = |it: &Access| (it.store_id, it.adoptions) == (self.access.store_id, self.access.adoptions);
         self.node.access().filter(is_same).ok_or_else(|| StoreError::Failed("the claim is not confirmed".to_owned()))

@@ -198,6 +198,11 @@ impl Journal {
         self.reserve_bytes.get_or_init(|| reserve_bytes);
     }
 
+    /// Writes each append to its segment at once, which needs no write reserve. Call it before [`Journal::enable`].
+    pub fn disable_buffering(&self) {
+        self.write_behind.budget.is_disabled.store(true, Ordering::Relaxed);
+    }
+
     /// Makes the appends of `flushes` durable with one write and one sync. All must be [`Flush::is_journaled`]. After
     /// [`Commit::Durable`], pass each to [`crate::Log::end_flush`]. An error means that the log directory has failed.
     pub fn commit(&self, flushes: &mut [Flush]) -> Result<Commit, StorageError> {

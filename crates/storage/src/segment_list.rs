@@ -64,7 +64,7 @@ pub(crate) fn keep_all_segments(directory: &Path) -> Result<(), StorageError> {
 }
 
 /// If another topic has left files in the directory, sets its segments aside and removes the rest. Fails, and changes
-/// nothing, if the topic of a segment is in doubt.
+/// nothing, if the topic of a segment is unknown.
 pub(crate) fn remove_other_topics(
     directory: &Path,
     topic_id: TopicId,
@@ -89,13 +89,13 @@ pub(crate) fn remove_other_topics(
     let last_foreign = others.iter().filter_map(|path| read(path)).flatten().max();
     let is_explained = segments.difference(&own).all(|offset| Some(*offset) <= last_foreign);
     if !is_explained || own.last().is_none_or(|last| !segments.contains(last)) {
-        return Err(in_doubt(directory, &segments, &own));
+        return Err(unknown_topic(directory, &segments, &own));
     }
     remove_unlisted(directory, &files, &own, options.clean_shutdown)?;
     others.iter().try_for_each(|path| remove_if_present(path))
 }
 
-fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset>) -> StorageError {
+fn unknown_topic(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset>) -> StorageError {
     let names: Vec<_> = segments
         .difference(own)
         .map(|offset| name_of(&file_path(directory, *offset, LOG_SUFFIX)).to_owned())
@@ -103,7 +103,7 @@ fn in_doubt(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<Offset
         .collect();
     let reason = format!(
         "partition.metadata has a wrong topic id, or the directory also has files of another topic, as after a copy \
-         without deletions. The first segments in doubt are {names:?}"
+         without deletions. The first segments of unknown origin are {names:?}"
     );
     StorageError::Foreign { path: directory.to_owned(), reason }
 }

@@ -28,6 +28,7 @@ use vltava_security::AUDIT;
 
 use audit::AuditLayer;
 use lasting::LastingConditions;
+pub use lasting::on_shutdown;
 use levels::Levels;
 use line::Format;
 use main_log::EventWriter;

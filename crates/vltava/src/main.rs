@@ -54,6 +54,9 @@ enum Command {
     Health(HealthArguments),
     /// Run a cluster of several broker processes on this machine, until Ctrl-C.
     Cluster(ClusterArguments),
+    /// Keeps the directory of a temporary cluster.
+    #[command(hide = true)]
+    ClusterJanitor,
     /// Show what happens when brokers die.
     #[command(subcommand)]
     Demo(Demo),
@@ -176,14 +179,35 @@ pub struct ClusterArguments {
     /// Require TLS, SCRAM logins and ACLs. Makes certificates, the user `admin` and its `client.properties`.
     #[arg(long)]
     secure: bool,
+    /// For tests: take free ports and a new directory, and leave nothing behind. It also ends when its parent does.
+    #[arg(long, conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
+    temporary: bool,
+    /// Read commands from standard input until its end: kill ID, pause ID, resume ID, restart ID, leader TOPIC PARTITION.
+    ///
+    /// All output is JSON, one line for each command.
+    #[arg(long, requires = "temporary", conflicts_with_all = ["data_dir", "base_port", "schema_registry_port"])]
+    control: bool,
+    /// What to print once the cluster is ready.
+    #[arg(short, long, value_enum, default_value_t = ClusterOutput::Text)]
+    output: ClusterOutput,
     #[command(flatten)]
     rotation: logging::Rotation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum ClusterOutput {
+    /// The line bootstrap.servers=...
+    Text,
+    /// One line with all addresses and paths.
+    Json,
 }
 
 fn main() -> ExitCode {
     let _flush = logging::FlushOnDrop;
     let command_line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    if let Some(advice) = vltava_cli::zookeeper::advice(&command_line) {
+    if let Some(advice) =
+        vltava_cli::zookeeper::advice(&command_line).or_else(|| image::redpanda::advice(&command_line))
+    {
         logging::print(advice);
         return ExitCode::FAILURE;
     }
@@ -211,7 +235,8 @@ fn main() -> ExitCode {
         Command::Image(command) => return run_client(async |console| image::commands::run(command, console).await),
         Command::ImportKafka(arguments) => import_command::run(&arguments, &mut Console::of_process()),
         Command::Health(arguments) => health::run(&arguments),
-        Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(&arguments)),
+        Command::Cluster(arguments) => logging::init(None).and_then(|()| cluster::run(arguments)),
+        Command::ClusterJanitor => cluster::temporary::run_janitor(),
         // The demo uses the terminal, so its brokers log to files.
         Command::Demo(Demo::Failover(arguments)) => demo::run(&arguments),
         Command::Demo(Demo::ExactlyOnce(arguments)) => demo::exactly_once::run(&arguments),

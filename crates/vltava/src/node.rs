@@ -139,7 +139,10 @@ impl Node {
         let config = Arc::new(BrokerConfig { metadata_log_dir, ..config });
         let incarnation_id = IncarnationId::from_random(random::bytes());
         let directories = Directories::open(Arc::clone(&config), progress).await?;
-        let decisions = controller::Controller::new(controller_config(&config, incarnation_id));
+        let mut decisions = controller::Controller::new(controller_config(&config, incarnation_id));
+        if config.log_dirs.iter().chain([&config.metadata_log_dir]).any(|path| preflight::ignores_case(path)) {
+            decisions = decisions.with_case_insensitive_names();
+        }
         let member = quorum_config(&config, incarnation_id);
         let quorum = if has_partitions {
             Handle::rejoin(member, decisions).await

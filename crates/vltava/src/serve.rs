@@ -79,6 +79,7 @@ async fn serve(mut config: BrokerConfig, topics: Vec<CreateTopic>) -> anyhow::Re
         biased;
         signal = signals.next() => {
             tracing::info!(signal, "shutting down; a second signal ends the process at once");
+            logging::on_shutdown();
             None
         }
         failure = node.failed() => Some(failure),

@@ -549,13 +549,16 @@ const GENERAL: &[ConfigDef] = &[
         .doc("Whether a start takes over directories of a stopped Apache Kafka node. Otherwise it refuses them."),
     list("vltava.import.leave.behind", "", Low)
         .honoured()
-        .doc("What an import goes on without, of queues, tiered-segments and delegation-tokens."),
+        .doc("What an import goes on without, of queues, tiered-segments, delegation-tokens and missing-records."),
     list("vltava.import.lost.nodes", "", Low)
         .honoured()
         .doc("The ids of Kafka's nodes whose disks are gone for good, so that an import does not wait for them."),
     boolean("vltava.io.uring.enable", "true", Low)
         .honoured()
         .doc("Whether a broker with one log directory commits its journal through io_uring, where that is available."),
+    boolean("vltava.write.buffer.enable", "true", Low)
+        .honoured()
+        .doc("Whether small appends reach their segments in large pieces, which reserves 64 MiB in each log directory."),
     unset_string("vltava.journal.dir", Medium)
         .honoured()
         .doc("A directory on a volume of its own for the journals of all log directories. By default each holds its own."),

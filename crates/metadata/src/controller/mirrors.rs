@@ -135,7 +135,7 @@ impl Controller {
             MirrorChange::Resume => resume(&mut draft, name),
             MirrorChange::Delete => delete(&mut draft, name),
             MirrorChange::FollowTopics(topics) => {
-                skipped = following::topics(&mut draft, &mut self.metric_names, name, topics)?;
+                skipped = following::topics(&mut draft, &mut self.name_collisions, name, topics)?;
                 Ok(())
             }
             MirrorChange::FollowSecurity { acls, quotas } => following::security(&mut draft, name, acls, quotas),

@@ -5,7 +5,7 @@ mod restore;
 use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, MetadataOffset, Offset, TopicId, TopicPartition, mutation};
 
 use super::draft::{Draft, error};
-use super::metric_names::MetricNames;
+use super::name_collisions::NameCollisions;
 use super::sessions::Sessions;
 use super::topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use super::{Controller, ControllerError, Decision};
@@ -72,7 +72,7 @@ impl Controller {
     ) -> Decision<Result<MetadataOffset, ControllerError>> {
         let mut draft = Draft::new(image, &self.config, &self.sessions);
         let response = check_feature(image)
-            .and_then(|()| decide(&mut draft, &mut self.metric_names, &self.sessions, change))
+            .and_then(|()| decide(&mut draft, &mut self.name_collisions, &self.sessions, change))
             .map(|()| draft.decided());
         if response.is_err()
             || matches!(change, RemoteChange::BeginRestore(request) | RemoteChange::BeginBackupRestore { request, .. }
@@ -86,7 +86,7 @@ impl Controller {
 
 fn decide(
     draft: &mut Draft<'_>,
-    metrics: &mut MetricNames,
+    names: &mut NameCollisions,
     sessions: &Sessions,
     change: &RemoteChange,
 ) -> Result<(), ControllerError> {
@@ -191,7 +191,7 @@ fn decide(
         RemoteChange::CheckApplied { partition, offset } => {
             return check_applied(&draft.image, sessions, partition, offset);
         }
-        RemoteChange::BeginRestore(ref request) => return restore::begin(draft, metrics, request, None),
+        RemoteChange::BeginRestore(ref request) => return restore::begin(draft, names, request, None),
         RemoteChange::RecordBackup { .. } | RemoteChange::BeginBackupRestore { .. }
             if REMOTE_STORAGE_VERSION.level(&draft.image) < 2 =>
         {
@@ -206,7 +206,7 @@ fn decide(
             RemoteRecord::Backup { point }
         }
         RemoteChange::BeginBackupRestore { ref request, source } => {
-            return restore::begin(draft, metrics, request, Some(source));
+            return restore::begin(draft, names, request, Some(source));
         }
         RemoteChange::EndRefill { partition, leader_epoch, ref state } => {
             return restore::end_refill(draft, partition, leader_epoch, state);

@@ -5,7 +5,7 @@ use vltava_types::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIn
 use super::balancing::{on_assigned_by_operator, on_used_by_operator};
 use super::configs::{check_topic_configs, check_topic_features};
 use super::draft::{Draft, error};
-use super::metric_names::MetricNames;
+use super::name_collisions::NameCollisions;
 use super::placement::{check_manual_assignment, place};
 use super::{
     Controller, ControllerError, CreatePartitionsTopic, CreateTopic, CreateTopics, CreatedTopic, CreatedTopicDetail,
@@ -35,7 +35,7 @@ impl Controller {
         let mut budget = self.config.max_partitions_per_request;
         let mut created = vec![];
         for topic in &request.topics {
-            let result = create_topic(&mut draft, topic, &mut self.metric_names, &mut budget);
+            let result = create_topic(&mut draft, topic, &mut self.name_collisions, &mut budget);
             created.push(CreatedTopic { name: topic.name.clone(), result });
         }
         decide_unless_dry_run(request.validate_only, draft, created)
@@ -71,16 +71,16 @@ fn decide_unless_dry_run<T>(validate_only: bool, draft: Draft<'_>, response: T) 
 pub(super) fn create_topic(
     draft: &mut Draft<'_>,
     request: &CreateTopic,
-    metrics: &mut MetricNames,
+    names: &mut NameCollisions,
     budget: &mut usize,
 ) -> Result<CreatedTopicDetail, ControllerError> {
-    create_topic_in_epoch(draft, request, metrics, budget, LeaderEpoch(0))
+    create_topic_in_epoch(draft, request, names, budget, LeaderEpoch(0))
 }
 
 pub(super) fn create_topic_in_epoch(
     draft: &mut Draft<'_>,
     request: &CreateTopic,
-    metrics: &mut MetricNames,
+    names: &mut NameCollisions,
     budget: &mut usize,
     leader_epoch: LeaderEpoch,
 ) -> Result<CreatedTopicDetail, ControllerError> {
@@ -89,8 +89,9 @@ pub(super) fn create_topic_in_epoch(
         let message = format!("Topic '{}' already exists.", request.name);
         return Err(error(ErrorCode::TopicAlreadyExists, message));
     }
-    if let Some(existing) = metrics.collision(&draft.image, &request.name) {
-        let message = format!("Topic '{}' collides with existing topic: {existing}", request.name);
+    if let Some(existing) = names.collision(&draft.image, &request.name) {
+        let cause = if existing.eq_ignore_ascii_case(&request.name) { ". The file system ignores case." } else { "" };
+        let message = format!("Topic '{}' collides with existing topic: {existing}{cause}", request.name);
         return Err(error(ErrorCode::InvalidTopicException, message));
     }
     if request.topic_id.is_zero() || draft.image.topic(request.topic_id).is_some() {

@@ -56,14 +56,14 @@ fn read_ahead_replaces_abandoned_entries() {
 
 #[test]
 fn space_goes_to_the_first_waiter_that_still_asks() {
-    for (need, keys, patience) in
+    for (need, keys, timeout) in
         [(Need::Now, &[1, 2, 3][..], ABANDONED_AFTER), (Need::Urgent, &[1, 2, 3, 4], PROTECTION)]
     {
         let (mut cache, now) = cache(keys);
         assert_eq!(cache.find(5, SIZE, need, now), Found::NoSpace);
         cache.on_read(1, true, now);
         assert_eq!(cache.find(6, SIZE, need, now), Found::NoSpace);
-        assert_eq!(cache.find(7, SIZE, need, now + patience), Found::Reserved);
+        assert_eq!(cache.find(7, SIZE, need, now + timeout), Found::Reserved);
     }
 }
 

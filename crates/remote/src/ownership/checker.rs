@@ -62,7 +62,7 @@ impl<'a> Checker<'a> {
         }
         let next = claims::successor(view.own);
         match view.step() {
-            // With a stale image, the cluster's own claim looks like a rival. The controller then refuses this repetition.
+            // With a stale image, the cluster's own claim looks like a conflicting claim. The controller then refuses this repetition.
             Step::Stop if self.lost == Some(view.own) || record(node, store_id, view.own, holder(node)).await => {
                 (self.inherited, self.lost) = (view.own, Some(view.own));
                 return Ok(Role::SecondWriter);
@@ -97,7 +97,7 @@ impl<'a> Checker<'a> {
     async fn list(&mut self, store_id: StoreId) -> Result<Listing, StoreError> {
         let earlier = self.node.image().remote.claim;
         let ((stored, mut names), image) = (list_claims(self.store, store_id).await?, self.node.image());
-        self.marks.seed(self.store, store_id, claims::has_rival(image.remote.claim, &stored), &mut names).await;
+        self.marks.seed(self.store, store_id, claims::has_conflict(image.remote.claim, &stored), &mut names).await;
         let view = View {
             inherited: self.inherited,
             earlier,

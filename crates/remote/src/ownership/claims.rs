@@ -1,7 +1,7 @@
 //! Detects a second writer among the clusters that were started from the same disks.
 //!
 //! A cluster records a claim in its metadata, writes it to the store, and lists the claims. It records the next one only if
-//! the listing has no rival. Of two clusters that write different claims of one sequence number, at least one sees the
+//! the listing has no conflicting claim. Of two clusters that write different claims of one sequence number, at least one sees the
 //! other's, so at most one continues. No conditional write is needed.
 
 use vltava_host::random;
@@ -59,7 +59,7 @@ impl View {
     }
 
     pub fn step(&self) -> Step {
-        if has_rival(self.own, &self.stored) {
+        if has_conflict(self.own, &self.stored) {
             return Step::Stop;
         }
         if self.stored.iter().map(|claim| claim.sequence + 1).max().unwrap_or(0) < self.earlier.sequence {
@@ -90,7 +90,7 @@ impl View {
     }
 }
 
-pub fn has_rival(own: Claim, stored: &[Claim]) -> bool {
+pub fn has_conflict(own: Claim, stored: &[Claim]) -> bool {
     stored.iter().any(|other| *other != own && own.sequence <= other.sequence) && !mutation::is_off("remote-claim")
 }
 

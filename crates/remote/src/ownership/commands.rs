@@ -49,7 +49,7 @@ impl RemoteStorage {
         store.get(&layout::marker(store_id), None).await?;
         let ((stored, names), image) = (list_claims(store, store_id).await?, node.image());
         let name = layout::cluster_directory(store_id);
-        if !claims::has_rival(image.remote.claim, &stored) {
+        if !claims::has_conflict(image.remote.claim, &stored) {
             marks::forget(store, store_id, &names).await?;
             return Ok(name);
         }

@@ -54,9 +54,9 @@ impl Marks {
     }
 
     /// A directory from release 0.1.2 has no marks, and must not accept a clone's address as its first.
-    pub async fn seed(&mut self, store: &dyn Store, store_id: StoreId, has_rival: bool, stored: &mut Vec<String>) {
+    pub async fn seed(&mut self, store: &dyn Store, store_id: StoreId, has_conflict: bool, stored: &mut Vec<String>) {
         let Some((previous, file)) = self.previous.clone() else { return };
-        match previous.strip_prefix(&key(store_id, "")).filter(|_| !has_rival && !has_addresses(stored)) {
+        match previous.strip_prefix(&key(store_id, "")).filter(|_| !has_conflict && !has_addresses(stored)) {
             Some(name) => {
                 stored.push(name.to_owned());
                 // The next check repeats it.

@@ -246,6 +246,9 @@ fn open_disk(
     if config.log_dirs.len() == 1 && config.values().boolean("vltava.io.uring.enable") {
         disk.flusher.use_io_uring();
     }
+    if !config.values().boolean("vltava.write.buffer.enable") {
+        disk.log_dir.journal().disable_buffering();
+    }
     disk.refresh_free_space();
     (disk, timer)
 }

@@ -296,7 +296,7 @@ fn a_record_is_ambiguous_if_it_parses_as_two_messages() {
          message C { int32 c = 3; }",
     );
     let spelling = parse(Protobuf, &hiding.serialized().unwrap());
-    let rivals = |schema: &Schema, record: &[u8]| {
+    let conflicts = |schema: &Schema, record: &[u8]| {
         let vltava_schema::Model::Protobuf(file) = schema.model() else { unreachable!() };
         file.ambiguity(record).map(|both| format!("{} or {}", both.compiled, both.declared))
     };
@@ -309,7 +309,11 @@ fn a_record_is_ambiguous_if_it_parses_as_two_messages() {
         (&[4, 0, 2, 72, 5], r#"{"a":0,"@unknown":"SAU="}"#, Some("M.A or M.B")),
     ] {
         assert_eq!(hiding.decode(record).unwrap().to_string(), read);
-        assert_eq!((rivals(&hiding, record).as_deref(), rivals(&spelling, record)), (expected, None), "{record:?}");
+        assert_eq!(
+            (conflicts(&hiding, record).as_deref(), conflicts(&spelling, record)),
+            (expected, None),
+            "{record:?}"
+        );
     }
 }
 

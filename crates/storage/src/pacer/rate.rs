@@ -34,8 +34,8 @@ const DECAY: f64 = 0.9;
 /// A flush may take this much of catch-up for a client's appends, because it is charged later. Later appends make up for it.
 const MAX_UNSETTLED_BYTES: u64 = 8 << 20;
 
-/// See [`Job::is_impatient`]. A series of steps ends at a longer gap.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// See [`Job::has_yield_timeout`]. A series of steps ends at a longer gap.
+const YIELD_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 /// A kind of background work. All its threads and streams share one rate.
@@ -99,7 +99,7 @@ impl Job {
     /// Whether the job stops yielding after a while, because this directory's appends say nothing about its urgency.
     /// Deletions and uploads hold up those of other directories. A follower does not see its leader's appends, and a leader
     /// may have many followers.
-    const fn is_impatient(self) -> bool {
+    const fn has_yield_timeout(self) -> bool {
         matches!(self, Self::Deletion | Self::Upload | Self::CatchUpRead | Self::CatchUpWrite)
     }
 }
@@ -140,7 +140,7 @@ impl Rate {
         }
         let series = self.series[job as usize].filter(|series| step_began < series.due + MAX_GAP);
         let Series { began, due } = series.unwrap_or(Series { began: step_began, due: step_began });
-        let yields = self.has_clients(now) && !(job.is_impatient() && began + PATIENCE <= now);
+        let yields = self.has_clients(now) && !(job.has_yield_timeout() && began + YIELD_TIMEOUT <= now);
         let rate = self.allowed.max(self.appends * MIN_MULTIPLE_OF_APPENDS).max(MIN_BYTES_PER_SECOND);
         let due = if yields { due.max(step_began) + Duration::from_secs_f64(bytes as f64 / rate) } else { now };
         self.series[job as usize] = Some(Series { began, due });

@@ -42,6 +42,8 @@ pub(crate) struct Budget {
     /// Held while the file is created or removed.
     reserve: Mutex<PathBuf>,
     has_reserve: AtomicBool,
+    /// Keeps the reserve from being created.
+    pub is_disabled: AtomicBool,
     /// Notified when unwritten bytes should not wait for the next periodic pass.
     pub needs_writing: Notify,
 }
@@ -54,6 +56,7 @@ impl Budget {
             cached_bytes: AtomicUsize::new(0),
             reserve: Mutex::new(log_dir.join(RESERVE_FILE)),
             has_reserve: AtomicBool::new(false),
+            is_disabled: AtomicBool::new(false),
             needs_writing: Notify::new(),
         }
     }
@@ -94,7 +97,10 @@ impl Budget {
     /// Creates the reserve if there is ample space. Without it, appends are written at once.
     pub fn create_reserve(&self, usable_bytes: u64) {
         let path = self.reserve.lock();
-        if self.has_reserve() || usable_bytes < RESERVE_BYTES * FREE_SPACE_FACTOR {
+        if self.has_reserve()
+            || self.is_disabled.load(Ordering::Relaxed)
+            || usable_bytes < RESERVE_BYTES * FREE_SPACE_FACTOR
+        {
             return;
         }
         match fs::allocate(&path, RESERVE_BYTES) {

@@ -1,7 +1,11 @@
-//! Checks the arguments of `vltava cluster` against the cluster that its data directory holds already.
+//! Checks the arguments of `vltava cluster` against the cluster that its data directory holds already, and hides that
+//! directory from git.
+
+use std::path::Path;
 
 use anyhow::{bail, ensure};
-use vltava_cli::bootstrap::local_cluster::{LocalCluster, broker_directory};
+use vltava_cli::bootstrap::local_cluster::{CLIENT_PROPERTIES, LocalCluster, SECRETS, broker_directory};
+use vltava_host::fs;
 
 use crate::ClusterArguments;
 
@@ -33,4 +37,17 @@ pub fn check(arguments: &ClusterArguments) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Does nothing if the directory also has files of the user, as a project's root has.
+pub fn ignore_in_git(data_dir: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(data_dir)?;
+    for entry in fs::read_dir(data_dir)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let is_broker = name.strip_prefix("broker-").is_some_and(|id| id.parse::<u16>().is_ok());
+        if !is_broker && !["logs", SECRETS, CLIENT_PROPERTIES].contains(&name.as_str()) {
+            return Ok(());
+        }
+    }
+    fs::write(data_dir.join(".gitignore"), "*\n")
 }

@@ -1,6 +1,6 @@
 //! The cluster that a demo starts for itself, and removes afterwards.
 
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -111,36 +111,37 @@ async fn run_in(
 ) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
     let count = size.brokers + size.spares;
+    let host = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    let reservation = cluster::ports::reserve(host, 3 * count)?;
     let mut cluster = ClusterArguments {
         brokers: count,
         schema_registry_port: 0,
         data_dir: data_dir.to_owned(),
-        base_port: match arguments.base_port {
-            Some(port) => port,
-            None => free_ports(3 * count).context("cannot find enough consecutive free ports")?,
-        },
-        host: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        base_port: arguments.base_port.unwrap_or(reservation.first),
+        host,
         overrides: overrides.iter().map(ToString::to_string).collect(),
         start_timeout: STEP_TIMEOUT.as_secs(),
         secure: false,
+        temporary: false,
+        control: false,
+        output: crate::ClusterOutput::Text,
         rotation: Rotation::DEFAULT,
     };
     if size.spares > 0 {
         cluster.overrides.extend(first_voters(&cluster, size.brokers));
     }
     let mut plans = cluster::plan(&cluster, None)?.into_iter();
-    cluster::check_ports(&cluster).await?;
+    cluster::ports::check(&cluster).await?;
     println!("starting {} brokers in {}", size.brokers, data_dir.display());
     let mut brokers = Vec::new();
     for plan in plans.by_ref().take(size.brokers.into()) {
         brokers.push(Broker::start(plan).await?);
     }
-    let addresses = cluster::bootstrap(&cluster, &brokers);
-    let mut sandbox = Sandbox { bootstrap: addresses.join(","), brokers, spares: plans, data_dir: data_dir.to_owned() };
+    let mut sandbox =
+        Sandbox { bootstrap: cluster::bootstrap(&brokers), brokers, spares: plans, data_dir: data_dir.to_owned() };
     let work = async {
         cluster::wait_until_ready(
             &mut sandbox.brokers,
-            &addresses,
             &vltava_client::Security::default(),
             Instant::now() + STEP_TIMEOUT,
         )
@@ -167,12 +168,4 @@ fn first_voters(cluster: &ClusterArguments, count: u16) -> [String; 2] {
     let servers = (first_port..).take(count.into()).map(|port| format!("{}:{port}", cluster.host));
     let servers = Vec::from_iter(servers).join(",");
     ["controller.quorum.voters=".to_owned(), format!("controller.quorum.bootstrap.servers={servers}")]
-}
-
-/// The first of `count` consecutive free ports, below the ephemeral port range.
-fn free_ports(count: u16) -> Option<u16> {
-    let begin = 20_000 + (random::u64() % 10_000) as u16;
-    (begin..32_000)
-        .step_by(usize::from(count))
-        .find(|port| (*port..*port + count).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()))
 }

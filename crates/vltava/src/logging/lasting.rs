@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ use tracing_subscriber::layer::{Context, Layer};
 
 /// Further conditions are logged each time.
 const MAX_CONDITIONS: usize = 10_000;
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,6 +55,11 @@ struct Condition {
 #[derive(Default)]
 struct Text(Vec<String>);
 
+/// From now on OpenRaft's warnings and errors are left out. It reports each call that a shutdown interrupts.
+pub fn on_shutdown() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
 impl<L> LastingConditions<L> {
     pub fn new(recorder: L) -> Self {
         Self { recorder, conditions: Arc::default() }
@@ -62,6 +70,9 @@ impl<S: Subscriber, L: Layer<S>> Layer<S> for LastingConditions<L> {
     fn event_enabled(&self, event: &Event<'_>, context: Context<'_, S>) -> bool {
         let site = event.metadata();
         let is_raft = *site.level() <= Level::WARN && site.target().starts_with("openraft");
+        if is_raft && IS_STOPPING.load(Ordering::Relaxed) {
+            return false;
+        }
         let silence = Duration::from_secs(match site.name() {
             "every-second" => 10,
             "every-30-seconds" => 70,

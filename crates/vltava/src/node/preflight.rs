@@ -63,6 +63,11 @@ pub fn check(config: &BrokerConfig) -> anyhow::Result<Layout> {
     Ok(Layout { metadata_log_dir, has_partitions: with_partitions.is_some(), imported })
 }
 
+/// Whether the file system takes names that differ only by case for one, as macOS's does. The directory must be locked.
+pub fn ignores_case(directory: &Path) -> bool {
+    fs::metadata(directory.join(".LOCK")).is_ok()
+}
+
 /// `vltava.journal.dir`.
 pub fn journal_dir(config: &BrokerConfig) -> Option<PathBuf> {
     config.values().text("vltava.journal.dir").map(PathBuf::from)

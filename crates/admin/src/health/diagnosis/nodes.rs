@@ -1,6 +1,7 @@
 //! The quorum, the brokers, their addresses and their disks.
 
 use indicatif::HumanBytes;
+use vltava_types::HostPort;
 
 use super::balancer::{repair_outlook, voter_outlook};
 use crate::health::facts::{Broker, Check, Directory, Facts, PartitionState, Quorum, Voter};
@@ -48,7 +49,10 @@ pub fn quorum(facts: &Facts) -> Vec<Finding> {
             findings.push(Finding::warning(Check::Quorum, problem, fix).with_command(["quorum"]));
         }
     }
-    findings.extend(voter_count(voters, facts.brokers.len()));
+    // On one machine, no number of voters outlasts its failure.
+    let is_local = |broker: &Broker| HostPort::parse(&broker.address).is_some_and(|address| address.is_loopback());
+    let severity = if facts.brokers.values().all(is_local) { Severity::Note } else { Severity::Warning };
+    findings.extend(voter_count(voters, facts.brokers.len()).map(|finding| Finding { severity, ..finding }));
     findings
 }
 

@@ -15,7 +15,7 @@ use super::position::Lsn;
 const RETRY_BACKOFF_MS: i64 = 250;
 
 /// A longer wait is reported.
-const PATIENCE_MS: i64 = 10_000;
+const REPORT_AFTER_MS: i64 = 10_000;
 
 /// The first is being read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +141,7 @@ impl Reader {
 
     fn wait(&mut self, now_ms: i64) -> bool {
         let waited_ms = now_ms - *self.waiting_since_ms.get_or_insert(now_ms);
-        self.retry_at_ms = now_ms + waited_ms.clamp(RETRY_BACKOFF_MS, PATIENCE_MS / 2);
-        waited_ms >= PATIENCE_MS
+        self.retry_at_ms = now_ms + waited_ms.clamp(RETRY_BACKOFF_MS, REPORT_AFTER_MS / 2);
+        waited_ms >= REPORT_AFTER_MS
     }
 }

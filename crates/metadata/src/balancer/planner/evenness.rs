@@ -16,11 +16,11 @@ const SAMPLE_SIZE: usize = 64;
 
 pub(super) fn even_out(layout: &mut Layout<'_>) {
     layout.update_byte_tolerance();
-    let patience = if layout.goals.is_thorough { 1 } else { 2 };
+    let hysteresis = if layout.goals.is_thorough { 1 } else { 2 };
     let all = |layout: &Layout<'_>| Vec::from_iter(layout.loads.iter().map(|load| load.partitions.clone()));
 
     let tolerance = layout.byte_tolerance;
-    if spread(layout, |broker| layout.loads[broker].bytes) > tolerance * patience {
+    if spread(layout, |broker| layout.loads[broker].bytes) > tolerance * hysteresis {
         let mean = layout.active.iter().map(|it| layout.loads[*it].bytes).sum::<u64>() / layout.active.len() as u64;
         let measure = Measure { hosted: all(layout), tolerance, reason: Reason::Bytes };
         measure.even_out(layout, |layout, step| rank_for_bytes(layout, step, mean));
@@ -38,7 +38,7 @@ pub(super) fn even_out(layout: &mut Layout<'_>) {
     }
 
     let tolerance = count_tolerance(layout);
-    if spread(layout, |broker| layout.loads[broker].partitions.len() as u64) > tolerance * patience {
+    if spread(layout, |broker| layout.loads[broker].partitions.len() as u64) > tolerance * hysteresis {
         Measure { hosted: all(layout), tolerance, reason: Reason::Replicas }.even_out(layout, rank_for_counts);
     }
 }

@@ -129,8 +129,8 @@ impl Balancing {
         let mut running = Vec::from_iter(advancing.map(|(_, own)| own.reason));
         for _ in 0..MAX_STARTS {
             let has_place = |next: &mut PlannedMove| {
-                let rivals = running.iter().filter(|reason| reason.is_urgent() || !next.reason.is_urgent());
-                rivals.count() < max_moves(&draft.image, next.reason, &plan.basis.settings)
+                let competing = running.iter().filter(|reason| reason.is_urgent() || !next.reason.is_urgent());
+                competing.count() < max_moves(&draft.image, next.reason, &plan.basis.settings)
             };
             let Some(next) = plan.moves.pop_front_if(has_place) else { break };
             if start(draft, &next, plan.basis.purpose.rebalance.is_some()) {
@@ -155,7 +155,7 @@ impl Balancing {
         now_ms: i64,
     ) -> bool {
         let image = &draft.image;
-        let (since_ms, patience_ms) =
+        let (since_ms, timeout_ms) =
             match (self.down_since_ms.get(&broker), self.rebuilding_since_ms.get(&(broker, id))) {
                 // Its new log counts as offline until the throttle lets the leader answer.
                 (None, Some(since_ms)) => {
@@ -181,7 +181,7 @@ impl Balancing {
             // An empty replica fills nothing.
             is_refused || (is_full && measure_one(draft, id, broker) > 1 << 20)
         });
-        since_ms.is_some_and(|since_ms| now_ms.saturating_sub(*since_ms) >= patience_ms)
+        since_ms.is_some_and(|since_ms| now_ms.saturating_sub(*since_ms) >= timeout_ms)
             || image.balancer.brokers.contains_key(&broker)
             || is_unusable
     }

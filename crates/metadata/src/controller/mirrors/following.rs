@@ -9,7 +9,7 @@ use super::{SourceTopic, check_level_2, mirrored, push, refusal, unfinished};
 use crate::configs::TieringConfig;
 use crate::controller::configs::alter_resource;
 use crate::controller::draft::{Draft, error};
-use crate::controller::metric_names::MetricNames;
+use crate::controller::name_collisions::NameCollisions;
 use crate::controller::security::{self, QuotaAlteration};
 use crate::controller::topics::{add_partitions, create_topic};
 use crate::controller::{ConfigOperation, Controller, ControllerError, CreatePartitionsTopic, CreateTopic};
@@ -89,7 +89,7 @@ pub(in crate::controller) fn release(image: &ClusterImage, item: Owned) -> Optio
 /// Returns the topics that were skipped, with the reasons.
 pub(super) fn topics(
     draft: &mut Draft<'_>,
-    metrics: &mut MetricNames,
+    names: &mut NameCollisions,
     name: &str,
     topics: &[SourceTopic],
 ) -> Result<Vec<(String, String)>, ControllerError> {
@@ -102,7 +102,7 @@ pub(super) fn topics(
         } else if draft.image.topic_id(&topic.name).is_some() {
             update_topic(draft, name, topic, &mut budget)
         } else {
-            create_topic(draft, &creation(draft, topic), metrics, &mut budget).map(|created| {
+            create_topic(draft, &creation(draft, topic), names, &mut budget).map(|created| {
                 let (mirror, source_topic_id) = (name.to_owned(), topic.source_topic_id);
                 let topic = MirroredTopic { mirror, source_topic_id, phase: Phase::Mirroring };
                 push(draft, MirrorRecord::Topic { topic_id: created.topic_id, topic: Some(topic) });

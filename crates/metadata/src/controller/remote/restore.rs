@@ -6,7 +6,7 @@ use vltava_types::{
 
 use super::{RemoteLeader, check_leader};
 use crate::controller::draft::{Draft, error};
-use crate::controller::metric_names::MetricNames;
+use crate::controller::name_collisions::NameCollisions;
 use crate::controller::topics::create_topic_in_epoch;
 use crate::controller::{ControllerError, CreateTopic};
 use crate::record::{MetadataRecord, PartitionChange};
@@ -27,7 +27,7 @@ pub struct RestoreTopic {
 
 pub(super) fn begin(
     draft: &mut Draft<'_>,
-    metrics: &mut MetricNames,
+    names: &mut NameCollisions,
     request: &RestoreTopic,
     backup: Option<BackupSource>,
 ) -> Result<(), ControllerError> {
@@ -39,7 +39,7 @@ pub(super) fn begin(
         return Ok(());
     }
     let mut budget = draft.config.max_partitions_per_request;
-    let created = create_topic_in_epoch(draft, &request.topic, metrics, &mut budget, request.leader_epoch)?;
+    let created = create_topic_in_epoch(draft, &request.topic, names, &mut budget, request.leader_epoch)?;
     let is_tiered = draft.image.remote.topics.contains_key(&created.topic_id);
     if let Some(source) = backup {
         draft.push(MetadataRecord::Remote(RemoteRecord::BackupSource { topic_id: created.topic_id, source }));

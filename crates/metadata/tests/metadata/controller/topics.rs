@@ -429,3 +429,17 @@ fn partitions_whose_directory_names_would_be_too_long_are_refused() {
     assert!(world.run(&format!("expand {name} 100001")).contains("would exceed 255 bytes"));
     assert!(!world.run(&format!("expand {name} 100000")).contains("would exceed 255 bytes"));
 }
+
+#[test]
+fn names_that_differ_only_by_case_collide_if_the_file_system_ignores_it() {
+    for ignores_case in [false, true] {
+        let mut world = World::new(ControllerConfig::default());
+        if ignores_case {
+            world.controller = world.controller.with_case_insensitive_names();
+        }
+        world.run("up 1");
+        let names = ["orders", "Orders", "a.b", "A_b", "a_b"];
+        let refused = names.map(|name| world.run(&format!("create {name} 1x1")).contains("collides"));
+        assert_eq!(refused, [false, ignores_case, false, false, true]);
+    }
+}

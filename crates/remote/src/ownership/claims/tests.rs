@@ -59,7 +59,7 @@ fn a_running_broker_replaces_a_failed_holder_before_a_starting_one() {
 #[test]
 fn an_adoption_wins_against_a_later_renewal() {
     let (renewed, adopted) = (successor(Claim::default()), adoption(Claim::default()));
-    assert_eq!([renewed, adopted].map(|own| has_rival(own, &[renewed, adopted])), [true, false]);
+    assert_eq!([renewed, adopted].map(|own| has_conflict(own, &[renewed, adopted])), [true, false]);
     assert_eq!([renewed, adopted, successor(adopted)].map(adoptions), [0, 1, 1]);
 }
 

@@ -93,7 +93,7 @@ fn threads_of_a_job_share_its_rate_until_the_clients_stop() {
 }
 
 #[test]
-fn an_impatient_job_yields_for_a_minute() {
+fn a_job_with_a_timeout_yields_for_a_minute() {
     for (job, yields) in [(Job::CatchUpWrite, false), (Job::Compaction, true)] {
         let mut disk = Disk::after_quiet_second(Flushed::ByCommit, 1);
         (0..20).for_each(|_| _ = disk.run(job, 0.0));

@@ -176,7 +176,7 @@ fn an_adopted_log_keeps_no_abort_of_a_deleted_topic() {
     copy_directory(new.directory(), old.directory());
     let adopt = |epoch| log_dir.adopt(&name, new.topic_id(), epoch, Arc::new(config()));
     assert!(adopt(LeaderEpoch(8)).is_err());
-    assert!(Log::open(old.directory(), Arc::new(config()), LogOptions::default()).is_err(), "the doubt remains");
+    assert!(Log::open(old.directory(), Arc::new(config()), LogOptions::default()).is_err(), "the log is still refused");
     assert_eq!(read_committed(&adopt(LeaderEpoch(9)).expect("adopted").log), [0, 2]);
 }
 
