@@ -41,6 +41,10 @@ rolling-upgrade *old_binary:
 bench name="storage" *arguments="":
     cargo xtask bench {{name}} {{arguments}}
 
+# Build the tarball, the Python and npm packages, the images and their checksums in target/artifacts.
+release *options:
+    cargo xtask release {{options}}
+
 # Build the release tarball in target/tarball.
 dist:
     cargo xtask dist

@@ -6,6 +6,6 @@ export default [
   { ignores: ["**/kafkajs.test.js"] },
   { ignores: ["crates/console/assets/vendor/"] },
   js.configs.recommended,
-  { files: ["tests/**"], languageOptions: { globals: globals.node } },
+  { files: ["tests/**", "deploy/packages/**"], languageOptions: { globals: globals.node } },
   { files: ["crates/console/assets/**"], languageOptions: { globals: { ...globals.browser, uPlot: "readonly" } } },
 ];

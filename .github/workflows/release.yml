@@ -1,5 +1,6 @@
-# A tag such as v0.1.4 drafts a release with tarballs and image archives (for `docker load`) for x86-64 and Arm,
-# once CI and the long suites have passed on its commit.
+# A tag such as v0.1.4 drafts a release with the artifacts of `cargo xtask release` for x86-64 and Arm Linux and for macOS,
+# once CI and the long suites have passed on its commit. If the repository variable PUBLISH is `true`, it also publishes the
+# packages and the images. PyPI and npm must trust this workflow and its environment `release`.
 # Checked with actionlint. It has not run on GitHub yet.
 name: Release
 
@@ -17,57 +18,39 @@ jobs:
   long:
     uses: ./.github/workflows/long.yml
 
-  tarball:
+  artifacts:
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
-    # The binary needs a C library at least as new as this one.
-    container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo xtask dist
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      # The binary needs a C library at least as new as the one that it is built with.
+      - name: Build on Debian 12
+        if: runner.os == 'Linux'
+        run: |
+          sudo apt-get update && sudo apt-get install --yes busybox fakeroot netcat-openbsd
+          docker run --rm --user "$(id -u)" --volume "$PWD:/source" --workdir /source --env CARGO_HOME=/tmp/cargo \
+            --env "VLTAVA_COMMIT=$(git rev-parse --short=7 HEAD)" rust:1.95-bookworm \
+            cargo build --locked --profile dist --package vltava
+          echo "VLTAVA_BINARY=$PWD/target/dist/vltava" >>"$GITHUB_ENV"
+      - run: cargo xtask release
       - name: Check the version against the tag, and survive a failover
-        shell: bash
         run: |
-          mkdir unpacked
-          tar -xzf target/tarball/*.tar.gz -C unpacked --strip-components=1
-          test "$(unpacked/bin/vltava --version)" = "vltava ${GITHUB_REF_NAME#v} ($(git rev-parse --short=7 HEAD))"
-          unpacked/bin/vltava demo failover --plain --kills 1
+          python3 -m venv installed && installed/bin/pip install target/artifacts/*.whl
+          test "$(installed/bin/vltava --version)" = "vltava ${GITHUB_REF_NAME#v} ($(git rev-parse --short=7 HEAD))"
+          installed/bin/vltava demo failover --plain --kills 1
+          mv target/artifacts/SHA256SUMS "target/artifacts/SHA256SUMS.$RUNNER_OS-$RUNNER_ARCH"
       - uses: actions/upload-artifact@v4
         with:
-          name: tarball-${{ matrix.runner }}
-          path: target/tarball/*.tar.gz
-          if-no-files-found: error
-
-  images:
-    strategy:
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v4
-      - name: Build the image and its shell variant
-        shell: bash
-        run: |
-          version=${GITHUB_REF_NAME#v}
-          commit=$(git rev-parse --short=7 HEAD)
-          build() { docker build --file deploy/Dockerfile --build-arg "VLTAVA_COMMIT=$commit" "$@" .; }
-          build --tag "vltava:$version"
-          build --tag "vltava:$version-shell" --target shell
-          test "$(docker run --rm "vltava:$version" --version)" = "vltava $version ($commit)"
-          docker save "vltava:$version" "vltava:$version-shell" | gzip >"vltava-$version-$(uname -m)-images.tar.gz"
-      - uses: actions/upload-artifact@v4
-        with:
-          name: images-${{ matrix.runner }}
-          path: vltava-*-images.tar.gz
+          name: artifacts-${{ matrix.runner }}
+          path: target/artifacts/*
           if-no-files-found: error
 
   draft:
-    needs: [ci, long, tarball, images]
+    needs: [ci, long, artifacts]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -76,7 +59,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          pattern: "{tarball,images}-*"
+          pattern: artifacts-*
           path: assets
           merge-multiple: true
       - name: Draft the release with its section of the changelog
@@ -86,5 +69,47 @@ jobs:
         run: |
           awk -v heading="## ${GITHUB_REF_NAME#v}" '/^## / { wanted = ($0 == heading); next } wanted' CHANGELOG.md >notes.md
           test -s notes.md
-          (cd assets && sha256sum -- *.tar.gz >SHA256SUMS)
+          (cd assets && cat SHA256SUMS.* >SHA256SUMS && rm SHA256SUMS.* && sha256sum --check SHA256SUMS)
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file notes.md assets/*
+
+  publish:
+    needs: draft
+    if: vars.PUBLISH == 'true'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    environment: release
+    permissions:
+      id-token: write
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: artifacts-*
+          path: assets
+          merge-multiple: true
+      - name: Push the images for both architectures
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          version=${GITHUB_REF_NAME#v}
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for architecture in x86_64 aarch64; do
+            docker load --input "assets/vltava-$version-$architecture-images.tar.gz"
+            for variant in shell minimal; do
+              docker tag "vltava:$variant" "$image:$version-$variant-$architecture"
+              docker push "$image:$version-$variant-$architecture"
+            done
+          done
+          docker buildx imagetools create --tag={"$image:$version","$image:$version-shell","$image:latest","$image:shell"} \
+            "$image:$version-shell-"{x86_64,aarch64}
+          docker buildx imagetools create --tag={"$image:$version-minimal","$image:minimal"} "$image:$version-minimal-"{x86_64,aarch64}
+      - run: mkdir dist && cp assets/*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - name: Publish one npm package with the binaries of all platforms
+        run: |
+          for package in assets/vltava-cluster-*.tgz; do tar -xzf "$package"; done
+          npm publish ./package

@@ -58,6 +58,9 @@ const BENCHMARKS: &[Benchmark] = &[
     }),
     benchmark("storage", "What a log costs, beside what the machine can do. The default", || Ok(storage())),
     benchmark("streams", "A windowed count beside Kafka Streams", streams),
+    benchmark("temporary", "The start, memory and disk space of a temporary cluster", || {
+        module(install::confluent()?, "temporary")
+    }),
     benchmark("tiered", "Tiered storage on SeaweedFS", || install::seaweedfs().and_then(|_| with_tools("tiered"))),
     benchmark("tls", "Throughput with TLS, beside plaintext and Apache Kafka's TLS", || with_tools("tls_throughput")),
     benchmark("transactions", "Transactions beside Apache Kafka's", || with_tools("transactions")),

@@ -8,20 +8,24 @@ use anyhow::Context as _;
 use crate::cluster::build_dist;
 use crate::{root, run, target};
 
-/// Builds `vltava:latest` and `vltava:shell` with the same contents and settings as `deploy/Dockerfile`.
+/// Builds `vltava:latest` and `vltava:minimal` with the same contents and settings as `deploy/Dockerfile`.
 pub fn build() -> anyhow::Result<()> {
+    build_from(&build_dist()?)
+}
+
+pub fn build_from(built: &Path) -> anyhow::Result<()> {
     let directory = target().join("image");
     if directory.exists() {
         std::fs::remove_dir_all(&directory)?;
     }
     std::fs::create_dir_all(&directory)?;
     let binary = directory.join("vltava");
-    std::fs::copy(build_dist()?, &binary)?;
+    std::fs::copy(built, &binary)?;
     run(Command::new("strip").arg(&binary))?;
     run(Command::new(root().join("deploy/image/build")).arg(&binary).arg(&directory))
         .context("cannot build the images; deploy/image/with-docker provides an engine and the other tools")?;
-    let bytes = size(&directory.join("image"))?;
-    println!("vltava:latest has {:.1} MB", bytes as f64 / 1e6);
+    let (minimal, shell) = (size(&directory.join("image"))? as f64, size(&directory.join("shell"))? as f64);
+    println!("vltava:minimal has {:.1} MB, and vltava:latest adds at most {:.1} MB", minimal / 1e6, shell / 1e6);
     Ok(())
 }
 

@@ -66,6 +66,7 @@ pub const SCHEMAS: &[&str] = &[
 ];
 pub const AIOKAFKA: &[&str] = &[PYTEST, PYTEST_TIMEOUT, "aiokafka==0.14.0", "cramjam==2.14.0"];
 pub const PLOTS: &[&str] = &["matplotlib==3.11.2"];
+pub const WHEEL: &[&str] = &["wheel==0.45.1"];
 pub const PYTHON_LINTS: &[&str] = &["ruff==0.17.8", "mypy==2.5.0"];
 
 const ESLINT: &[&str] = &["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.15.1"];

@@ -23,7 +23,7 @@ pub fn all_but_clippy() -> anyhow::Result<()> {
     python()?;
     let eslint = install::eslint()?;
     run(Command::new(eslint.join("node_modules/.bin/eslint"))
-        .args(["--max-warnings=0", "tests", "crates/console/assets", "--config"])
+        .args(["--max-warnings=0", "tests", "crates/console/assets", "deploy/packages", "--config"])
         .arg(eslint.join("eslint.config.mjs"))
         .current_dir(root()))?;
     run(cargo().args(["fmt", "--all", "--check"]))

@@ -13,7 +13,9 @@ mod install;
 mod lanes;
 mod lints;
 mod long_run;
+mod packages;
 mod processes;
+mod release;
 mod runners;
 mod sim;
 mod stage;
@@ -108,6 +110,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Build the tarball, the Python and npm packages, the images and their checksums in target/artifacts.
+    Release {
+        /// Leave out the images, which need a Docker engine.
+        #[arg(long)]
+        no_images: bool,
+    },
     /// Build the release tarball.
     Dist,
     /// Build the container image without a registry.
@@ -147,6 +155,9 @@ fn main() -> ExitCode {
         Task::RollingUpgrade { old } => upgrade::roll(old),
         Task::Bench { arguments } => bench::run_named(&arguments),
         Task::Alias(arguments) => bench::run_alias(&arguments),
+        Task::Release { no_images } => {
+            cluster::build_dist().and_then(|binary| release::build(&binary, !no_images)).map(drop)
+        }
         Task::Dist => cluster::build_dist().and_then(|binary| dist::build(&binary)).map(drop),
         Task::Image => image::build(),
         Task::Containers { filter } => runners::containers(&Selection { filter, is_long: false }),

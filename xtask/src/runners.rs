@@ -249,6 +249,16 @@ pub fn harness(selection: &Selection) -> anyhow::Result<()> {
     run(&mut process_tests("harness", selection)?)
 }
 
+pub fn packages(selection: &Selection) -> anyhow::Result<()> {
+    let output = target().join("test-packages");
+    if output.exists() {
+        std::fs::remove_dir_all(&output)?;
+    }
+    std::fs::create_dir_all(&output)?;
+    crate::packages::build(&build_for_tests()?, &output)?;
+    run(process_tests("packages", selection)?.env("VLTAVA_PACKAGES", output))
+}
+
 pub fn readme(selection: &Selection) -> anyhow::Result<()> {
     run(readme_tests(&build_for_tests()?, selection)?.arg("--built"))
 }

@@ -72,6 +72,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "chaos", "A minute of faults with a checked history", runners::chaos),
     whole(Brokers, "weeks", "Three weeks of faked time with default timers", runners::weeks),
     tests(Brokers, "readme", "README, quick start and tarball", runners::readme),
+    tests(Brokers, "packages", "Temporary clusters, and the Python and npm packages", runners::packages),
     tests(Brokers, "queues", "Share groups and dead letters", runners::queues),
     tests(Brokers, "streams", "Streams beside Kafka Streams 4.3.1, and the examples", runners::streams),
     tests(Brokers, "streams-groups", "Streams groups with Kafka Streams 4.4.0", runners::streams_groups),

@@ -1,0 +1,100 @@
+// A real, temporary Vltava cluster for tests. index.d.ts documents the interface.
+"use strict";
+
+const { spawn } = require("node:child_process");
+const { existsSync } = require("node:fs");
+const { join } = require("node:path");
+const { createInterface } = require("node:readline");
+
+const MAX_ERROR_CHARACTERS = 8192;
+
+function binary() {
+  const platform = `${process.platform}-${process.arch}`;
+  const path = process.env.VLTAVA_BINARY || join(__dirname, "bin", platform, "vltava");
+  if (!existsSync(path)) {
+    throw new Error(`${path} does not exist; install the package for ${platform}, or set VLTAVA_BINARY`);
+  }
+  return path;
+}
+
+/** `vltava cluster --control`, which answers each line with one line. */
+class Supervisor {
+  #child;
+  #lines;
+  #closed;
+  #errors = "";
+  #waits = 0;
+
+  constructor(options) {
+    const child = spawn(binary(), ["cluster", "--temporary", "--control", ...options]);
+    this.#child = child;
+    this.#lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+    this.#closed = new Promise((resolve) => child.on("close", resolve));
+    const note = (text) => (this.#errors = `${this.#errors}${text}`.slice(-MAX_ERROR_CHARACTERS));
+    child.on("error", note);
+    child.stderr.on("data", note);
+    // The next read reports that the process has exited.
+    child.stdin.on("error", () => {});
+  }
+
+  async read() {
+    const { value, done } = await this.#wait(this.#lines.next());
+    if (done) {
+      const code = await this.#wait(this.#closed);
+      throw new Error(`the cluster has exited with code ${code}:\n${this.#errors}`);
+    }
+    return JSON.parse(value);
+  }
+
+  async call(...words) {
+    this.#child.stdin.write(`${words.join(" ").replaceAll("\n", " ")}\n`);
+    const reply = await this.read();
+    if (reply.error) throw new Error(reply.error);
+    return reply.node_id;
+  }
+
+  async stop() {
+    this.#child.kill();
+    await this.#wait(this.#closed);
+  }
+
+  /** Only a wait keeps Node.js running, so a cluster that nobody stops does not. */
+  async #wait(promise) {
+    const handles = [this.#child, ...this.#child.stdio];
+    if (this.#waits++ === 0) handles.forEach((handle) => handle.ref());
+    try {
+      return await promise;
+    } finally {
+      if (--this.#waits === 0) handles.forEach((handle) => handle.unref());
+    }
+  }
+}
+
+async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds = 60 } = {}) {
+  const overrides = Object.entries(settings).map(([name, value]) => `--override=${name}=${value}`);
+  const supervisor = new Supervisor([`--brokers=${count}`, `--start-timeout=${timeoutSeconds}`, ...overrides]);
+  const ready = await supervisor.read();
+  const brokers = ready.brokers.map((broker) => {
+    const command = (name) => async () => void (await supervisor.call(name, broker.node_id));
+    return {
+      nodeId: broker.node_id,
+      address: broker.address,
+      schemaRegistryUrl: broker.schema_registry_url,
+      consoleUrl: broker.console_url,
+      logFile: broker.log_file,
+      kill: command("kill"),
+      pause: command("pause"),
+      resume: command("resume"),
+      restart: command("restart"),
+    };
+  });
+  return {
+    bootstrapServers: ready.bootstrap_servers,
+    schemaRegistryUrl: brokers.flatMap((broker) => broker.schemaRegistryUrl ?? []).join(","),
+    brokers,
+    leader: async (topic, partition = 0) => brokers[(await supervisor.call("leader", topic, partition)) - 1],
+    stop: () => supervisor.stop(),
+  };
+}
+
+module.exports = { startCluster };

@@ -1,0 +1,138 @@
+"""A real, temporary Vltava cluster for tests. It speaks the Kafka protocol, and its brokers can be killed."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import tempfile
+import threading
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+__all__ = ["Broker", "Cluster", "ClusterError"]
+
+
+class ClusterError(Exception):
+    """The cluster did not start, or could not carry out a command."""
+
+
+@dataclass(frozen=True)
+class Broker:
+    """One broker process. It keeps its addresses across restarts."""
+
+    node_id: int
+    address: str
+    schema_registry_url: str | None
+    console_url: str | None
+    log_file: Path
+    _cluster: Cluster = field(repr=False)
+
+    def kill(self) -> None:
+        """Sends SIGKILL, and waits for the process to exit."""
+        self._cluster._call("kill", self.node_id)
+
+    def pause(self) -> None:
+        """Sends SIGSTOP. The broker's connections stay open, and get no response."""
+        self._cluster._call("pause", self.node_id)
+
+    def resume(self) -> None:
+        """Ends a pause. If no other broker is down, it waits until all replicas are in sync."""
+        self._cluster._call("resume", self.node_id)
+
+    def restart(self) -> None:
+        """Starts the broker on its data, after a clean shutdown if it runs. It waits as `resume` does."""
+        self._cluster._call("restart", self.node_id)
+
+
+class Cluster:
+    """Starts the brokers and waits until they are ready. `stop`, or the end of this process, removes everything.
+
+    `settings` are broker properties. `timeout` limits the start and each later wait, in seconds.
+    """
+
+    def __init__(self, brokers: int = 3, settings: Mapping[str, object] | None = None, timeout: int = 60) -> None:
+        command = [_binary(), "cluster", "--temporary", "--control", f"--brokers={brokers}"]
+        command += [f"--start-timeout={timeout}", *(f"--override={it}={to}" for it, to in _properties(settings))]
+        self._lock = threading.Lock()
+        self._is_interrupted = False
+        self._errors = tempfile.TemporaryFile("a+", errors="replace")
+        self._process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors, encoding="utf-8"
+        )
+        try:
+            ready = self._read()
+        except BaseException:
+            self.stop()
+            raise
+        self.bootstrap_servers: str = ready["bootstrap_servers"]
+        self.brokers: list[Broker] = [
+            Broker(it["node_id"], it["address"], it["schema_registry_url"], it["console_url"], Path(it["log_file"]), self)
+            for it in ready["brokers"]
+        ]
+
+    @property
+    def schema_registry_url(self) -> str:
+        """The registries of all brokers, separated by commas, as `schema.registry.url` takes them."""
+        return ",".join(broker.schema_registry_url for broker in self.brokers if broker.schema_registry_url)
+
+    def leader(self, topic: str, partition: int = 0) -> Broker:
+        """Waits until a broker that is neither killed nor paused leads the partition."""
+        return self.brokers[self._call("leader", topic, partition) - 1]
+
+    def stop(self) -> None:
+        """Ends the brokers and removes their data."""
+        self._process.terminate()
+        self._process.wait()
+        for stream in (self._process.stdin, self._process.stdout, self._errors):
+            with suppress(BrokenPipeError):
+                if stream:
+                    stream.close()
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _call(self, *words: object) -> int:
+        line = " ".join(map(str, words)).replace("\n", " ")
+        with self._lock:
+            if self._errors.closed or not self._process.stdin:
+                raise ClusterError("the cluster has been stopped")
+            if self._is_interrupted:
+                # The reply to a command that an exception has interrupted.
+                self._read()
+            self._is_interrupted = True
+            with suppress(BrokenPipeError):
+                print(line, file=self._process.stdin, flush=True)
+            reply = self._read()
+            self._is_interrupted = False
+        if "error" in reply:
+            raise ClusterError(reply["error"])
+        return int(reply["node_id"])
+
+    def _read(self) -> Any:
+        if self._process.stdout and (line := self._process.stdout.readline()):
+            return json.loads(line)
+        code = self._process.wait()
+        self._errors.seek(0)
+        raise ClusterError(f"the cluster has exited with code {code}:\n{self._errors.read()}")
+
+
+def _properties(settings: Mapping[str, object] | None) -> list[tuple[str, object]]:
+    return [(name, str(value).lower() if isinstance(value, bool) else value) for name, value in (settings or {}).items()]
+
+
+def _binary() -> str:
+    """`VLTAVA_BINARY`, or else the program that this package has installed."""
+    if named := os.environ.get("VLTAVA_BINARY"):
+        return named
+    for file in metadata.files("vltava-cluster") or []:
+        if file.name == "vltava" and os.path.exists(file.locate()):
+            return str(file.locate())
+    raise ClusterError("the package's program is missing; install it again, or set VLTAVA_BINARY")
