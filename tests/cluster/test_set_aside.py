@@ -12,7 +12,7 @@ from harness import doctor, log_files
 from harness.history import EAGER, read_all
 from harness.processes import REPLICATED, binary, wait_for
 from harness.startup import command
-from harness.topics import create_topic
+from harness.topics import consume, create_topic
 
 FREQUENT_SWEEPS = {"log_retention_check_interval_ms": "100"}
 DAMAGE = {
@@ -296,7 +296,7 @@ def test_a_transaction_whose_marker_is_lost_does_not_get_the_next_ones_outcome(m
         producer.produce("ledger", b"x")
         producer.flush(60)
         end(60)
-    wait_for("the last marker", lambda: len(read_all(cluster.bootstrap, "ledger", 1)) == 2)
+    consume(cluster, "ledger", at_least=2)
     cluster.stop()
     batches = [batch for _, batch in log_files.batches(cluster.broker(1).data / "ledger-0")]
     files = {0: batches[:3], 4: batches[4:]}

@@ -67,7 +67,8 @@ def test_data_in_the_previous_default_directory_is_found(compose, tmp_path):
 
 @pytest.mark.parametrize("image", ["vltava", "vltava:minimal"])
 def test_advertised_listeners_are_bound_and_tools_run_as_commands(compose, tmp_path, image):
-    project = compose(compose_file(tmp_path, image=image, environment=CONFLUENT | {"KAFKA_CREATE_TOPICS": "listed:2:1"}))
+    environment = CONFLUENT | {"KAFKA_CREATE_TOPICS": "listed:2:1"}
+    project = compose(compose_file(tmp_path, image=image, environment=environment))
     project.wait_ready("kafka")
     check_round_trip(BOOTSTRAP)
     assert "this broker runs alone" in project.run("logs", "--no-color", "kafka")

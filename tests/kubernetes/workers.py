@@ -97,7 +97,7 @@ class Workers:
 
 
 def open_sink_file(pod: dict[str, Any]) -> TextIO:
-    """Opens the pod's `SINK_FILE` on the node, since an image may have no program to read it. Creates it if necessary."""
+    """Opens the pod's `SINK_FILE` on the node, since an image may lack a shell. Creates it if necessary."""
     mounts = json.loads(run("ctr", "--namespace=k8s.io", "containers", "info", container_id(pod)))["Spec"]["mounts"]
     directory = next(mount["source"] for mount in mounts if mount["destination"] == str(SINK_FILE.parent))
     path = Path(directory, SINK_FILE.name)

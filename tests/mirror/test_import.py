@@ -306,13 +306,17 @@ def test_the_progress_of_share_groups_is_left_behind_only_on_request(new_kafka, 
 @pytest.mark.long
 def test_gaps_of_a_topic_that_is_no_longer_compacted_are_the_operators_choice(new_kafka, take_over):
     kafka = new_kafka().start()
-    fill(kafka)
+    create_topic(kafka, "table", segment_bytes=str(1 << 20))
+    # Each segment ends with a record that the next one overwrites.
+    pairs = [[{"key": b"%d" % step, "value": b"x" * 700_000}, {"key": b"again", "value": b"y"}] for step in range(4)]
+    produce(kafka, "table", [record for pair in pairs for record in pair], batch_num_messages=1)
+    run(kafka, "configs set topic table cleanup.policy=compact")
+    wait_for("compaction", lambda: len(values(kafka, "table")) <= 6, TIMEOUT, 0.5)
     run(kafka, "configs set topic table cleanup.policy=delete")
+    before = values(kafka, "table")
     kafka.stop()
     # As on a replica that has copied the log since.
     (kafka.brokers[0].data / "cleaner-offset-checkpoint").write_text("0\n0\n")
-    before = values(kafka.start(), "table")
-    kafka.stop()
     originals = checksums(kafka)
     assert re.search("table-0 lacks offsets .* add missing-records", refusal(take_over(kafka).brokers[0]))
     assert checksums(kafka) == originals
@@ -327,12 +331,13 @@ def test_an_unfinished_reassignment_is_refused_until_kafka_cancels_it(new_kafka,
     kafka = new_kafka(brokers=2, separate_controller=True).start()
     tool = ["--bootstrap-server", kafka.brokers[0].address]
     run_vltava("kafka-topics", *tool, "--create", "--topic", "orders", "--replica-assignment", "1")
-    produce(kafka, "orders", [{"value": b"x"}])
-    kafka.brokers[1].stop()
     plan = tmp_path / "plan.json"
     plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}]}))
     tool += ["--reassignment-json-file", plan]
-    run_vltava("kafka-reassign-partitions", *tool, "--execute")
+    # The throttle keeps the new replica out of the ISR.
+    produce(kafka, "orders", [{"value": b"x" * 900_000}] * 8)
+    run_vltava("kafka-reassign-partitions", *tool, "--execute", "--throttle", "1")
+    kafka.brokers[1].stop()
     running = [kafka.brokers[0], *kafka.controllers]
     for node in running:
         node.stop()
@@ -345,10 +350,11 @@ def test_an_unfinished_reassignment_is_refused_until_kafka_cancels_it(new_kafka,
     assert checksums(kafka) == originals
     for node in running:
         node.start()
-    wait_for("Kafka", lambda: run_vltava("kafka-reassign-partitions", *tool, "--cancel", code=None).returncode == 0, 120)
+    cancel = ["kafka-reassign-partitions", *tool, "--cancel", "--preserve-throttles"]
+    wait_for("Kafka", lambda: run_vltava(*cancel, code=None).returncode == 0, 120)
     for node in running:
         node.stop()
-    assert values(take_over(kafka).start(), "orders") == [(0, None, b"x")]
+    assert len(values(take_over(kafka).start(), "orders")) == 8
 
 
 @pytest.mark.long

@@ -105,7 +105,8 @@ def test_commands_get_one_reply_each_and_brokers_keep_their_addresses(tmp_path):
 
 
 def test_a_start_that_fails_names_the_cause_and_leaves_nothing(tmp_path):
-    for directory, options, cause in [(tmp_path, ["--override=vltava.x=1"], "vltava.x"), (tmp_path / "no", [], "TMPDIR")]:
+    cases = [(tmp_path, ["--override=vltava.x=1"], "vltava.x"), (tmp_path / "absent", [], "TMPDIR")]
+    for directory, options, cause in cases:
         done = run_vltava("cluster", "--temporary", *options, code=1, env=os.environ | {"TMPDIR": str(directory)})
         assert cause in done.stderr and not list(tmp_path.iterdir())
 

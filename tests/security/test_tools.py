@@ -99,7 +99,8 @@ def test_credentials_also_come_from_librdkafka_names_and_jaas_files(every_login,
 ])
 def test_a_wrong_password_is_reported_and_not_retried(every_login, tmp_path, line):
     wrong = {"sasl.jaas.config": jaas("SCRAM-SHA-512", "alice").replace("alice-secret", "wrong-secret")}
-    file = write_properties(tmp_path / "client.properties", every_login.properties("SCRAM-SHA-512") | wrong | LONG_TIMEOUTS)
+    properties = every_login.properties("SCRAM-SHA-512") | wrong | LONG_TIMEOUTS
+    file = write_properties(tmp_path / "client.properties", properties)
     error = run(f"{line} --bootstrap-server {every_login.bootstrap} --command-config {file}", "record\n", code=1)
     assert "the broker refused the SASL login" in error and "invalid credentials" in error
     assert "wrong-secret" not in error

@@ -99,7 +99,8 @@ def test_an_import_leaves_kafkas_tiered_segments_behind_only_on_request(kafka):
     kafka.stop()
     first_local = min(int(path.stem) for path in (kafka.brokers[0].data / "orders-0").glob("*.log"))
     originals, local = checksums(kafka), {"remote_log_storage_system_enable": "false"}
-    assert "topic orders is tiered. To go on without that, add tiered-segments" in refusal(successor(kafka, **local).brokers[0])
+    refused = refusal(successor(kafka, **local).brokers[0])
+    assert "topic orders is tiered. To go on without that, add tiered-segments" in refused
     assert checksums(kafka) == originals
     with running(successor(kafka, vltava_import_leave_behind="tiered-segments", **local)) as vltava:
         expected = [(number, b"%d" % number * (MIB // 3)) for number in range(first_local, 10)]

@@ -57,7 +57,7 @@ class Cluster:
 
     def __init__(self, brokers: int = 3, settings: Mapping[str, object] | None = None, timeout: int = 60) -> None:
         command = [_binary(), "cluster", "--temporary", "--control", f"--brokers={brokers}"]
-        command += [f"--start-timeout={timeout}", *(f"--override={it}={to}" for it, to in _properties(settings))]
+        command += [f"--start-timeout={timeout}", *(_override(*setting) for setting in (settings or {}).items())]
         self._lock = threading.Lock()
         self._is_interrupted = False
         self._errors = tempfile.TemporaryFile("a+", errors="replace")
@@ -71,7 +71,9 @@ class Cluster:
             raise
         self.bootstrap_servers: str = ready["bootstrap_servers"]
         self.brokers: list[Broker] = [
-            Broker(it["node_id"], it["address"], it["schema_registry_url"], it["console_url"], Path(it["log_file"]), self)
+            Broker(
+                it["node_id"], it["address"], it["schema_registry_url"], it["console_url"], Path(it["log_file"]), self
+            )
             for it in ready["brokers"]
         ]
 
@@ -124,8 +126,8 @@ class Cluster:
         raise ClusterError(f"the cluster has exited with code {code}:\n{self._errors.read()}")
 
 
-def _properties(settings: Mapping[str, object] | None) -> list[tuple[str, object]]:
-    return [(name, str(value).lower() if isinstance(value, bool) else value) for name, value in (settings or {}).items()]
+def _override(name: str, value: object) -> str:
+    return f"--override={name}={str(value).lower() if isinstance(value, bool) else value}"
 
 
 def _binary() -> str:
