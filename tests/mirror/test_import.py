@@ -186,6 +186,7 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     for node in kafka.brokers:
         (kept,) = directories(node)[0].glob("vltava-reverted-*/data")
         run_vltava("log", "verify", kept)
+        assert '"value":"later"' in run_vltava("set-aside", "export", kept / "ledger-0").stdout
 
 
 @pytest.mark.long

@@ -61,6 +61,8 @@ pub struct KafkaLog {
     /// By base offset, each segment's file and its size. Never empty.
     pub segments: BTreeMap<Offset, (PathBuf, u64)>,
     pub(super) log_start_offset: Offset,
+    /// The checkpoint's entry, which is current only after a clean shutdown.
+    stopped_start_offset: Option<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
     pub(super) cleaned_below: Option<Offset>,
@@ -80,6 +82,7 @@ impl KafkaDirectory {
         };
         let (starts, recovery_points) = (checkpoint(LOG_START_CHECKPOINT)?, checkpoint(RECOVERY_POINT_CHECKPOINT)?);
         let (high_watermarks, cleaned) = (checkpoint(HIGH_WATERMARK_CHECKPOINT)?, checkpoint(CLEANER_CHECKPOINT)?);
+        let is_clean = entries.contains_key(CLEAN_SHUTDOWN_FILE);
         let (mut logs, mount_point) = (vec![], fs::mount_point(&self.path));
         for (name, directory) in &entries {
             if strip_unique_suffix(name, FUTURE_SUFFIX).is_some() {
@@ -103,6 +106,7 @@ impl KafkaDirectory {
             logs.push(KafkaLog {
                 // Kafka omits one that is the first segment's base offset.
                 log_start_offset: starts.get(&partition).unwrap_or_default().max(first),
+                stopped_start_offset: starts.get(&partition).filter(|_| is_clean),
                 recovery_point: recovery_points.get(&partition).unwrap_or_default(),
                 high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
                 cleaned_below: cleaned.get(&partition),
@@ -111,20 +115,19 @@ impl KafkaDirectory {
                 segments,
             });
         }
-        let (is_clean, metadata_log) =
-            (entries.contains_key(CLEAN_SHUTDOWN_FILE), entries.get(METADATA_TOPIC_DIRECTORY).cloned());
+        let metadata_log = entries.get(METADATA_TOPIC_DIRECTORY).cloned();
         Ok(Contents { identity, is_clean, metadata_log, logs })
     }
 }
 
 impl KafkaLog {
-    /// The first offsets that the log lacks, unless its cleaner checkpoint explains that. Either the topic is or was
+    /// The first offsets that the log lacks, and that its cleaner checkpoint does not explain. Either the topic is or was
     /// compacted, or a segment is lost.
     pub fn unexplained_gap(&self) -> Result<Option<Range<Offset>>, StorageError> {
-        if self.cleaned_below.is_some() {
-            return Ok(None);
-        }
-        Ok(self.gaps()?.into_iter().find(|gap| self.log_start_offset < gap.end))
+        let lost_start =
+            self.stopped_start_offset.map(|start| start..self.log_start_offset).filter(|it| !it.is_empty());
+        let explained_below = self.log_start_offset.max(self.cleaned_below.unwrap_or_default());
+        Ok(lost_start.or(self.gaps()?.into_iter().find(|gap| explained_below < gap.end)))
     }
 
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.

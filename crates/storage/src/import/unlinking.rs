@@ -13,11 +13,15 @@ use super::{KafkaDirectory, files_below, list};
 use crate::error::AtPath;
 use crate::log_dir::{LOG_START_CHECKPOINT, name_of, split_log_file};
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, file_path};
+use crate::tail::RESERVE_FILE;
 use crate::{OffsetCheckpoint, PartitionName, StorageError};
 
 impl KafkaDirectory {
     /// It can be repeated after an interruption.
     pub(super) fn unlink(&self) -> Result<(), StorageError> {
+        // It leaves space for the rest of the revert.
+        let reserve = self.path.join(RESERVE_FILE);
+        fs::remove_if_present(&reserve).at(&reserve)?;
         let originals = files_below(vec![self.originals()])?;
         let originals = BTreeSet::from_iter(originals.iter().filter_map(|(_, metadata)| fs::file_id(metadata)));
         let mut links = files_below(self.own_entries()?)?;
@@ -51,7 +55,10 @@ impl KafkaDirectory {
                 earlier.extend(suffixes.map(|suffix| file_path(directory, base, suffix)));
             }
         }
-        checkpoint.update(starts)?;
+        match checkpoint.update(starts) {
+            Err(error) if error.is_full() => return Ok(()),
+            updated => updated?,
+        }
         earlier.iter().try_for_each(|path| fs::remove_if_present(path).at(path))
     }
 }

@@ -75,10 +75,17 @@ async fn recovery_truncation_and_appends_leave_kafkas_files_unchanged() {
 
 #[test]
 fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
-    for (checkpoint, expected) in [("other", Some(2..4)), ("cleaner-offset", None), ("log-start-offset", None)] {
+    for (checkpoint, offset, expected) in [
+        ("other", 6, Some(4..6)),
+        ("cleaner-offset", 6, None),
+        ("cleaner-offset", 4, Some(4..6)),
+        ("log-start-offset", 6, None),
+        ("log-start-offset", 1, Some(1..2)),
+    ] {
         let root = tempfile::tempdir().expect("a temporary directory");
-        write_kafka(root.path(), &[(0, &[0]), (4, &[4]), (6, &[])], true);
-        fs::write(root.path().join(format!("{checkpoint}-checkpoint")), "0\n1\norders 0 4\n").expect("written");
+        write_kafka(root.path(), &[(2, &[2]), (6, &[6]), (8, &[])], true);
+        let text = format!("0\n1\norders 0 {offset}\n");
+        fs::write(root.path().join(format!("{checkpoint}-checkpoint")), text).expect("written");
         let originals = files(&root.path().join("orders-0"));
         let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
         let gap = contents.logs[0].unexplained_gap().expect("readable");
