@@ -68,8 +68,11 @@ pub(super) fn resume(draft: &mut Draft<'_>, topic_id: TopicId, skips_damaged: bo
     for (partition, restore) in remote.restores_of(topic_id) {
         if restore.state != state && !matches!(restore.state, RestoreState::Finished { .. }) {
             set(draft, partition, Restore { state: state.clone(), ..*restore });
-            // Fences a copy that follows the former choice.
-            bump_leader_epoch(draft, partition);
+            // Fences a copy that follows the former choice. Without a leader there is none, and a new epoch would end the
+            // wait for the first election after a recovery.
+            if draft.image.partition(topic_id, partition.partition).is_some_and(|it| it.leader.is_some()) {
+                bump_leader_epoch(draft, partition);
+            }
         }
     }
 }

@@ -88,3 +88,16 @@ fn only_the_current_attempt_finishes_a_restore() {
     assert_eq!(*leader_epoch, cluster.image.partition(TOPIC, PartitionIndex(0)).unwrap().leader_epoch);
     assert_eq!(*missing, [(Offset(10), Offset(20))]);
 }
+
+#[test]
+fn a_resumed_restore_keeps_the_epoch_of_a_partition_that_awaits_its_first_election() {
+    let mut cluster = Cluster::new();
+    cluster.begin(|_| ()).unwrap();
+    cluster.image = crate::recovery::Recovery::default().image(&cluster.image).unwrap();
+    let epoch = |cluster: &Cluster| cluster.image.partition(TOPIC, PARTITION.partition).unwrap().leader_epoch;
+    let before = epoch(&cluster);
+    let resume = RemoteChange::ResumeRestore { topic_id: TOPIC, skips_damaged: true };
+    let records = cluster.controller.change_remote(&cluster.image, &resume).records;
+    cluster.image.replay_all(&records);
+    assert_eq!((records.is_empty(), epoch(&cluster)), (false, before));
+}
