@@ -288,7 +288,8 @@ impl Redrive<'_> {
                 return Ok(Err(cause));
             }
         }
-        let restored = sources.restore(admin, letter, partition, *offset).await?;
+        let restored =
+            sources.restore(admin, letter, partition, *offset, request.allowed_topics.contains(topic)).await?;
         Ok(restored.map(|record| match other_topic {
             Some(to) => ProducerRecord { topic: to.clone(), partition: None, ..record },
             None => record,
