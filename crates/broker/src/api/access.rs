@@ -223,7 +223,13 @@ impl<'a> AccessContext<'a> {
         }))
     }
 
-    pub(super) const fn origin(&self) -> audit::Origin<'a> {
+    pub(super) fn record_change(&self, change: &Change) {
+        if self.broker.is_audited {
+            audit::record_change(self.origin(), change);
+        }
+    }
+
+    const fn origin(&self) -> audit::Origin<'a> {
         audit::Origin {
             connection: self.request.connection,
             client_id: self.request.client_id,

@@ -9,7 +9,6 @@ use vltava_security::{AUDIT, Principal};
 use vltava_types::ErrorCode;
 
 use crate::api::ConnectionInfo;
-use crate::api::access::AccessContext;
 
 /// Emits an event about a request. The rate limit is per call site, so one kind of event cannot crowd out another.
 macro_rules! event {
@@ -55,7 +54,7 @@ impl<'a> PendingChange<'a> {
 
     pub(super) fn finish(mut self, changes: &[Change]) {
         self.is_finished = true;
-        changes.iter().for_each(|change| emit_change(self.origin, change));
+        changes.iter().for_each(|change| record_change(self.origin, change));
     }
 }
 
@@ -67,13 +66,7 @@ impl Drop for PendingChange<'_> {
     }
 }
 
-pub(super) fn record_change(context: &AccessContext<'_>, change: &Change) {
-    if context.broker.is_audited {
-        emit_change(context.origin(), change);
-    }
-}
-
-fn emit_change(origin: Origin<'_>, change: &Change) {
+pub(super) fn record_change(origin: Origin<'_>, change: &Change) {
     let description = change.description.as_str();
     if change.error_code == ErrorCode::None.code() {
         event!(origin, change = description, outcome = "OK", "changed");

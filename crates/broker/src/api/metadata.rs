@@ -18,7 +18,7 @@ use vltava_types::{BrokerId, ErrorCode, PartitionIndex, TopicId};
 use crate::Broker;
 use crate::api::RequestContext;
 use crate::api::access::{Access, AccessContext};
-use crate::api::audit::{self, Change};
+use crate::api::audit::Change;
 use crate::api::create_topics::authorize_creation;
 use crate::api::list_partition_reassignments::hide_new_replicas;
 use crate::api::routing::{image_after_failover, presumed_fenced};
@@ -182,10 +182,7 @@ fn audit_creation(
     for name in names {
         let missing = refused.get(name).copied().unwrap_or(ErrorCode::RequestTimedOut);
         let error_code = image.topic_id(name).map_or(missing, |_| ErrorCode::None).code();
-        audit::record_change(
-            context,
-            &Change { description: format!("create topic {name} automatically"), error_code },
-        );
+        context.record_change(&Change { description: format!("create topic {name} automatically"), error_code });
     }
 }
 
