@@ -1,6 +1,7 @@
 # A tag such as v0.1.4 drafts a release with the artifacts of `cargo xtask release` for x86-64 and Arm Linux and for macOS,
 # once CI and the long suites have passed on its commit. If the repository variable PUBLISH is `true`, it also publishes the
-# packages and the images. PyPI and npm must trust this workflow and its environment `release`.
+# packages and the images. PyPI and npm must trust this workflow and its environment `release`, whose required
+# reviewers approve the publication.
 # Checked with actionlint. It has not run on GitHub yet.
 name: Release
 
@@ -106,10 +107,15 @@ jobs:
           docker buildx imagetools create --tag={"$image:$version-minimal","$image:minimal"} "$image:$version-minimal-"{x86_64,aarch64}
       - run: mkdir dist && cp assets/*.whl dist
       - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: true
       - uses: actions/setup-node@v4
         with:
           node-version: 24
       - name: Publish one npm package with the binaries of all platforms
         run: |
           for package in assets/vltava-cluster-*.tgz; do tar -xzf "$package"; done
-          npm publish ./package
+          cd package
+          # The registry compares it with the provenance.
+          npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+          npm publish

@@ -178,9 +178,10 @@ def test_a_registry_refuses_apache_kafka(tmp_path, request):
 
 def test_the_advice_for_redpandas_command_gives_the_same_listeners(check):
     done = run_vltava(
-        "redpanda", "start", "--smp 1", "--kafka-addr internal://0.0.0.0:9092,external://0.0.0.0:19092",
+        "redpanda", "start", "--smp 1", "--kafka-addr internal://0.0.0.0:9092, external://0.0.0.0:19092",
         "--advertise-kafka-addr=internal://redpanda:9092,external://localhost:19092",
-        "--schema-registry-addr", "internal://0.0.0.0:8081", code=1)
+        "--schema-registry-addr", "internal://0.0.0.0:8081,external://0.0.0.0:18081", code=1)
+    assert "18081:8081" in done.stderr
     found = settings(check(dict(re.findall(r"(KAFKA_\w+): (\S+)", done.stderr))))
     assert found["advertised.listeners"] == "INTERNAL://redpanda:9092,EXTERNAL://localhost:19092"
     assert found["vltava.schema.registry.listener"] == "0.0.0.0:8081"

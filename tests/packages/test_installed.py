@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.processes import wait_for
+
 PAGE = Path(__file__).parents[2] / "docs/develop/testing.md"
 
 
@@ -44,6 +46,7 @@ def test_the_wheel_passes_the_example(project):
     run("venv/bin/pip", "install", "--no-compile", package("*.whl"), "pytest==9.2.0", "confluent-kafka==2.16.1")
     (directory / "test_failover.py").write_text(block("python"))
     (directory / "test_errors.py").write_text("""
+import gc, socket, time
 import pytest
 from vltava_cluster import Cluster, ClusterError
 
@@ -57,9 +60,16 @@ def test_errors_name_their_cause(vltava):
         vltava.brokers[0].kill()
     with pytest.raises(ClusterError, match="vltava.unknown"):
         Cluster(settings={"vltava.unknown": 1})
+
+def test_a_cluster_needs_no_reference_and_warns_of_a_typo():
+    with pytest.warns(UserWarning, match="num.partitions"):
+        host, port = Cluster(1, {"num.partition": 6}, 60.0).bootstrap_servers.split(":")
+    gc.collect()
+    time.sleep(0.5)
+    socket.create_connection((host, port)).close()
 """)
-    assert "2 passed" in run("venv/bin/pytest", "--strict-markers", "-Werror", TMPDIR=str(directory / "tmp"))
-    assert not list(directory.glob("tmp/vltava-*"))
+    assert "3 passed" in run("venv/bin/pytest", "--strict-markers", "-Werror", TMPDIR=str(directory / "tmp"))
+    wait_for("the removal", lambda: not list(directory.glob("tmp/vltava-*")))
     assert run("venv/bin/vltava", "--version").startswith("vltava ")
 
 

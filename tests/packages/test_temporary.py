@@ -72,6 +72,14 @@ def test_nothing_is_left_behind_however_it_ends(tmp_path, end):
         assert_nothing_is_left(tmp_path)
 
 
+def test_a_cluster_whose_parent_exits_at_once_does_not_stay(tmp_path):
+    script = '(sleep 0.2; exec "$0" cluster --temporary) &'
+    done = subprocess.run(["sh", "-c", script, binary()], cwd=tmp_path, env=os.environ | {"TMPDIR": str(tmp_path)},
+                          capture_output=True, text=True, start_new_session=True, timeout=60, check=True)
+    assert "has exited already" in done.stderr
+    assert_nothing_is_left(tmp_path)
+
+
 def test_twenty_run_side_by_side(tmp_path):
     with ExitStack() as stack:
         processes = [stack.enter_context(started(tmp_path, "--temporary", "--start-timeout=240")) for _ in range(20)]

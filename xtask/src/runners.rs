@@ -255,7 +255,9 @@ pub fn packages(selection: &Selection) -> anyhow::Result<()> {
         std::fs::remove_dir_all(&output)?;
     }
     std::fs::create_dir_all(&output)?;
-    crate::packages::build(&build_for_tests()?, &output)?;
+    // Its symbols would double the time of compressing it.
+    run(Command::new("strip").arg(build_for_tests()?).arg("-o").arg(output.join("vltava")))?;
+    crate::packages::build(&output.join("vltava"), &output)?;
     run(process_tests("packages", selection)?.env("VLTAVA_PACKAGES", output))
 }
 

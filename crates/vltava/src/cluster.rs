@@ -14,13 +14,12 @@ mod registry;
 mod secure;
 pub mod temporary;
 
-use std::io::{PipeWriter, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use rustix::process::getppid;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use vltava_cli::bootstrap::local_cluster::CLIENT_PROPERTIES;
@@ -51,7 +50,7 @@ pub fn run(mut arguments: ClusterArguments) -> anyhow::Result<()> {
     if !arguments.temporary {
         return run_in(&arguments, None, std::future::pending());
     }
-    let parent_exit = temporary::parent_exit(getppid());
+    let parent_exit = temporary::parent_exit()?;
     // The registries' ports follow the others.
     let reservation = ports::reserve(arguments.host, 4 * arguments.brokers)?;
     let directory = temporary::Directory::create()?;
@@ -64,7 +63,7 @@ pub fn run(mut arguments: ClusterArguments) -> anyhow::Result<()> {
 /// Runs the cluster until a signal or `end`. Each broker holds `lease`.
 fn run_in(
     arguments: &ClusterArguments,
-    lease: Option<&Arc<PipeWriter>>,
+    lease: Option<&Arc<temporary::Lease>>,
     end: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     // Bad arguments are reported before any file is written.
@@ -171,6 +170,8 @@ async fn announce(arguments: &ClusterArguments, brokers: &[Broker]) {
         })
     };
     let described: Vec<Value> = brokers.iter().map(describe).collect();
+    let warnings = brokers[0].plan.warnings(&arguments.overrides);
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let line = if arguments.control || arguments.output == ClusterOutput::Json {
         let data_dir = std::path::absolute(&arguments.data_dir).unwrap_or_else(|_| arguments.data_dir.clone());
         let cluster = json!({
@@ -178,6 +179,7 @@ async fn announce(arguments: &ClusterArguments, brokers: &[Broker]) {
             "data_dir": data_dir.display().to_string(),
             "client_properties": arguments.secure.then(|| data_dir.join(CLIENT_PROPERTIES).display().to_string()),
             "brokers": described,
+            "warnings": warnings,
         });
         cluster.to_string()
     } else {

@@ -26,12 +26,13 @@ class Supervisor {
   #waits = 0;
 
   constructor(options) {
-    const child = spawn(binary(), ["cluster", "--temporary", "--control", ...options]);
+    // Detached, it survives a Ctrl-C that this process handles.
+    const child = spawn(binary(), ["cluster", "--temporary", "--control", ...options], { detached: true });
     this.#child = child;
     this.#lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
     this.#closed = new Promise((resolve) => child.on("close", resolve));
     const note = (text) => (this.#errors = `${this.#errors}${text}`.slice(-MAX_ERROR_CHARACTERS));
-    child.on("error", note);
+    child.on("error", (error) => note(error.code === "ENOENT" ? `${error}. The program needs glibc, which Alpine lacks.` : error));
     child.stderr.on("data", note);
     // The next read reports that the process has exited.
     child.stdin.on("error", () => {});
@@ -72,8 +73,10 @@ class Supervisor {
 
 async function startCluster({ brokers: count = 3, settings = {}, timeoutSeconds = 60 } = {}) {
   const overrides = Object.entries(settings).map(([name, value]) => `--override=${name}=${value}`);
-  const supervisor = new Supervisor([`--brokers=${count}`, `--start-timeout=${timeoutSeconds}`, ...overrides]);
+  const timeout = `--start-timeout=${Math.ceil(timeoutSeconds)}`;
+  const supervisor = new Supervisor([`--brokers=${count}`, timeout, ...overrides]);
   const ready = await supervisor.read();
+  ready.warnings.forEach((warning) => process.emitWarning(warning));
   const brokers = ready.brokers.map((broker) => {
     const command = (name) => async () => void (await supervisor.call(name, broker.node_id));
     return {

@@ -8,6 +8,9 @@ use vltava_types::TopicId;
 
 use crate::{ClusterImage, ImageMap};
 
+/// Logs that a cluster has or will need, although the image may not list them.
+const RESERVED: [&str; 4] = ["__cluster_metadata", "__consumer_offsets", "__transaction_state", "_schemas"];
+
 /// An index of topic names. Each lookup first applies the differences to its image, so the result depends on that image alone.
 #[derive(Debug, Default)]
 pub(super) struct NameCollisions {
@@ -24,6 +27,10 @@ impl NameCollisions {
 
     /// The first topic of the image that collides with this name.
     pub(super) fn collision(&mut self, image: &ClusterImage, name: &str) -> Option<&str> {
+        let differs_by_case = |reserved: &&str| *reserved != name && reserved.eq_ignore_ascii_case(name);
+        if let Some(reserved) = RESERVED.into_iter().find(differs_by_case).filter(|_| self.ignores_case) {
+            return Some(reserved);
+        }
         let first = (self.fold(name)?, String::new());
         self.update(image);
         let similar = self.names.range(&first..).take_while(|(folded, _)| *folded == first.0);

@@ -63,10 +63,13 @@ impl Broker {
             .arg(format!("--log-max-files={}", plan.rotation.log_max_files))
             .args(plan.registry.map(|address| format!("--override={}={address}", registry::SETTING)))
             .stdin(Stdio::null())
-            .stdout(plan.lease.as_ref().map_or(Ok(Stdio::null()), |lease| lease.try_clone().map(Stdio::from))?)
+            .stdout(Stdio::null())
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
+        if let Some(lease) = &plan.lease {
+            command.stdout(lease.pipe.try_clone()?).process_group(lease.process_group);
+        }
         if std::env::var_os("VLTAVA_LOG_FORMAT").is_none() {
             command.env("VLTAVA_LOG_FORMAT", "human");
         }

@@ -91,7 +91,7 @@ async fn wait_until_in_sync(brokers: &[Broker], security: &Security, deadline: I
             if topics.is_ok() && partitions.all(|it| it.isr_nodes.len() == it.replica_nodes.len()) {
                 break;
             }
-            ensure!(Instant::now() < deadline, "the replicas were not in sync in time; see --start-timeout");
+            ensure!(Instant::now() < deadline, "the replicas were not in sync within the timeout");
             sleep(POLL_INTERVAL).await;
         }
     }

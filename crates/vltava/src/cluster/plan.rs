@@ -1,11 +1,11 @@
 //! The settings and files of each broker of a local cluster.
 
-use std::io::PipeWriter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use vltava_broker::config::BrokerConfig;
 use vltava_cli::bootstrap::local_cluster::{broker_directory, http_port};
 
 use super::secure::Secrets;
@@ -32,11 +32,19 @@ pub struct Plan {
     pub(super) rotation: Rotation,
     /// Whether the properties hold a password.
     pub(super) is_secret: bool,
-    /// See [`temporary::Directory::lease`].
-    pub(super) lease: Option<Arc<PipeWriter>>,
+    pub(super) lease: Option<Arc<temporary::Lease>>,
 }
 
 impl Plan {
+    /// What the broker logs about these overrides, such as a mistyped name.
+    pub(super) fn warnings(&self, overrides: &[String]) -> Vec<String> {
+        let properties = vltava_cli::properties::parse(&self.properties).unwrap_or_default();
+        let Ok(read) = BrokerConfig::from_properties(&properties, "localhost") else { return vec![] };
+        let names = Vec::from_iter(overrides.iter().filter_map(|pair| Some(split_override(pair).ok()?.0)));
+        let warnings = read.warnings.iter().map(ToString::to_string);
+        warnings.filter(|warning| names.iter().any(|name| warning.contains(name))).collect()
+    }
+
     /// Only the ports for clients and for the quorum are fixed. Commands find the HTTP listener in the properties.
     pub(super) async fn avoid_taken_ports(&mut self) -> anyhow::Result<()> {
         if let Some(address) = &mut self.registry {

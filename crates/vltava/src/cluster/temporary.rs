@@ -11,9 +11,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use rustix::process::{Pid, getppid};
-use vltava_host::{fs, random};
+use anyhow::{Context as _, bail, ensure};
+use rustix::process::{Pid, Signal, getpgrp, getpid, getppid, kill_current_process_group};
+use tokio::signal::unix::{SignalKind, signal};
+use vltava_host::{fs, random, task};
 
 use crate::signals::Signals;
 
@@ -32,9 +33,16 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Directory {
     pub path: PathBuf,
-    /// The directory stays while any process holds this.
-    pub lease: Arc<PipeWriter>,
+    pub lease: Arc<Lease>,
     janitor: Child,
+}
+
+/// Ties a broker to the janitor.
+pub struct Lease {
+    /// The directory stays while any process holds it.
+    pub pipe: PipeWriter,
+    /// The janitor ends its members if the supervisor is killed.
+    pub process_group: i32,
 }
 
 impl Directory {
@@ -49,7 +57,8 @@ impl Directory {
             let error = String::from_utf8_lossy(&janitor.wait_with_output()?.stderr).into_owned();
             bail!("{}", error.trim().trim_start_matches("vltava: "));
         };
-        Ok(Self { path: path.into(), lease: Arc::new(writer), janitor })
+        let lease = Arc::new(Lease { pipe: writer, process_group: janitor.id().cast_signed() });
+        Ok(Self { path: path.into(), lease, janitor })
     }
 
     /// Returns once the directory is gone. The brokers must have exited, and their plans must have been dropped.
@@ -63,20 +72,44 @@ impl Directory {
 
 /// Prints the path of a new directory, and removes that directory at the end of standard input.
 pub fn run_janitor() -> anyhow::Result<()> {
-    // A signal to all of Vltava's processes must not end this one first.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let _signals = runtime.block_on(async { Signals::new() })?;
-    let path = std::path::absolute(std::env::temp_dir())?.join(format!("vltava-{:016x}", random::u64()));
-    let created = std::fs::DirBuilder::new().mode(0o700).create(&path);
-    created.with_context(|| format!("cannot create {}; TMPDIR chooses its place", path.display()))?;
-    let _ = writeln!(std::io::stdout(), "{}", path.display());
-    let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
-    Ok(fs::remove_dir_all(&path)?)
+    ensure!(getpgrp() == getpid(), "only `vltava cluster --temporary` runs this command");
+    let supervisor = getppid();
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        // A signal to all of the cluster's processes must not end this one.
+        let _handlers = (Signals::new()?, signal(SignalKind::hangup())?);
+        let path = std::path::absolute(std::env::temp_dir())?.join(format!("vltava-{:016x}", random::u64()));
+        let created = std::fs::DirBuilder::new().mode(0o700).create(&path);
+        created.with_context(|| format!("cannot create {}; TMPDIR chooses its place", path.display()))?;
+        let _ = writeln!(std::io::stdout(), "{}", path.display());
+        task::spawn(async move {
+            exit_of(supervisor).await;
+            // A paused broker takes no signal until it continues.
+            let _ = [Signal::HUP, Signal::CONT].map(kill_current_process_group);
+        });
+        let _ = task::blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink())).await;
+        Ok(fs::remove_dir_all(&path)?)
+    })
+}
+
+/// Completes when the process that started this one exits.
+pub fn parent_exit() -> anyhow::Result<impl Future<Output = ()>> {
+    let (parent, session) = (getppid(), session_of(getpid()));
+    // A process has the session of the one that started it, unless it leads its own.
+    let is_adopted =
+        session != getpid().as_raw_pid() && parent.is_some_and(|it| ![session, -1].contains(&session_of(it)));
+    ensure!(!is_adopted, "a temporary cluster ends with the process that started it, which has exited already");
+    Ok(exit_of(parent))
 }
 
 /// Polls, because the kernel's parent-death signal comes when the parent's thread exits, which test runners' threads do.
-pub async fn parent_exit(parent: Option<Pid>) {
+async fn exit_of(parent: Option<Pid>) {
     while getppid() == parent {
         tokio::time::sleep(PARENT_POLL_INTERVAL).await;
     }
+}
+
+/// -1 if it is unknown. It is 0 for a session outside this PID namespace, which rustix cannot represent.
+#[allow(unsafe_code, reason = "the call takes and returns a number")]
+fn session_of(process: Pid) -> i32 {
+    unsafe { libc::getsid(process.as_raw_pid()) }
 }

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import subprocess
 import tempfile
 import threading
+import warnings
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,6 +17,9 @@ from pathlib import Path
 from typing import Any
 
 __all__ = ["Broker", "Cluster", "ClusterError"]
+
+#: The garbage collector would close a cluster's input, which stops it.
+_running: set[Cluster] = set()
 
 
 class ClusterError(Exception):
@@ -55,17 +60,27 @@ class Cluster:
     `settings` are broker properties. `timeout` limits the start and each later wait, in seconds.
     """
 
-    def __init__(self, brokers: int = 3, settings: Mapping[str, object] | None = None, timeout: int = 60) -> None:
+    def __init__(self, brokers: int = 3, settings: Mapping[str, object] | None = None, timeout: float = 60) -> None:
         command = [_binary(), "cluster", "--temporary", "--control", f"--brokers={brokers}"]
-        command += [f"--start-timeout={timeout}", *(_override(*setting) for setting in (settings or {}).items())]
+        command.append(f"--start-timeout={math.ceil(timeout)}")
+        command.extend(_override(*setting) for setting in (settings or {}).items())
         self._lock = threading.Lock()
         self._is_interrupted = False
         self._errors = tempfile.TemporaryFile("a+", errors="replace")
+        # In a session of its own, it survives a Ctrl-C that this process handles.
         self._process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._errors, encoding="utf-8"
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._errors,
+            encoding="utf-8",
+            start_new_session=True,
         )
+        _running.add(self)
         try:
             ready = self._read()
+            for warning in ready["warnings"]:
+                warnings.warn(warning, stacklevel=2)
         except BaseException:
             self.stop()
             raise
@@ -90,6 +105,7 @@ class Cluster:
         """Ends the brokers and removes their data."""
         self._process.terminate()
         self._process.wait()
+        _running.discard(self)
         for stream in (self._process.stdin, self._process.stdout, self._errors):
             with suppress(BrokenPipeError):
                 if stream:
@@ -134,7 +150,9 @@ def _binary() -> str:
     """`VLTAVA_BINARY`, or else the program that this package has installed."""
     if named := os.environ.get("VLTAVA_BINARY"):
         return named
-    for file in metadata.files("vltava-cluster") or []:
-        if file.name == "vltava" and os.path.exists(file.locate()):
-            return str(file.locate())
+    installed = [Path(str(file.locate())) for file in metadata.files("vltava-cluster") or [] if file.name == "vltava"]
+    # The last is where `pip install --target` puts it.
+    for path in [*installed, Path(__file__).parents[1] / "bin/vltava"]:
+        if path.exists():
+            return str(path)
     raise ClusterError("the package's program is missing; install it again, or set VLTAVA_BINARY")

@@ -438,8 +438,8 @@ fn names_that_differ_only_by_case_collide_if_the_file_system_ignores_it() {
             world.controller = world.controller.with_case_insensitive_names();
         }
         world.run("up 1");
-        let names = ["orders", "Orders", "a.b", "A_b", "a_b"];
+        let names = ["orders", "Orders", "a.b", "A_b", "a_b", "__Cluster_Metadata"];
         let refused = names.map(|name| world.run(&format!("create {name} 1x1")).contains("collides"));
-        assert_eq!(refused, [false, ignores_case, false, false, true]);
+        assert_eq!(refused, [false, ignores_case, false, false, true, ignores_case]);
     }
 }
