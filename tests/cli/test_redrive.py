@@ -90,7 +90,8 @@ def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(a
     queue.shell.run("produce imported new new")
     assert "0:1: it has no copy, and is older than offset 1" in queue.shell.run("queues redrive imported", 1).stderr
     assert values(queue) == ["new", "new", "copy"]
-    assert redrive(queue, "--allow-topic imported") == {"sent": 1}
+    assert redrive(queue, "--allow-topic imported", 1) == {"failed": 1}
+    assert redrive(queue, "--allow-newer") == {"sent": 1}
 
 
 def test_what_cannot_be_sent_is_named(address):

@@ -61,6 +61,8 @@ pub struct Request {
     /// Topics that dead letters may name although the queue does not read them.
     pub allowed_topics: Vec<String>,
     pub allows_compacted: bool,
+    /// Whether to send a record that is newer than its dead letter, if that has neither a copy nor a topic id.
+    pub allows_newer: bool,
 }
 
 /// A run that fails may have sent some dead letters.
@@ -288,8 +290,7 @@ impl Redrive<'_> {
                 return Ok(Err(cause));
             }
         }
-        let restored =
-            sources.restore(admin, letter, partition, *offset, request.allowed_topics.contains(topic)).await?;
+        let restored = sources.restore(admin, letter, partition, *offset, request.allows_newer).await?;
         Ok(restored.map(|record| match other_topic {
             Some(to) => ProducerRecord { topic: to.clone(), partition: None, ..record },
             None => record,

@@ -47,14 +47,13 @@ impl Sources {
 
     /// The inner error says why the record can never be sent. It gets a new timestamp, or retention might delete it at once.
     /// Unless the dead letter is a copy, its partition must have passed [`Self::refuse_missing`].
-    /// `is_allowed` says that the user vouches for the topic.
     pub async fn restore(
         &mut self,
         admin: &mut Admin,
         letter: &Letter<'_>,
         partition: &Partition,
         offset: Offset,
-        is_allowed: bool,
+        allows_newer: bool,
     ) -> anyhow::Result<Result<ProducerRecord, String>> {
         let (topic, index) = partition;
         let is_recreated = |id: &str| self.topics[topic].is_some_and(|(current, _)| current.0.to_string() != id);
@@ -67,7 +66,7 @@ impl Sources {
         // Without a topic id, only the contents or the time can show that the topic was recreated.
         let is_another = |record: &Record| match has_copy {
             true => (&record.key, &record.value) != (&dead.key, &dead.value),
-            false => dead.timestamp < record.timestamp && !is_allowed,
+            false => dead.timestamp < record.timestamp && !allows_newer,
         };
         let (key, value, headers) = match (source, dead) {
             (Some(record), _) if letter.topic_id.is_some() || !is_another(record) => {
@@ -77,7 +76,7 @@ impl Sources {
             (Some(_), _) => {
                 return Ok(Err(format!(
                     "it has no copy, and is older than offset {offset} of {topic}-{index}. Either the topic was recreated, \
-                     or its producer's clock was ahead; in that case add --allow-topic {topic}"
+                     or its producer's clock was ahead; in that case add --allow-newer"
                 )));
             }
             (None, _) => return Ok(Err(format!("it has no copy, and {topic}-{index} no longer has offset {offset}"))),

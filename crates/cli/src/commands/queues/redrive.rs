@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Send to compacted topics too, where old values replace newer ones and deleted keys return.
     #[arg(long)]
     allow_compacted: bool,
+    /// Send a record that is newer than Apache Kafka's dead letter for it. In a recreated topic, it is another record.
+    #[arg(long)]
+    allow_newer: bool,
 }
 
 pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
@@ -69,6 +72,7 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         rate,
         allowed_topics,
         allows_compacted,
+        allows_newer: arguments.allow_newer,
     };
     let mut signals = Signals::new()?;
     let Redriven { counts, outcome } = redrive::run(admin, &clients, &request, signals.next(), console).await;
