@@ -1,5 +1,7 @@
 //! Converts Kafka's dynamic configs. Kafka 3.9 accepts some that Kafka 4 and Vltava do not.
 
+use std::collections::BTreeMap;
+
 use vltava_metadata::controller::check_config;
 use vltava_metadata::{ConfigImage, ConfigResource, MetadataRecord};
 use vltava_types::BrokerId;
@@ -61,7 +63,7 @@ impl KafkaMetadata {
             if *kind == BROKER_RESOURCE {
                 configs.remove(MIN_INSYNC_REPLICAS);
             }
-            if configs.get("remote.storage.enable").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            if enables_tiering(&configs) {
                 converted.leave_behind(Unsupported::TieredSegments, format!("{title} is tiered"), options);
                 configs.retain(|name, _| !name.starts_with("remote.") && !name.starts_with("local.retention."));
             }
@@ -106,4 +108,8 @@ fn modernize(configs: &mut ConfigImage, owner: &str, adjustments: &mut Vec<Adjus
             note(name, "is raised to 1 MiB, the minimum of Kafka 4");
         }
     }
+}
+
+pub(crate) fn enables_tiering(configs: &BTreeMap<String, String>) -> bool {
+    configs.get("remote.storage.enable").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }

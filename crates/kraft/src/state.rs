@@ -73,6 +73,11 @@ impl KafkaMetadata {
         found.or_else(|| of_broker(broker.to_string())).or_else(|| of_broker(String::new())).map(String::as_str)
     }
 
+    #[must_use]
+    pub fn is_tiered(&self, topic: &str) -> bool {
+        self.configs.get(&(TOPIC_RESOURCE, topic.to_owned())).is_some_and(crate::configs::enables_tiering)
+    }
+
     pub(crate) fn apply(&mut self, record: Record) -> Result<(), Damage> {
         match record {
             Record::RegisterBroker(broker) => _ = self.brokers.insert(broker.broker_id, *broker),

@@ -42,12 +42,10 @@ pub fn run(arguments: &ImportArguments, console: &mut Console<'_>) -> anyhow::Re
         let kept = import::revert(&config)?;
         console.line(REVERTED)?;
         for path in kept {
-            let journal = config.values().text("vltava.journal.dir").map(|it| format!(", whose files are in {it}"));
             console.line(format_args!(
                 "What Vltava has written since the switch is kept in {path}. Remove it when you no longer need it.\n  \
                  vltava set-aside export {path}/TOPIC-PARTITION\nprints a partition's records. Unless Vltava was stopped \
-                 cleanly, the last ones may be only in the journal{}:\n  vltava set-aside export {path}",
-                journal.unwrap_or_default(),
+                 cleanly, the last ones may be only in the journal:\n  vltava set-aside export {path}",
                 path = path.display()
             ))?;
         }

@@ -61,8 +61,8 @@ pub struct KafkaLog {
     /// By base offset, each segment's file and its size. Never empty.
     pub segments: BTreeMap<Offset, (PathBuf, u64)>,
     pub(super) log_start_offset: Offset,
-    /// The checkpoint's entry, which is current only after a clean shutdown.
-    stopped_start_offset: Option<Offset>,
+    /// Only after a clean shutdown, and only if Kafka has written an entry.
+    checkpointed_start_offset: Option<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
     pub(super) cleaned_below: Option<Offset>,
@@ -106,7 +106,7 @@ impl KafkaDirectory {
             logs.push(KafkaLog {
                 // Kafka omits one that is the first segment's base offset.
                 log_start_offset: starts.get(&partition).unwrap_or_default().max(first),
-                stopped_start_offset: starts.get(&partition).filter(|_| is_clean),
+                checkpointed_start_offset: starts.get(&partition).filter(|_| is_clean),
                 recovery_point: recovery_points.get(&partition).unwrap_or_default(),
                 high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
                 cleaned_below: cleaned.get(&partition),
@@ -122,10 +122,12 @@ impl KafkaDirectory {
 
 impl KafkaLog {
     /// The first offsets that the log lacks, and that its cleaner checkpoint does not explain. Either the topic is or was
-    /// compacted, or a segment is lost.
-    pub fn unexplained_gap(&self) -> Result<Option<Range<Offset>>, StorageError> {
-        let lost_start =
-            self.stopped_start_offset.map(|start| start..self.log_start_offset).filter(|it| !it.is_empty());
+    /// compacted, or a segment is lost. A tiered log may start before its first local segment.
+    pub fn unexplained_gap(&self, is_tiered: bool) -> Result<Option<Range<Offset>>, StorageError> {
+        let lost_start = self
+            .checkpointed_start_offset
+            .map(|start| start..self.log_start_offset)
+            .filter(|it| !it.is_empty() && !is_tiered);
         let explained_below = self.log_start_offset.max(self.cleaned_below.unwrap_or_default());
         Ok(lost_start.or(self.gaps()?.into_iter().find(|gap| explained_below < gap.end)))
     }

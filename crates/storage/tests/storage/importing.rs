@@ -88,7 +88,9 @@ fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
         fs::write(root.path().join(format!("{checkpoint}-checkpoint")), text).expect("written");
         let originals = files(&root.path().join("orders-0"));
         let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
-        let gap = contents.logs[0].unexplained_gap().expect("readable");
+        let gap = contents.logs[0].unexplained_gap(false).expect("readable");
+        let of_tiered_log = contents.logs[0].unexplained_gap(true).expect("readable");
+        assert_eq!(of_tiered_log, expected.is_some().then_some(Offset(4)..Offset(6)));
         assert_eq!(gap.map(|gap| gap.start.value()..gap.end.value()), expected);
         assert_eq!(files(&root.path().join("orders-0")), originals);
     }

@@ -59,12 +59,12 @@ impl Examination {
         let mut local = Converted::default();
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
-            let may_have_gaps = is_compacted_or_tiered(&config, &metadata, topic) || vltava_kraft::is_left_out(topic);
-            if !may_have_gaps && let Some(gap) = log.unexplained_gap()? {
+            let may_have_gaps = is_compacted(&config, &metadata, topic) || vltava_kraft::is_left_out(topic);
+            if !may_have_gaps && let Some(gap) = log.unexplained_gap(metadata.is_tiered(topic))? {
                 let (path, last) = (log.directory.display(), gap.end.plus(-1));
                 let detail = format!(
                     "{path} lacks offsets {} to {last}. That is harmless if the topic was once compacted. Otherwise a \
-                     segment is lost: replace that directory with a copy from an in-sync replica",
+                     segment is lost: replace that directory with a copy from an in-sync replica or a backup",
                     gap.start
                 );
                 local.leave_behind(Unsupported::MissingRecords, detail, &options);
@@ -106,11 +106,10 @@ impl Examination {
     }
 }
 
-fn is_compacted_or_tiered(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
+fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
     let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
     let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
-    let tiering = metadata.topic_config(topic, "remote.storage.enable", config.node_id, "remote.storage.enable");
-    policy.is_some_and(|policy| policy.contains("compact")) || tiering.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    policy.is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the directory of Kafka's metadata log.
