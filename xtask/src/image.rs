@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use crate::cluster::build_dist;
-use crate::{root, run, target};
+use crate::{empty_directory, root, run, target};
 
 /// Builds `vltava:latest` and `vltava:minimal` with the same contents and settings as `deploy/Dockerfile`.
 pub fn build() -> anyhow::Result<()> {
@@ -14,11 +14,7 @@ pub fn build() -> anyhow::Result<()> {
 }
 
 pub fn build_from(built: &Path) -> anyhow::Result<()> {
-    let directory = target().join("image");
-    if directory.exists() {
-        std::fs::remove_dir_all(&directory)?;
-    }
-    std::fs::create_dir_all(&directory)?;
+    let directory = empty_directory(target().join("image"))?;
     let binary = directory.join("vltava");
     std::fs::copy(built, &binary)?;
     run(Command::new("strip").arg(&binary))?;

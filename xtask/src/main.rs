@@ -32,6 +32,8 @@ use clap::{Parser, Subcommand};
 use crate::runners::Selection;
 use crate::suites::Suite;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 #[derive(Parser)]
 #[command(about = "Tasks of the project")]
 struct Arguments {
@@ -184,6 +186,15 @@ fn target() -> PathBuf {
         Some(directory) => root().join(directory),
         None => root().join("target"),
     }
+}
+
+/// Creates a directory, without what an earlier run has left there.
+fn empty_directory(path: PathBuf) -> anyhow::Result<PathBuf> {
+    if path.exists() {
+        std::fs::remove_dir_all(&path)?;
+    }
+    std::fs::create_dir_all(&path)?;
+    Ok(path)
 }
 
 /// The same cargo that runs this task.

@@ -7,16 +7,11 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::{install, python_module, root, run, target};
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::{VERSION, empty_directory, install, python_module, root, run, target};
 
 /// Writes both packages into `output`.
 pub fn build(binary: &Path, output: &Path) -> anyhow::Result<()> {
-    let staging = target().join("packages");
-    if staging.exists() {
-        fs::remove_dir_all(&staging)?;
-    }
+    let staging = empty_directory(target().join("packages"))?;
     wheel(binary, &staging.join("python"), output)?;
     npm(binary, &staging.join("npm"), output)?;
     Ok(fs::remove_dir_all(staging)?)

@@ -7,17 +7,11 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-use crate::{dist, image, packages, run, target};
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::{VERSION, dist, empty_directory, image, packages, run, target};
 
 /// Returns the directory with the tarball, the packages, the images and their checksums. Only Linux has images.
 pub fn build(binary: &Path, with_images: bool) -> anyhow::Result<PathBuf> {
-    let output = target().join("artifacts");
-    if output.exists() {
-        fs::remove_dir_all(&output)?;
-    }
-    fs::create_dir_all(&output)?;
+    let output = empty_directory(target().join("artifacts"))?;
     let tarball = dist::build(binary)?;
     fs::copy(&tarball, output.join(tarball.file_name().expect("it is a file")))?;
     packages::build(binary, &output)?;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::cluster::{LocalCluster, build_for_tests, build_release, cargo_run};
 use crate::sim::{self, LongRuns, STORAGE_TESTS};
-use crate::{cargo, dist, image, install, python_module, root, run, target};
+use crate::{cargo, dist, empty_directory, image, install, python_module, root, run, target};
 
 pub const SEEDS_OF_EACH_CHANGE: u64 = 12;
 const AVAILABILITY_SEEDS_OF_EACH_CHANGE: u64 = 8;
@@ -250,11 +250,7 @@ pub fn harness(selection: &Selection) -> anyhow::Result<()> {
 }
 
 pub fn packages(selection: &Selection) -> anyhow::Result<()> {
-    let output = target().join("test-packages");
-    if output.exists() {
-        std::fs::remove_dir_all(&output)?;
-    }
-    std::fs::create_dir_all(&output)?;
+    let output = empty_directory(target().join("test-packages"))?;
     // Its symbols would double the time of compressing it.
     run(Command::new("strip").arg(build_for_tests()?).arg("-o").arg(output.join("vltava")))?;
     crate::packages::build(&output.join("vltava"), &output)?;

@@ -1,7 +1,7 @@
 //! `vltava cluster`: several broker processes on this machine, under one parent.
 //!
 //! The parent never touches data. It writes each broker's properties file, starts this binary with it, waits until
-//! every broker is ready, and then monitors them. Each broker has its own process group, so that Ctrl-C reaches only
+//! every broker is ready, and then monitors them. No broker is in the parent's process group, so that Ctrl-C reaches only
 //! the parent, which then shuts the brokers down gracefully. If the parent is killed, the kernel sends them SIGTERM
 //! (see `serve`).
 
@@ -55,15 +55,15 @@ pub fn run(mut arguments: ClusterArguments) -> anyhow::Result<()> {
     let reservation = ports::reserve(arguments.host, 4 * arguments.brokers)?;
     let directory = temporary::Directory::create()?;
     (arguments.base_port, arguments.data_dir) = (reservation.first, directory.path.clone());
-    let outcome = run_in(&arguments, Some(&directory.lease), parent_exit);
+    let outcome = run_in(&arguments, Some(&directory.tether), parent_exit);
     directory.remove();
     outcome
 }
 
-/// Runs the cluster until a signal or `end`. Each broker holds `lease`.
+/// Runs the cluster until a signal or `end`. Each broker holds `tether`.
 fn run_in(
     arguments: &ClusterArguments,
-    lease: Option<&Arc<temporary::Lease>>,
+    tether: Option<&Arc<temporary::Tether>>,
     end: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     // Bad arguments are reported before any file is written.
@@ -81,12 +81,16 @@ fn run_in(
         let (plans, security) = prepare(arguments)?;
         let mut brokers = Vec::with_capacity(plans.len());
         for plan in plans {
-            brokers.push(Broker::start(Plan { lease: lease.cloned(), ..plan }).await?);
+            brokers.push(Broker::start(Plan { tether: tether.cloned(), ..plan }).await?);
         }
+        let stopping = |cause: &str| {
+            tracing::info!(cause, "stopping the cluster");
+            Ok(())
+        };
         let outcome = tokio::select! {
             biased;
-            signal = signals.next() => Ok(()).inspect(|()| tracing::info!(signal, "stopping the cluster")),
-            () = end => Ok(()),
+            signal = signals.next() => stopping(signal),
+            () = end => stopping("the process that started it has exited"),
             outcome = supervise(arguments, &mut brokers, &security) => outcome,
         };
         if arguments.temporary {

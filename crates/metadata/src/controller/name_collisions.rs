@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use vltava_types::TopicId;
 
+use super::topics::{CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::{ClusterImage, ImageMap};
 
 /// Logs that a cluster has or will need, although the image may not list them.
-const RESERVED: [&str; 4] = ["__cluster_metadata", "__consumer_offsets", "__transaction_state", "_schemas"];
+const RESERVED: [&str; 4] = ["__cluster_metadata", CONSUMER_OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, "_schemas"];
 
 /// An index of topic names. Each lookup first applies the differences to its image, so the result depends on that image alone.
 #[derive(Debug, Default)]

@@ -67,8 +67,8 @@ impl Broker {
             .stderr(log)
             .process_group(0)
             .kill_on_drop(true);
-        if let Some(lease) = &plan.lease {
-            command.stdout(lease.pipe.try_clone()?).process_group(lease.process_group);
+        if let Some(tether) = &plan.tether {
+            command.stdout(tether.pipe.try_clone()?).process_group(tether.process_group);
         }
         if std::env::var_os("VLTAVA_LOG_FORMAT").is_none() {
             command.env("VLTAVA_LOG_FORMAT", "human");

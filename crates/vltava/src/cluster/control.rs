@@ -58,8 +58,8 @@ pub async fn execute(
     let node_id = broker.node_id();
     ensure!(action == "restart" || broker.is_running(), "broker {id} is not running; restart starts it");
     match action {
-        "kill" => return broker.kill().await.map(|_| node_id),
-        "pause" => return Ok(node_id).inspect(|_| broker.set_paused(true)),
+        "kill" => _ = broker.kill().await?,
+        "pause" => broker.set_paused(true),
         "resume" => broker.set_paused(false),
         "restart" => restart(broker).await?,
         _ => bail!(USAGE),

@@ -32,7 +32,7 @@ pub struct Plan {
     pub(super) rotation: Rotation,
     /// Whether the properties hold a password.
     pub(super) is_secret: bool,
-    pub(super) lease: Option<Arc<temporary::Lease>>,
+    pub(super) tether: Option<Arc<temporary::Tether>>,
 }
 
 impl Plan {
@@ -127,7 +127,7 @@ pub fn plan(arguments: &ClusterArguments, secrets: Option<&Secrets>) -> anyhow::
             properties,
             registry,
             http: Some(http).filter(|_| !is_overridden(HTTP_LISTENER)),
-            lease: None,
+            tether: None,
             directory,
             log_file,
             rotation: arguments.rotation,

@@ -33,12 +33,12 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Directory {
     pub path: PathBuf,
-    pub lease: Arc<Lease>,
+    pub tether: Arc<Tether>,
     janitor: Child,
 }
 
 /// Ties a broker to the janitor.
-pub struct Lease {
+pub struct Tether {
     /// The directory stays while any process holds it.
     pub pipe: PipeWriter,
     /// The janitor ends its members if the supervisor is killed.
@@ -57,13 +57,13 @@ impl Directory {
             let error = String::from_utf8_lossy(&janitor.wait_with_output()?.stderr).into_owned();
             bail!("{}", error.trim().trim_start_matches("vltava: "));
         };
-        let lease = Arc::new(Lease { pipe: writer, process_group: janitor.id().cast_signed() });
-        Ok(Self { path: path.into(), lease, janitor })
+        let tether = Arc::new(Tether { pipe: writer, process_group: janitor.id().cast_signed() });
+        Ok(Self { path: path.into(), tether, janitor })
     }
 
     /// Returns once the directory is gone. The brokers must have exited, and their plans must have been dropped.
     pub fn remove(mut self) {
-        drop(self.lease);
+        drop(self.tether);
         if !self.janitor.wait().is_ok_and(|status| status.success()) {
             let _ = fs::remove_dir_all(&self.path);
         }
