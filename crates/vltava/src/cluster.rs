@@ -142,13 +142,18 @@ async fn supervise(arguments: &ClusterArguments, brokers: &mut [Broker], securit
             () = tokio::time::sleep(Duration::from_millis(200)) => None,
         };
         for broker in brokers.iter_mut() {
-            if let Some(status) = broker.poll_exit() {
-                tracing::error!(
-                    node_id = broker.plan.node_id,
+            let (node_id, log) = (broker.plan.node_id, broker.plan.log_file.display().to_string());
+            match broker.poll_exit() {
+                Some(status) if status.success() => {
+                    tracing::info!(node_id, "a broker has shut down; the others continue")
+                }
+                Some(status) => tracing::error!(
+                    node_id,
                     %status,
-                    log = %broker.plan.log_file.display(),
+                    %log,
                     "a broker exited unexpectedly; the others continue without it until the cluster is restarted"
-                );
+                ),
+                None => {}
             }
         }
         ensure!(arguments.control || brokers.iter().any(Broker::is_running), "every broker has exited");
