@@ -48,10 +48,14 @@ impl Plan {
     /// Only the ports for clients and for the quorum are fixed. Commands find the HTTP listener in the properties.
     pub(super) async fn avoid_taken_ports(&mut self) -> anyhow::Result<()> {
         if let Some(address) = &mut self.registry {
-            *address = ports::or_free(*address, "the schema registry (--schema-registry-port)", self.node_id).await?;
+            *address =
+                ports::or_free(*address, ("the schema registry", "--schema-registry-port"), self.node_id).await?;
         }
         if let Some(address) = &mut self.http {
-            let old = std::mem::replace(address, ports::or_free(*address, "the HTTP listener", self.node_id).await?);
+            let old = std::mem::replace(
+                address,
+                ports::or_free(*address, ("the HTTP listener", "--base-port"), self.node_id).await?,
+            );
             let [old, new] = [old, *address].map(|address| format!("{HTTP_LISTENER}={address}\n"));
             self.properties = self.properties.replace(&old, &new);
         }

@@ -42,9 +42,13 @@ pub async fn check(arguments: &ClusterArguments) -> anyhow::Result<()> {
 }
 
 /// The address itself, or another port if it is taken. Prometheus's node exporter, for one, has port 9100.
-pub async fn or_free(address: SocketAddr, service: &str, node_id: u16) -> anyhow::Result<SocketAddr> {
+pub async fn or_free(address: SocketAddr, (service, option): (&str, &str), node_id: u16) -> anyhow::Result<SocketAddr> {
     let host = address.ip().to_string();
     let Err(error) = net::bind(&host, address.port()).await else { return Ok(address) };
-    tracing::warn!(node_id, "{service} cannot use port {} ({error}) and takes a free one", address.port());
+    tracing::warn!(
+        node_id,
+        "{service} cannot use port {} ({error}) and takes a free one; see {option}",
+        address.port()
+    );
     Ok(net::bind(&host, 0).await?.local_addr()?)
 }
