@@ -80,6 +80,7 @@ def test_a_cluster_whose_parent_exits_at_once_does_not_stay(tmp_path):
     assert_nothing_is_left(tmp_path)
 
 
+@pytest.mark.long
 def test_twenty_run_side_by_side(tmp_path):
     with ExitStack() as stack:
         processes = [stack.enter_context(started(tmp_path, "--temporary", "--start-timeout=240")) for _ in range(20)]
@@ -119,6 +120,7 @@ def test_a_start_that_fails_names_the_cause_and_leaves_nothing(tmp_path):
         assert cause in done.stderr and not list(tmp_path.iterdir())
 
 
+@pytest.mark.long(except_ids=["--brokers=2"])
 @pytest.mark.parametrize("options", ["--brokers=1", "--brokers=2", "--brokers=4", "--secure"])
 def test_the_doctor_finds_it_healthy_and_a_clean_stop_logs_no_error(tmp_path, options):
     base_port = consecutive_ports(12)[0]

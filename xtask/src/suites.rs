@@ -91,6 +91,7 @@ const SUITES: &[Suite] = &[
     tests(Brokers, "harness", "The harness's timeouts and selection of tests", runners::harness),
     tests(Long, "long-cluster", "More faults on real broker processes", runners::cluster),
     tests(Long, "long-cli", "More of the command line", runners::cli),
+    tests(Long, "long-packages", "Twenty temporary clusters, and more local ones", runners::packages),
     tests(Long, "long-security", "More of TLS, SASL, ACLs and quotas", runners::security),
     tests(Long, "long-console", "More of the web console", runners::console),
     tests(Long, "long-schemas", "More of the schema registry", runners::schemas),
