@@ -231,11 +231,15 @@ impl Run {
         }
         let log_dirs = self.cluster.view(self.victim).and_then(|view| Some(view.broker()?.replicas.log_dirs()));
         if log_dirs.is_some_and(|log_dirs| log_dirs.iter().any(|log_dir| !log_dir.online))
-            && vltava_storage::Survey::of(&self.damaged_directory())
-                .is_ok_and(|survey| survey.has_malformed_meta_properties)
-            && self.case.kind == WHOLE_DISK
+            && let Ok(survey) = vltava_storage::Survey::of(&self.damaged_directory())
         {
-            self.on_failure(self.victim, "it runs without the directory of a malformed meta.properties");
+            let exists = vltava_host::fs::metadata(self.damaged_directory().join("meta.properties")).is_ok();
+            if survey.has_malformed_meta_properties && self.case.kind == WHOLE_DISK {
+                self.on_failure(self.victim, "it runs without the directory of a malformed meta.properties");
+            } else if exists && survey.meta_properties.is_none() && !survey.has_malformed_meta_properties {
+                // A flipped bit has raised the version, and a broker must leave a later release's directory alone.
+                self.on_failure(self.victim, "it runs without the directory of a meta.properties of a later version");
+            }
         }
     }
 
