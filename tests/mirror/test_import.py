@@ -8,6 +8,7 @@ import signal
 import subprocess
 import time
 from contextlib import closing, suppress
+from pathlib import Path
 
 import pytest
 from confluent_kafka import ShareConsumer
@@ -184,9 +185,11 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
     for topic in TOPICS:
         produce(kafka, topic, [{"key": b"again", "value": b"reverted"}])
     for node in kafka.brokers:
-        (kept,) = directories(node)[0].glob("vltava-reverted-*/data")
-        run_vltava("log", "verify", kept)
-        assert '"value":"later"' in run_vltava("set-aside", "export", kept / "ledger-0").stdout
+        kept = [it for path in node.settings["log.dirs"].split(",") for it in Path(path).glob("vltava-reverted-*/data")]
+        for directory in kept:
+            run_vltava("log", "verify", directory)
+        (ledger,) = [log for directory in kept for log in directory.glob("ledger-0")]
+        assert '"value":"later"' in run_vltava("set-aside", "export", ledger).stdout
 
 
 @pytest.mark.long
@@ -265,15 +268,16 @@ def test_a_stale_replica_that_starts_first_wins_no_unclean_election(new_kafka, t
     run(kafka, "topics create orders --partitions 1 --replication-factor 2")
     run(kafka, "configs set topic orders unclean.leader.election.enable=true")
     kafka.wait_in_sync("orders")
-    kafka.brokers[0].stop()
-    produce(kafka.brokers[1].address, "orders", [{"value": b"late"}])
-    for node in [kafka.brokers[1], *kafka.controllers]:
+    kafka.brokers[1].stop()
+    produce(kafka.brokers[0].address, "orders", [{"value": b"late"}])
+    for node in [kafka.brokers[0], *kafka.controllers]:
         node.stop()
     vltava = take_over(kafka)
-    (stale, current), (controller,) = vltava.brokers, vltava.controllers
+    (current, stale), (controller,) = vltava.brokers, vltava.controllers
     current.start()
     controller.start()
-    wait_for("its report", lambda: "node 1 has not reported" in controller.log_text())
+    # The log names the lowest id that is missing.
+    wait_for("its report", lambda: "node 2 has not reported" in controller.log_text())
     current.pause()
     stale.start()
     wait_for("the stale broker", lambda: "ready for clients" in stale.log_text())
