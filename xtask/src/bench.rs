@@ -129,7 +129,7 @@ fn with_jars(name: &str, class_path: PathBuf) -> anyhow::Result<Command> {
 
 fn beside_kafka() -> anyhow::Result<Command> {
     let mut command = script("python3".into(), "beside_kafka.py")?;
-    command.arg(build_release()?).arg(install::kafka_tools()?);
+    command.arg(build_release()?).arg(install::kafka_broker()?);
     Ok(command)
 }
 

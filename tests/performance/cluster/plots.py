@@ -1,4 +1,4 @@
-"""The plots of docs/reference/performance.md, as SVG files."""
+"""The plots of a report, as SVG files."""
 
 from pathlib import Path
 

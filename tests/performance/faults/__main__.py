@@ -1,4 +1,4 @@
-"""The longest write pause under each fault, beside Apache Kafka's. docs/reference/performance.md has the method.
+"""The longest write pause under each fault, beside Apache Kafka's. tests/performance/README.md has the method.
 
 Needs root, iproute2, /dev/net/tun, loop devices, mkfs.ext4 and OpenSSL:
 
