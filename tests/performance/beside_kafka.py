@@ -237,7 +237,7 @@ def main() -> None:
     java = subprocess.run(["java", "-version"], capture_output=True, text=True).stderr.splitlines()[0]
     print(f"\n{date.today()}, {machine()}; {java}; medians of {arguments.rounds} rounds; load average "
           f"{min(loads):.1f} to {max(loads):.1f}\n")
-    print("| | Vltava | Apache Kafka 4.3.1 |\n|---|---|---|")
+    print("| | Vltava | Apache Kafka 4.4.0 |\n|---|---|---|")
     print(row("formatting the storage", lambda name: median("format", "{:.1f} s")(name) if name == Kafka.name else "not needed"))
     print(row("first start to the first acknowledged record", median("first", "{:.2f} s")))
     print(row("processor time until then, which a busy machine does not change", median("first_processor", "{:.2f} s")))
