@@ -189,10 +189,6 @@ def test_a_wrong_volume_is_refused_and_then_repaired_from_the_other_replicas(new
     if damage != "empty":
         shutil.copytree(source.settings[SETTING], replacement, dirs_exist_ok=True)
     write_until_journaled(cluster, written)
-    # The journal's end is recorded within a second of a commit.
-    ends = victim.data / "vltava-live-journals"
-    wait_for("the recorded end", lambda: ends.stat().st_size > 16)
-    time.sleep(1.5)
     cut_power(cluster)
     shutil.rmtree(victim.settings[SETTING])
     replacement.rename(victim.settings[SETTING])
@@ -206,17 +202,21 @@ def test_a_wrong_volume_is_refused_and_then_repaired_from_the_other_replicas(new
     assert assert_replicas_identical(cluster, TOPIC, 1) > 0
 
 
-def test_a_volume_that_lacks_only_the_last_record_of_a_sole_replica_is_refused(new_cluster, tmp_path):
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_volumes_that_lack_only_the_last_record_are_refused(new_cluster, tmp_path, brokers):
     journals, written = tmp_path / "journals", []
-    cluster = new_cluster(1, **{SETTING: str(journals)}).start()
-    create_topic(cluster, TOPIC, replicas=1)
+    cluster = new_cluster(brokers)
+    for broker in cluster.brokers:
+        broker.settings[SETTING] = str(journals / str(broker.node_id))
+    create_topic(cluster.start(), TOPIC, replicas=brokers)
     write_until_journaled(cluster, written)
     shutil.copytree(journals, tmp_path / "snapshot")
     write_until_journaled(cluster, written)
     cut_power(cluster)
     journals.rename(tmp_path / "right")
     (tmp_path / "snapshot").rename(journals)
-    assert "is missing, unreadable or outdated" in refusal(cluster.brokers[0])
+    for broker in cluster.brokers:
+        assert "is missing, unreadable or outdated" in refusal(broker)
 
     shutil.rmtree(journals)
     (tmp_path / "right").rename(journals)

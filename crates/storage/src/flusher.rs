@@ -69,18 +69,9 @@ pub struct Flush {
     pub(crate) tail_resets: Option<u64>,
     /// Whether acknowledgements wait for the log's flushes.
     pub(crate) is_awaited: bool,
-    pub(crate) is_sole_copy: bool,
 }
 
 impl Flush {
-    /// Says whether the records are acknowledged without another replica. Only this broker can then tell that a
-    /// journal on another volume has lost them, so their commit also records the journal's end.
-    #[must_use]
-    pub const fn with_sole_copy(mut self, is_sole_copy: bool) -> Self {
-        self.is_sole_copy = is_sole_copy;
-        self
-    }
-
     /// The end of what this flush makes durable, exclusive.
     #[must_use]
     pub const fn up_to(&self) -> Offset {
@@ -242,7 +233,6 @@ impl Flusher {
             task::spawn(task::critical("write-behind", write_behind(Arc::clone(&shared)))),
             task::spawn(task::critical("flush retries", retry_syncs(Arc::clone(&shared)))),
             task::spawn(task::critical("journal", maintain_journal(Arc::clone(&shared)))),
-            task::spawn(task::critical("journal ends", follow_journal_ends(Arc::clone(&shared)))),
             data_threads::spawn(0, task::critical("early commits", commit::run_early(Arc::clone(&shared)))),
         ];
         for thread in 0..shared.has_dirty_logs.len() {
@@ -409,13 +399,6 @@ async fn write_behind(shared: Arc<Shared>) {
     let Some(journal) = &shared.journal else { return };
     let error = journal.write_behind.run().await;
     task::blocking(move || shared.fail(error)).await;
-}
-
-async fn follow_journal_ends(shared: Arc<Shared>) {
-    let Some(journal) = &shared.journal else { return };
-    if let Err(error) = journal.follow_ends().await {
-        task::blocking(move || shared.fail(error)).await;
-    }
 }
 
 async fn sync_logs(shared: Arc<Shared>, lane: Arc<Lane>) {

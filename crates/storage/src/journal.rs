@@ -35,8 +35,8 @@
 //! A crash during a commit can leave torn entries, which were never acknowledged. Replay skips them. It cannot tell
 //! them from acknowledged entries that the disk corrupted, so every log of the directory is then marked as possibly
 //! incomplete. So it is if a file is missing or outdated (see [`live_files`]), or if an intact entry does not fit into its
-//! segment (see [`target`]). Such entries are set aside. A journal on another volume can lack its last commits without
-//! a trace, unless they hold a sole copy (see [`Flush::with_sole_copy`]). So it never shows that the logs are complete.
+//! segment (see [`target`]). Such entries are set aside. A journal on another volume could be rolled back alone, so each
+//! commit to it also records its end in the log directory.
 
 mod contents;
 mod file;
@@ -54,7 +54,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -66,7 +65,6 @@ use vltava_types::{DirectoryId, Offset, TopicId};
 use crate::error::AtPath;
 use crate::flusher::SYNC_BYTES;
 use crate::lazy_file::LazyFile;
-use crate::log::ignore_if_full;
 use crate::segment::Segment;
 use crate::tail::Chunk;
 use crate::{Flush, PacedJob, Pacer, StorageError};
@@ -96,16 +94,12 @@ const MAX_SPARE_PERCENT: u8 = 50;
 /// A checkpoint stops yielding to commits when the file that takes them is this full.
 const URGENT_PERCENT: u8 = 75;
 
-/// How long the recorded ends of a journal on another volume may lag: see [`live_files`].
-const END_RECORD_DELAY: Duration = Duration::from_secs(1);
-
 /// The journal of one log directory. It has no files until it is enabled and a commit has needed them.
 #[derive(Debug)]
 pub struct Journal {
     log_dir: PathBuf,
     /// Set if the files are outside the log directory.
     volume: OnceLock<Volume>,
-    has_committed: Notify,
     /// Set when the journal is enabled: the free space that it must not use.
     reserve_bytes: OnceLock<u64>,
     files: [JournalFile; 2],
@@ -161,7 +155,6 @@ impl Journal {
         Self {
             log_dir: log_dir.to_owned(),
             volume: OnceLock::new(),
-            has_committed: Notify::new(),
             reserve_bytes: OnceLock::new(),
             files: FILE_NAMES.map(|name| JournalFile::new(log_dir.join(name))),
             active: AtomicUsize::new(0),
@@ -231,18 +224,12 @@ impl Journal {
 
     fn commit_to(&self, index: usize, flushes: &[Flush]) -> Result<Commit, StorageError> {
         let commit = self.files[index].commit(flushes, &self.releases)?;
-        if commit != Commit::Durable || !self.needs_recorded_end(flushes) {
-            return Ok(commit);
-        }
+        let Some(volume) = self.volume.get().filter(|_| commit == Commit::Durable) else { return Ok(commit) };
         // Not beside the commit: a recorded end that is ahead of the journal must prove that the journal is outdated.
-        match self.record_ends() {
+        match self.record_ends(volume) {
             Err(error) if error.is_full() => Ok(Commit::NoSpace),
             recorded => recorded.map(|()| commit),
         }
-    }
-
-    fn needs_recorded_end(&self, flushes: &[Flush]) -> bool {
-        self.volume.get().is_some() && flushes.iter().any(|flush| flush.is_sole_copy)
     }
 
     pub(crate) fn has_spare_file(&self) -> bool {
@@ -257,7 +244,7 @@ impl Journal {
         ring: &mut Ring,
         flushes: &mut [Flush],
     ) -> Result<Option<Commit>, StorageError> {
-        if self.needs_recorded_end(flushes) {
+        if self.volume.get().is_some() {
             return Ok(None);
         }
         let active = self.active.load(Ordering::Relaxed);
@@ -270,7 +257,6 @@ impl Journal {
             Commit::NoSpace => self.needs_maintenance.notify_one(),
             Commit::Stale => {}
             Commit::Durable => {
-                self.has_committed.notify_one();
                 for append in flushes.iter().filter_map(|flush| flush.journaled.as_ref()) {
                     self.write_behind.on_committed(&append.segment, append.positions());
                 }
@@ -352,25 +338,14 @@ impl Journal {
         .await
     }
 
-    /// Records how far a journal on another volume reaches, shortly after each commit. An error means that the log
-    /// directory has failed.
-    pub(crate) async fn follow_ends(self: &Arc<Self>) -> Result<(), StorageError> {
-        while self.volume.get().is_some() {
-            self.has_committed.notified().await;
-            tokio::time::sleep(END_RECORD_DELAY).await;
-            let journal = Arc::clone(self);
-            task::blocking(move || ignore_if_full(journal.record_ends())).await?;
-        }
-        Ok(())
-    }
-
-    fn record_ends(&self) -> Result<(), StorageError> {
+    /// Records how far a journal on another volume reaches.
+    fn record_ends(&self, volume: &Volume) -> Result<(), StorageError> {
         // Also keeps an earlier end from overwriting a later one.
         let _maintenance = self.maintenance.lock();
         if self.is_closed.load(Ordering::Acquire) {
             return Ok(());
         }
-        if let Some(volume) = self.volume.get().filter(|volume| fs::metadata(&volume.directory).is_err()) {
+        if fs::metadata(&volume.directory).is_err() {
             tracing::error!(
                 name: "every-5-minutes",
                 path = %volume.directory.display(),

@@ -212,8 +212,7 @@ impl Flushable for Partition {
         //
         // The flusher has a copy of this path, and comparing bytes is much cheaper than comparing components.
         let is_here = disk.log_dir.path().as_os_str() == log_dir.as_os_str() && !self.is_unusable();
-        let is_sole_copy = matches!(&state.role, Role::Leader(leader) if leader.isr().len() == 1);
-        Some(state.log.as_ref().filter(|_| is_here)?.begin_flush()?.with_sole_copy(is_sole_copy))
+        state.log.as_ref().filter(|_| is_here)?.begin_flush()
     }
 
     fn end_flush(&self, flush: &Flush) {

@@ -44,16 +44,7 @@ impl Journal {
         } else {
             mount::forget(log_dir);
         }
-        // Another volume may be a snapshot that lacks only the commits since the ends were last recorded.
-        let was_elsewhere = contents.files.iter().any(|path| !path.starts_with(log_dir));
-        if was_elsewhere && contents.lost_files.is_empty() {
-            tracing::warn!(
-                log_dir = %log_dir.display(),
-                "for partitions with several in-sync replicas, only the other replicas can verify the journal's last \
-                 second; records may be lost if the journal volumes of all of them were restored from snapshots"
-            );
-        }
-        Ok(is_complete && contents.corrupt_files.is_empty() && !was_elsewhere)
+        Ok(is_complete && contents.corrupt_files.is_empty())
     }
 
     /// Replays the entries of logs that are now in one of `others`, before any directory loads. `on_found` gets the

@@ -85,7 +85,6 @@ impl Log {
             journaled: if has_new_data { self.journal_append() } else { None },
             tail_resets: covers_active_segment.then(|| self.journal_tail.resets()),
             is_awaited: self.journal_tail.is_enabled(),
-            is_sole_copy: false,
             up_to: self.log_end_offset,
             truncations: self.truncation_count(),
             deletion_guard: self.deletion_guard.clone(),

@@ -34,8 +34,7 @@ impl Disks {
         disks
     }
 
-    /// The batches after a start with this setting, and whether the log is possibly incomplete. After a crash it is,
-    /// since the volume may be a snapshot that lacks the last commits.
+    /// The batches after a start with this setting, and whether the log is possibly incomplete.
     async fn restart(&self, journal_dir: Option<&Path>) -> (String, bool) {
         let (log_dir, loaded) = load(&self.data, journal_dir).await;
         assert_eq!(journal_files(&self.data), [""; 0]);
@@ -59,7 +58,7 @@ async fn the_journal_is_replayed_whatever_the_setting_is_after_a_crash() {
     for setting in [Some("journals"), Some("other"), None] {
         let disks = Disks::crashed().await;
         let journal_dir = setting.map(|name| disks.root.path().join(name));
-        assert_eq!(disks.restart(journal_dir.as_deref()).await, (ALL.to_owned(), true));
+        assert_eq!(disks.restart(journal_dir.as_deref()).await, (ALL.to_owned(), false));
         assert_eq!(list(&disks.journals).len(), usize::from(setting == Some("journals")), "only the new run's is left");
     }
 }
@@ -77,14 +76,14 @@ async fn a_snapshot_that_lacks_only_the_last_commit_does_not_pass_for_complete()
 }
 
 #[tokio::test]
-async fn a_snapshot_that_lacks_only_the_last_commit_of_a_sole_copy_is_outdated() {
+async fn a_snapshot_that_lacks_only_the_last_commit_is_outdated() {
     for commit in [Journal::commit, Journal::commit_beside] {
         let (disks, log_dir, mut log) = Disks::running().await;
         let files =
             [0, 1].map(|index| fs::read_link(disks.data.join(format!("vltava-journal-{index}"))).expect("a link"));
         let snapshots = files.each_ref().map(|file| fs::read(file).expect("read"));
         append(&mut log, 1, 0);
-        let flush = log.begin_flush().expect("an append").with_sole_copy(true);
+        let flush = log.begin_flush().expect("an append");
         assert_eq!(commit(log_dir.journal(), &mut [flush]).expect("committed"), Commit::Durable);
         drop((log, log_dir));
         let lacks_journal = || LastJournalDir::of(&disks.data, Some(&disks.journals)).expect("recorded").lacks_journal;
@@ -99,11 +98,11 @@ async fn a_moved_volume_and_a_lost_link_are_found_by_the_salt() {
     let disks = Disks::crashed().await;
     let moved = disks.root.path().join("moved");
     fs::rename(&disks.journals, &moved).expect("renamed");
-    assert_eq!(disks.restart(Some(&moved)).await, (ALL.to_owned(), true));
+    assert_eq!(disks.restart(Some(&moved)).await, (ALL.to_owned(), false));
 
     let disks = Disks::crashed().await;
     fs::remove_file(disks.data.join("vltava-journal-0")).expect("removed");
-    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), true));
+    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
     assert!(!disks.has_set_aside());
 }
 
@@ -150,7 +149,7 @@ async fn a_copy_of_the_directory_leaves_the_journal_to_the_original() {
     let copy = disks.root.path().join("copy");
     assert!(std::process::Command::new("cp").arg("-a").args([&disks.data, &copy]).status().expect("run").success());
     assert_eq!(show(&load(&copy, Some(&disks.journals)).await.1[0].log), ALL);
-    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), true));
+    assert_eq!(disks.restart(Some(&disks.journals)).await, (ALL.to_owned(), false));
 }
 
 #[tokio::test]

@@ -55,7 +55,7 @@ impl Run {
             match log.and_then(|log| log.begin_flush()) {
                 Some(flush) if flush.is_journaled() => {
                     indexes.push(index);
-                    flushes.push(flush.with_sole_copy(index == 0));
+                    flushes.push(flush);
                 }
                 Some(_) => self.flush(index)?,
                 None => {}
