@@ -61,6 +61,12 @@ pub struct Request {
     /// Topics that dead letters may name although the queue does not read them.
     pub allowed_topics: Vec<String>,
     pub allows_compacted: bool,
+}
+
+/// What [`run_with`] takes besides a [`Request`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
     /// Whether to send a record that is newer than its dead letter, if that has neither a copy nor a topic id.
     pub allows_newer: bool,
 }
@@ -74,6 +80,7 @@ pub struct Redriven {
 
 struct Redrive<'a> {
     request: &'a Request,
+    options: Options,
     clients: &'a Clients,
     admin: Admin,
     /// `None` in a dry run.
@@ -86,6 +93,7 @@ struct Redrive<'a> {
     failures: u64,
     /// Those of the request that have matched no dead letter so far.
     unused_skips: BTreeSet<(i32, i64)>,
+    has_named_unverified: bool,
     counts: BTreeMap<Option<Partition>, Counts>,
 }
 
@@ -112,8 +120,21 @@ pub async fn run(
     stop: impl Future<Output = ()>,
     notices: &mut dyn Notices,
 ) -> Redriven {
+    run_with(admin, clients, request, Options::default(), stop, notices).await
+}
+
+/// Like [`run`].
+pub async fn run_with(
+    admin: Admin,
+    clients: &Clients,
+    request: &Request,
+    options: Options,
+    stop: impl Future<Output = ()>,
+    notices: &mut dyn Notices,
+) -> Redriven {
     let mut redrive = Redrive {
         request,
+        options,
         clients,
         admin,
         sender: None,
@@ -122,6 +143,7 @@ pub async fn run(
         next_send: Instant::now(),
         failures: 0,
         unused_skips: request.skip.iter().copied().collect(),
+        has_named_unverified: false,
         counts: BTreeMap::new(),
     };
     let outcome = tokio::select! {
@@ -264,6 +286,14 @@ impl Redrive<'_> {
                     Err(cause) => self.fail(&letter, &cause, notices)?,
                 }
             };
+            let is_unverified = matches!(verdict, Verdict::Send(_)) && letter.topic_id.is_none() && !letter.has_copy();
+            if is_unverified && !std::mem::replace(&mut self.has_named_unverified, true) {
+                notices.notice(format!(
+                    "warning: Apache Kafka's dead letters, such as {}, name only an offset. If their topic was deleted \
+                     and created again since, that offset has another record",
+                    letter.name()
+                ))?;
+            }
             verdicts.push((letter, verdict));
         }
         Ok(verdicts)
@@ -271,7 +301,7 @@ impl Redrive<'_> {
 
     /// The inner error says why the record cannot be sent.
     async fn restore(&mut self, letter: &Letter<'_>) -> anyhow::Result<Result<ProducerRecord, String>> {
-        let Self { admin, sources, destinations, request, .. } = self;
+        let Self { admin, sources, destinations, request, options, .. } = self;
         let Some((partition @ (topic, _), offset)) = &letter.source else {
             return Ok(Err("its headers do not name a record".to_owned()));
         };
@@ -290,7 +320,7 @@ impl Redrive<'_> {
                 return Ok(Err(cause));
             }
         }
-        let restored = sources.restore(admin, letter, partition, *offset, request.allows_newer).await?;
+        let restored = sources.restore(admin, letter, partition, *offset, options.allows_newer).await?;
         Ok(restored.map(|record| match other_topic {
             Some(to) => ProducerRecord { topic: to.clone(), partition: None, ..record },
             None => record,

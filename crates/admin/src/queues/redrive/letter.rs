@@ -37,6 +37,11 @@ impl<'a> Letter<'a> {
         (text(header::GROUP)? == group).then(|| Self { record, source: source(), topic_id, own_headers, is_copy })
     }
 
+    /// Whether it has at least the record's key and value.
+    pub const fn has_copy(&self) -> bool {
+        self.is_copy || self.record.key.is_some() || self.record.value.is_some()
+    }
+
     /// Its partition and offset, as `--skip` takes them.
     pub fn name(&self) -> String {
         format!("{}:{}", self.record.partition, self.record.offset)

@@ -61,8 +61,7 @@ impl Sources {
             return Ok(Err(format!("it has no copy, and its record was in an earlier topic named {topic}")));
         }
         let source = if letter.is_copy { None } else { self.read(admin, partition, offset).await? };
-        let dead = letter.record;
-        let has_copy = letter.is_copy || dead.key.is_some() || dead.value.is_some();
+        let (dead, has_copy) = (letter.record, letter.has_copy());
         // Without a topic id, only the contents or the time can show that the topic was recreated.
         let is_another = |record: &Record| match has_copy {
             true => (&record.key, &record.value) != (&dead.key, &dead.value),

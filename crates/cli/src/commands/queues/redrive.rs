@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use clap::Args;
 use serde_json::json;
-use vltava_admin::queues::redrive::{self, Clients, Redriven, Request};
+use vltava_admin::queues::redrive::{self, Clients, Options, Redriven, Request};
 use vltava_client::Security;
 
 use super::Queue;
@@ -72,10 +72,12 @@ pub async fn run(arguments: Arguments, console: &mut Console<'_>) -> Outcome {
         rate,
         allowed_topics,
         allows_compacted,
-        allows_newer: arguments.allow_newer,
     };
+    let mut options = Options::default();
+    options.allows_newer = arguments.allow_newer;
     let mut signals = Signals::new()?;
-    let Redriven { counts, outcome } = redrive::run(admin, &clients, &request, signals.next(), console).await;
+    let Redriven { counts, outcome } =
+        redrive::run_with(admin, &clients, &request, options, signals.next(), console).await;
     if outcome.is_err() && counts.is_empty() {
         return outcome;
     }

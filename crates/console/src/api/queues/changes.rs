@@ -116,7 +116,6 @@ pub async fn redrive(user: User, State(shared): State<Arc<Shared>>, Json(wanted)
         rate: wanted.rate,
         allowed_topics: wanted.allowed_topics,
         allows_compacted: wanted.allow_compacted,
-        allows_newer: false,
     };
     let (mut admin, clients) = (user.cluster.admin().await?, user.cluster.clients());
     // A user without rights on the queue gets no job.
