@@ -64,6 +64,9 @@ const BENCHMARKS: &[Benchmark] = &[
     benchmark("tiered", "Tiered storage on SeaweedFS", || install::seaweedfs().and_then(|_| with_tools("tiered"))),
     benchmark("tls", "Throughput with TLS, beside plaintext and Apache Kafka's TLS", || with_tools("tls_throughput")),
     benchmark("transactions", "Transactions beside Apache Kafka's", || with_tools("transactions")),
+    benchmark("uncached-followers", "What uncached writes on followers would cost their readers. Needs root", || {
+        module(install::confluent()?, "uncached_followers")
+    }),
 ];
 
 pub fn list() -> String {
