@@ -332,6 +332,37 @@ def test_gaps_of_a_topic_that_is_no_longer_compacted_are_the_operators_choice(ne
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("end", ["stopped", "killed"])
+def test_a_replica_that_has_lost_a_segment_does_not_take_it_from_the_others(new_kafka, take_over, end):
+    kafka, topics = new_kafka(brokers=2, separate_controller=True).start(), ["orders", "table"]
+    for topic, policy in zip(topics, ["delete", "compact"], strict=True):
+        run_vltava("kafka-topics", "--bootstrap-server", kafka.bootstrap, "--create", "--topic", topic,
+                   "--replica-assignment", "1:2", "--config", f"cleanup.policy={policy}",
+                   "--config", f"segment.bytes={1 << 20}", "--config", "min.compaction.lag.ms=3600000")
+        produce(kafka, topic, [{"key": b"%d" % step, "value": b"x" * 700_000} for step in range(4)])
+    before = [values(kafka, topic) for topic in topics]
+    for node in [*reversed(kafka.brokers), *kafka.controllers] if end == "stopped" else []:
+        node.stop()
+    kafka.destroy()
+
+    def lose(topic, offset):
+        files = list((kafka.brokers[0].data / f"{topic}-0").glob(f"{offset:020}.*"))
+        return [(path.rename(path.with_suffix(f"{path.suffix}-lost")), path) for path in files]
+
+    lost = lose("table", 1)
+    assert "table-0 lacks offsets 1 to 1" in refusal(take_over(kafka).brokers[0])
+    for hidden, path in lost:
+        hidden.rename(path)
+    for topic in topics:
+        lose(topic, 0)
+    if end == "stopped":
+        assert "orders-0 lacks offsets 0 to 0" in refusal(take_over(kafka).brokers[0])
+    vltava = take_over(kafka, vltava_import_leave_behind="missing-records" if end == "stopped" else "").start()
+    vltava.wait_in_sync(*topics)
+    assert [values(vltava, topic) for topic in topics] == before
+
+
+@pytest.mark.long
 def test_an_unfinished_reassignment_is_refused_until_kafka_cancels_it(new_kafka, take_over, tmp_path):
     kafka = new_kafka(brokers=2, separate_controller=True).start()
     tool = ["--bootstrap-server", kafka.brokers[0].address]

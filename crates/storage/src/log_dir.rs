@@ -39,7 +39,7 @@ pub use adoption::request_adoption;
 pub use creation::UnsyncedLog;
 pub use entries::is_log_file;
 pub(crate) use entries::{
-    Entry, name_of, name_with_id, parse_unique_name, split_log_file, strip_unique_suffix, unique_name,
+    Entry, name_of, name_with_id, numbered_file, parse_unique_name, split_log_file, strip_unique_suffix, unique_name,
 };
 pub use hosted_topics::HostedTopics;
 pub(crate) use incomplete_logs::mark_metadata_replaced;

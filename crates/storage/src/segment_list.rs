@@ -14,7 +14,7 @@ use vltava_types::{Offset, TopicId};
 
 use crate::error::{AtPath, none_if_corrupt};
 use crate::log::ignore_if_full;
-use crate::log_dir::{name_of, split_log_file};
+use crate::log_dir::{name_of, numbered_file};
 use crate::segment::{LOG_SUFFIX, SNAPSHOT_SUFFIX, SWAP_SUFFIX, Segment, file_path, remove_if_present};
 use crate::set_aside::set_aside_segments;
 use crate::transaction_index::CHECKSUMS_FILE;
@@ -109,8 +109,8 @@ fn unknown_topic(directory: &Path, segments: &BTreeSet<Offset>, own: &BTreeSet<O
 }
 
 fn base_offsets(files: &[PathBuf]) -> BTreeSet<Offset> {
-    let logs = files.iter().filter_map(|path| split_log_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
-    logs.filter_map(|(stem, _)| stem.parse().ok().map(Offset)).collect()
+    let logs = files.iter().filter_map(|path| numbered_file(path)).filter(|(_, suffix)| *suffix == LOG_SUFFIX);
+    logs.map(|(base_offset, _)| base_offset).collect()
 }
 
 fn files_in(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
@@ -128,8 +128,7 @@ fn remove_unlisted(
     let has_sources = is_clean || own.iter().all(|offset| files.contains(&file_path(directory, *offset, LOG_SUFFIX)));
     let mut segments = vec![];
     for path in files {
-        let Some((stem, suffix)) = split_log_file(path) else { continue };
-        let Ok(offset) = stem.parse().map(Offset) else { continue };
+        let Some((offset, suffix)) = numbered_file(path) else { continue };
         match suffix {
             LOG_SUFFIX if !own.contains(&offset) => segments.push(Segment::open(directory, offset)?),
             // The first segment's snapshot cannot be rebuilt. The roll that wrote it has replaced any older one.

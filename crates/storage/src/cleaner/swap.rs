@@ -169,8 +169,7 @@ pub(crate) fn finish_interrupted_swaps(directory: &Path) -> Result<usize, Storag
     let mut leftovers = Vec::new();
     for entry in fs::read_dir(directory).at(directory)? {
         let path = entry.at(directory)?.path();
-        let Some((stem, suffix)) = crate::log_dir::split_log_file(&path) else { continue };
-        let Ok(base_offset) = stem.parse().map(Offset) else { continue };
+        let Some((base_offset, suffix)) = crate::log_dir::numbered_file(&path) else { continue };
         match suffix.rsplit_once('.') {
             None if suffix == LOG_SUFFIX => segments.push(base_offset),
             Some((LOG_SUFFIX, SWAP_SUFFIX)) => committed.push(base_offset),

@@ -1,6 +1,6 @@
 //! Examines a directory of Kafka without changing it. It reads only the ends of each segment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,13 @@ use vltava_protocol::batch::{BatchError, BatchHeader, HEADER_SIZE};
 use vltava_types::Offset;
 
 use super::{FUTURE_SUFFIX, KafkaDirectory, list};
+use crate::epoch_checkpoint::EpochCheckpoint;
 use crate::error::{AtPath, none_if_corrupt};
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
-    RECOVERY_POINT_CHECKPOINT, split_log_file, strip_unique_suffix,
+    RECOVERY_POINT_CHECKPOINT, numbered_file, strip_unique_suffix,
 };
-use crate::segment::{LOG_SUFFIX, SWAP_SUFFIX, Segment};
+use crate::segment::{DELETED_SUFFIX, LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SWAP_SUFFIX, Segment, TIME_INDEX_SUFFIX};
 use crate::{
     METADATA_TOPIC_DIRECTORY, MetaProperties, OffsetCheckpoint, PartitionName, StorageError, partition_metadata,
 };
@@ -61,8 +62,13 @@ pub struct KafkaLog {
     /// By base offset, each segment's file and its size. Never empty.
     pub segments: BTreeMap<Offset, (PathBuf, u64)>,
     pub(super) log_start_offset: Offset,
-    /// Only after a clean shutdown, and only if Kafka has written an entry.
-    checkpointed_start_offset: Option<Offset>,
+    /// Where the log starts by Kafka's checkpoints. That is below `log_start_offset` if the first segments are gone.
+    pub(super) recorded_start_offset: Offset,
+    is_clean: bool,
+    /// The base offsets of the segments that Kafka has replaced or deleted, and whose files still await their removal.
+    retired: BTreeSet<Offset>,
+    /// The base offsets of the indexes without a segment.
+    orphans: BTreeSet<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
     pub(super) cleaned_below: Option<Offset>,
@@ -96,17 +102,25 @@ impl KafkaDirectory {
             if name == METADATA_TOPIC_DIRECTORY {
                 continue;
             }
-            let segments = segments(directory)?;
+            let LogFiles { segments, retired, indexed } = LogFiles::of(directory)?;
             // Kafka writes the id before the first record.
             let has_topic_id = partition_metadata::read(directory)?.is_some();
             if !has_topic_id && segments.values().any(|(_, bytes)| *bytes > 0) {
                 return Err(ImportError::NoTopicId(directory.clone()));
             }
             let Some(&first) = segments.keys().next().filter(|_| has_topic_id) else { continue };
+            // Kafka omits one that is the first segment's base offset.
+            let log_start_offset = starts.get(&partition).unwrap_or_default().max(first);
+            // Kafka moves the first epoch's start along with the log start. Either file may lag after a crash.
+            let epochs = EpochCheckpoint::new(directory).read()?.unwrap_or_default();
+            let recorded = starts.get(&partition).max(epochs.entries().first().map(|epoch| epoch.start_offset));
+            let is_orphan = |it: &Offset| !segments.contains_key(it) && !retired.contains(it);
             logs.push(KafkaLog {
-                // Kafka omits one that is the first segment's base offset.
-                log_start_offset: starts.get(&partition).unwrap_or_default().max(first),
-                checkpointed_start_offset: starts.get(&partition).filter(|_| is_clean),
+                log_start_offset,
+                recorded_start_offset: recorded.filter(|it| *it < first).unwrap_or(log_start_offset),
+                is_clean,
+                orphans: indexed.into_iter().filter(is_orphan).collect(),
+                retired,
                 recovery_point: recovery_points.get(&partition).unwrap_or_default(),
                 high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
                 cleaned_below: cleaned.get(&partition),
@@ -121,15 +135,20 @@ impl KafkaDirectory {
 }
 
 impl KafkaLog {
-    /// The first offsets that the log lacks, and that its cleaner checkpoint does not explain. Either the topic is or was
-    /// compacted, or a segment is lost. A tiered log may start before its first local segment.
+    /// The first offsets that the log lacks, and that nothing shows Kafka to have removed. Either a segment is lost, or
+    /// the replica has copied a compacted log. A tiered log may start before its first local segment.
     pub fn unexplained_gap(&self, is_tiered: bool) -> Result<Option<Range<Offset>>, StorageError> {
-        let lost_start = self
-            .checkpointed_start_offset
-            .map(|start| start..self.log_start_offset)
-            .filter(|it| !it.is_empty() && !is_tiered);
-        let explained_below = self.log_start_offset.max(self.cleaned_below.unwrap_or_default());
-        Ok(lost_start.or(self.gaps()?.into_iter().find(|gap| explained_below < gap.end)))
+        if self.is_clean && !is_tiered && self.recorded_start_offset < self.log_start_offset {
+            return Ok(Some(self.recorded_start_offset..self.log_start_offset));
+        }
+        // The cleaner replaces segments in their order, and writes its checkpoint only after the last.
+        let last_replaced = self.retired.iter().rfind(|base_offset| self.segments.contains_key(base_offset));
+        let is_compacted = |gap: &Range<Offset>| {
+            let segment = self.segments.range(..=gap.start).next_back().map(|(base_offset, _)| base_offset);
+            (Some(gap.end) <= self.cleaned_below || segment <= last_replaced)
+                && self.orphans.range(gap.clone()).next().is_none()
+        };
+        Ok(self.gaps()?.into_iter().find(|gap| self.log_start_offset < gap.end && !is_compacted(gap)))
     }
 
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.
@@ -154,24 +173,44 @@ fn read_identity(path: PathBuf) -> Result<MetaProperties, ImportError> {
     identity.map_err(|reason| ImportError::Identity { path, reason })
 }
 
-fn segments(directory: &Path) -> Result<BTreeMap<Offset, (PathBuf, u64)>, ImportError> {
-    let mut segments = BTreeMap::new();
-    for path in list(directory)? {
-        let Some((stem, suffix)) = split_log_file(&path) else { continue };
-        if suffix.ends_with(SWAP_SUFFIX) {
-            return Err(ImportError::Swap(path));
+/// The files of one log, by base offset.
+#[derive(Default)]
+struct LogFiles {
+    segments: BTreeMap<Offset, (PathBuf, u64)>,
+    /// See [`KafkaLog::retired`].
+    retired: BTreeSet<Offset>,
+    indexed: BTreeSet<Offset>,
+}
+
+impl LogFiles {
+    fn of(directory: &Path) -> Result<Self, ImportError> {
+        let mut files = Self::default();
+        for path in list(directory)? {
+            let Some((base_offset, suffix)) = numbered_file(&path) else { continue };
+            match suffix {
+                _ if suffix.ends_with(SWAP_SUFFIX) => return Err(ImportError::Swap(path)),
+                LOG_SUFFIX => _ = files.segments.insert(base_offset, (path.clone(), segment_size(&path)?)),
+                OFFSET_INDEX_SUFFIX | TIME_INDEX_SUFFIX => _ = files.indexed.insert(base_offset),
+                _ if suffix.split_once('.') == Some((LOG_SUFFIX, DELETED_SUFFIX)) => {
+                    files.retired.insert(base_offset);
+                }
+                _ => {}
+            }
         }
-        let Some(base_offset) = stem.parse().ok().map(Offset).filter(|_| suffix == LOG_SUFFIX) else { continue };
-        let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
-        let (bytes, mut header) = (file.metadata().at(&path)?.len(), [0; HEADER_SIZE]);
-        let header = &mut header[..bytes.min(HEADER_SIZE as u64) as usize];
-        file.read_exact_at(header, 0).at(&path)?;
-        // A preallocated segment begins with zeros.
-        let is_old = matches!(BatchHeader::parse(header), Err(BatchError::UnsupportedMagic { magic: 0 | 1 }));
-        if is_old && header.iter().any(|byte| *byte != 0) {
-            return Err(ImportError::OldFormat(path));
-        }
-        segments.insert(base_offset, (path, bytes));
+        Ok(files)
     }
-    Ok(segments)
+}
+
+/// Fails for a segment that begins with an old message format.
+fn segment_size(path: &Path) -> Result<u64, ImportError> {
+    let file = fs::OpenOptions::new().read(true).open(path).at(path)?;
+    let (bytes, mut header) = (file.metadata().at(path)?.len(), [0; HEADER_SIZE]);
+    let header = &mut header[..bytes.min(HEADER_SIZE as u64) as usize];
+    file.read_exact_at(header, 0).at(path)?;
+    // A preallocated segment begins with zeros.
+    let is_old = matches!(BatchHeader::parse(header), Err(BatchError::UnsupportedMagic { magic: 0 | 1 }));
+    if is_old && header.iter().any(|byte| *byte != 0) {
+        return Err(ImportError::OldFormat(path.to_owned()));
+    }
+    Ok(bytes)
 }

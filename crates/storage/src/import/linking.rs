@@ -18,7 +18,7 @@ use crate::error::AtPath;
 use crate::import::ImportError;
 use crate::log_dir::{
     CLEAN_SHUTDOWN_FILE, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT,
-    RECOVERY_POINT_CHECKPOINT, mark_metadata_replaced, name_of, split_log_file, write_last_broker_epoch,
+    RECOVERY_POINT_CHECKPOINT, mark_metadata_replaced, name_of, numbered_file, write_last_broker_epoch,
 };
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, SNAPSHOT_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::transaction_index::{TRANSACTION_INDEX_SUFFIX, TransactionIndexFiles};
@@ -29,6 +29,7 @@ pub struct LinkPlan<'a> {
     /// Of the broker's last run.
     pub broker_epoch: BrokerEpoch,
     pub is_left_out: &'a dyn Fn(&str) -> bool,
+    pub is_tiered: &'a dyn Fn(&str) -> bool,
 }
 
 impl KafkaDirectory {
@@ -46,14 +47,21 @@ impl KafkaDirectory {
             link_log(log, &self.path.join(name_of(&log.directory)), contents.is_clean)?;
         }
         if self.is_log_dir {
-            let write = |name: &str, offset: fn(&KafkaLog) -> Option<Offset>| {
+            let write = |name: &str, offset: &dyn Fn(&KafkaLog) -> Option<Offset>| {
                 let offsets = contents.logs.iter().filter_map(|log| Some((log.partition.clone(), offset(log)?)));
                 OffsetCheckpoint::open(self.path.join(name))?.write(offsets)
             };
-            write(LOG_START_CHECKPOINT, |log| Some(log.log_start_offset))?;
-            write(RECOVERY_POINT_CHECKPOINT, |log| Some(log.recovery_point))?;
-            write(HIGH_WATERMARK_CHECKPOINT, |log| Some(log.high_watermark))?;
-            write(CLEANER_CHECKPOINT, |log| log.cleaned_below)?;
+            // A log that starts later than this checkpoint says does not pass its start on to the other replicas.
+            write(LOG_START_CHECKPOINT, &|log| {
+                Some(if (plan.is_tiered)(&log.partition.topic) {
+                    log.log_start_offset
+                } else {
+                    log.recorded_start_offset
+                })
+            })?;
+            write(RECOVERY_POINT_CHECKPOINT, &|log| Some(log.recovery_point))?;
+            write(HIGH_WATERMARK_CHECKPOINT, &|log| Some(log.high_watermark))?;
+            write(CLEANER_CHECKPOINT, &|log| log.cleaned_below)?;
             write_last_broker_epoch(&self.path, plan.broker_epoch)?;
             mark_metadata_replaced(&self.path)?;
         }
@@ -74,9 +82,8 @@ fn link_log(log: &KafkaLog, target: &Path, is_clean: bool) -> Result<(), Storage
     fs::create_dir(target).at_or_full(target)?;
     let mut transaction_indexes = BTreeSet::new();
     for path in list(&log.directory)? {
-        let numbered = split_log_file(&path).and_then(|(stem, suffix)| Some((Offset(stem.parse().ok()?), suffix)));
         // After a crash, recovery derives again what Kafka may not have flushed.
-        let is_copied = match numbered {
+        let is_copied = match numbered_file(&path) {
             Some((offset, SNAPSHOT_SUFFIX)) => is_clean || offset <= log.recovery_point,
             Some((offset, TRANSACTION_INDEX_SUFFIX)) => {
                 (is_clean || offset < log.recovery_point) && transaction_indexes.insert(offset)

@@ -11,7 +11,7 @@ use vltava_types::Offset;
 
 use super::{KafkaDirectory, files_below, list};
 use crate::error::AtPath;
-use crate::log_dir::{LOG_START_CHECKPOINT, name_of, split_log_file};
+use crate::log_dir::{LOG_START_CHECKPOINT, name_of, numbered_file};
 use crate::segment::{LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX, file_path};
 use crate::tail::RESERVE_FILE;
 use crate::{OffsetCheckpoint, PartitionName, StorageError};
@@ -65,6 +65,5 @@ impl KafkaDirectory {
 
 /// `None` unless the file is a segment.
 fn base_offset(path: &Path) -> Option<Offset> {
-    let (stem, _) = split_log_file(path).filter(|(_, suffix)| *suffix == LOG_SUFFIX)?;
-    stem.parse().ok().map(Offset)
+    numbered_file(path).filter(|(_, suffix)| *suffix == LOG_SUFFIX).map(|(base_offset, _)| base_offset)
 }

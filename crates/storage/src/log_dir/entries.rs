@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use vltava_host::{fs, random};
-use vltava_types::Uuid;
+use vltava_types::{Offset, Uuid};
 
 use super::{DELETE_SUFFIX, STRAY_SUFFIX};
 use crate::error::{AtPath, none_if_corrupt};
@@ -105,6 +105,12 @@ pub fn is_log_file(name: &str) -> bool {
 /// The name of one of the broker's files in a partition's directory, split at its first dot.
 pub(crate) fn split_log_file(path: &Path) -> Option<(&str, &str)> {
     path.file_name()?.to_str().filter(|name| is_log_file(name))?.split_once('.')
+}
+
+/// The offset and the suffix of a log's file that is named after an offset.
+pub(crate) fn numbered_file(path: &Path) -> Option<(Offset, &str)> {
+    let (stem, suffix) = split_log_file(path)?;
+    Some((Offset(stem.parse().ok()?), suffix))
 }
 
 /// `<topic>-<partition>.<32 hexadecimal digits><suffix>`, as in Kafka. A long topic name is shortened to fit.

@@ -9,7 +9,7 @@ use vltava_protocol::batch::{BatchHeader, HEADER_SIZE, MAX_DECOMPRESSED_BYTES, b
 use vltava_types::Offset;
 
 use crate::error::AtPath;
-use crate::log_dir::{STRAY_SUFFIX, name_of, split_log_file, strip_unique_suffix};
+use crate::log_dir::{STRAY_SUFFIX, name_of, numbered_file, strip_unique_suffix};
 use crate::segment::LOG_SUFFIX;
 use crate::{StorageError, journal};
 
@@ -166,7 +166,7 @@ impl SegmentFile {
     fn open(path: PathBuf) -> Result<Self, StorageError> {
         let file = fs::OpenOptions::new().read(true).open(&path).at(&path)?;
         let end = file.metadata().at(&path)?.len();
-        let end_offset = split_log_file(&path).and_then(|(stem, _)| stem.parse().ok()).map(Offset);
+        let end_offset = numbered_file(&path).map(|(offset, _)| offset);
         Ok(Self {
             path,
             file,

@@ -17,7 +17,7 @@ fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
     fs::create_dir(root.join("orders-0")).expect("created");
     write("meta.properties", b"#\nversion=1\nnode.id=1\ncluster.id=c\ndirectory.id=4L6g3nShT-eMCtK--X86sw\n");
     write("orders-0/partition.metadata", b"version: 0\ntopic_id: 4L6g3nShT-eMCtK--X86sw");
-    write("orders-0/leader-epoch-checkpoint", b"0\n1\n1 0\n");
+    write("orders-0/leader-epoch-checkpoint", format!("0\n1\n1 {}\n", segments[0].0).as_bytes());
     if is_clean {
         write(".kafka_cleanshutdown", br#"{"version":0,"brokerEpoch":5}"#);
     }
@@ -28,7 +28,7 @@ fn write_kafka(root: &Path, segments: &[(i64, &[i64])], is_clean: bool) {
 }
 
 async fn import(root: &Path, is_clean: bool) -> LoadedLog {
-    let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false };
+    let plan = LinkPlan { broker_epoch: BrokerEpoch(5), is_left_out: &|_| false, is_tiered: &|_| false };
     let mut directory = KafkaDirectory::new(root, true).expect("readable");
     directory.move_originals().expect("moved");
     directory.link(&plan).expect("linked");
@@ -80,19 +80,57 @@ fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
         ("cleaner-offset", 6, None),
         ("cleaner-offset", 4, Some(4..6)),
         ("log-start-offset", 6, None),
-        ("log-start-offset", 1, Some(1..2)),
     ] {
         let root = tempfile::tempdir().expect("a temporary directory");
         write_kafka(root.path(), &[(2, &[2]), (6, &[6]), (8, &[])], true);
         let text = format!("0\n1\norders 0 {offset}\n");
         fs::write(root.path().join(format!("{checkpoint}-checkpoint")), text).expect("written");
         let originals = files(&root.path().join("orders-0"));
-        let contents = KafkaDirectory::new(root.path(), true).expect("readable").examine().expect("examined");
-        let gap = contents.logs[0].unexplained_gap(false).expect("readable");
-        let of_tiered_log = contents.logs[0].unexplained_gap(true).expect("readable");
-        assert_eq!(of_tiered_log, expected.is_some().then_some(Offset(4)..Offset(6)));
-        assert_eq!(gap.map(|gap| gap.start.value()..gap.end.value()), expected);
+        assert_eq!(unexplained_gap(root.path(), false), expected);
         assert_eq!(files(&root.path().join("orders-0")), originals);
+    }
+}
+
+fn unexplained_gap(root: &Path, is_tiered: bool) -> Option<std::ops::Range<i64>> {
+    let contents = KafkaDirectory::new(root, true).expect("readable").examine().expect("examined");
+    contents.logs[0].unexplained_gap(is_tiered).expect("readable").map(|gap| gap.start.value()..gap.end.value())
+}
+
+#[test]
+fn leftover_files_tell_a_compacted_segment_from_a_lost_one() {
+    for (cleaned_below, files, expected) in [
+        (12, &[][..], None),
+        (12, &[(8, "index")], Some(8..12)),
+        (12, &[(8, "timeindex"), (8, "log.deleted")], None),
+        (0, &[(0, "log.deleted")], Some(8..12)),
+        (0, &[(6, "log.deleted")], None),
+        (0, &[(8, "log.deleted")], Some(2..6)),
+    ] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(0, &[0]), (6, &[6]), (12, &[12])], true);
+        let write = |name: String, text: String| fs::write(root.path().join(name), text).expect("written");
+        write("cleaner-offset-checkpoint".to_owned(), format!("0\n1\norders 0 {cleaned_below}\n"));
+        for (offset, suffix) in files {
+            write(format!("orders-0/{offset:020}.{suffix}"), String::new());
+        }
+        assert_eq!(unexplained_gap(root.path(), false), expected, "{files:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_lost_first_segment_does_not_pass_for_a_deletion() {
+    for (is_clean, checkpointed) in [(true, None), (false, None), (true, Some(3)), (false, Some(1))] {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        write_kafka(root.path(), &[(2, &[2]), (4, &[4])], is_clean);
+        fs::remove_file(root.path().join(format!("orders-0/{:020}.log", 2))).expect("removed");
+        if let Some(offset) = checkpointed {
+            let text = format!("0\n1\norders 0 {offset}\n");
+            fs::write(root.path().join("log-start-offset-checkpoint"), text).expect("written");
+        }
+        let start = checkpointed.unwrap_or(0).max(2);
+        assert_eq!(unexplained_gap(root.path(), false), is_clean.then_some(start..4));
+        assert_eq!(unexplained_gap(root.path(), true), None);
+        assert_eq!(import(root.path(), is_clean).await.log.missing_from(), Some(Offset(start)));
     }
 }
 

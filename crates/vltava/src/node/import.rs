@@ -165,7 +165,8 @@ fn take_over(examination: &Examination, min_insync_replicas: Option<i32>) -> any
     let image = min_insync_replicas.map(|minimum| first_image(examination, minimum)).transpose()?;
     let Examination { config, metadata, .. } = examination;
     let broker_epoch = metadata.broker(config.node_id).map_or(BrokerEpoch::NONE, |broker| broker.broker_epoch);
-    let plan = LinkPlan { broker_epoch, is_left_out: &vltava_kraft::is_left_out };
+    let is_tiered = &|topic: &str| metadata.is_tiered(topic);
+    let plan = LinkPlan { broker_epoch, is_left_out: &vltava_kraft::is_left_out, is_tiered };
     let (mut directories, member) = (examination.directories.clone(), quorum_config(config, IncarnationId::ZERO));
     let mut convert = || {
         directories.iter_mut().try_for_each(KafkaDirectory::move_originals)?;

@@ -59,12 +59,14 @@ impl Examination {
         let mut local = Converted::default();
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
-            let may_have_gaps = is_compacted(&config, &metadata, topic) || vltava_kraft::is_left_out(topic);
-            if !may_have_gaps && let Some(gap) = log.unexplained_gap(metadata.is_tiered(topic))? {
+            if !vltava_kraft::is_left_out(topic)
+                && let Some(gap) = log.unexplained_gap(metadata.is_tiered(topic))?
+            {
                 let (path, last) = (log.directory.display(), gap.end.plus(-1));
                 let detail = format!(
-                    "{path} lacks offsets {} to {last}. That is harmless if the topic was once compacted. Otherwise a \
-                     segment is lost: replace that directory with a copy from an in-sync replica or a backup",
+                    "{path} lacks offsets {} to {last}, and nothing shows that Kafka has removed them. That is harmless \
+                     if this replica has copied a compacted log. Otherwise a segment is lost: replace that directory \
+                     with a copy from an in-sync replica or a backup",
                     gap.start
                 );
                 local.leave_behind(Unsupported::MissingRecords, detail, &options);
@@ -104,12 +106,6 @@ impl Examination {
         converted.adjustments.iter().for_each(|adjustment| tracing::warn!("{adjustment}"));
         Ok(())
     }
-}
-
-fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
-    let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
-    let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
-    policy.is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the directory of Kafka's metadata log.
