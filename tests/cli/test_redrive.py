@@ -91,7 +91,8 @@ def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(a
     assert "0:1: it has no copy, and is older than offset 1" in queue.shell.run("queues redrive imported", 1).stderr
     assert values(queue) == ["new", "new", "copy"]
     assert redrive(queue, "--allow-topic imported", 1) == {"failed": 1}
-    assert "such as 0:1, name only an offset" in queue.shell.run("queues redrive imported --allow-newer --dry-run").stderr
+    preview = queue.shell.run("queues redrive imported --allow-newer --dry-run")
+    assert "such as 0:1, name only an offset" in preview.stderr
     assert redrive(queue, "--allow-newer") == {"sent": 1}
 
 
