@@ -159,7 +159,6 @@ def test_a_volume_is_accepted_after_a_kill_at_the_limit_of_open_files(new_cluste
     broker.settings[SETTING] = str(tmp_path / "journals")
     create_topic(cluster.start(), TOPIC, replicas=1)
     write_until_journaled(cluster, written)
-    time.sleep(1.5)
     resource.prlimit(broker.pid, resource.RLIMIT_NOFILE, (3, 3))
     clock.skip_jobs(70)
     # The checkpoint is tried again every second.

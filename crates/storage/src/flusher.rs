@@ -283,8 +283,9 @@ impl Shared {
         self.failed.load(Ordering::Acquire)
     }
 
+    /// Commits to another volume would wait for each other, because each records the ends of both files.
     fn has_spare_file(&self) -> bool {
-        self.journal.as_ref().is_some_and(|journal| journal.has_spare_file())
+        self.journal.as_ref().is_some_and(|journal| journal.journal_dir().is_none() && journal.has_spare_file())
     }
 
     fn mark_dirty(&self, log: Arc<dyn Flushable>) {

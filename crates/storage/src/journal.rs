@@ -113,7 +113,7 @@ pub struct Journal {
     needs_maintenance: Notify,
     is_closed: AtomicBool,
     has_failed_volume: AtomicBool,
-    /// Held while files are created, recycled or removed.
+    /// Held while files are created, recycled or removed, and while their ends are recorded.
     maintenance: Mutex<()>,
     /// The logs that [`Journal::replay_into`] has restored in other directories.
     replayed_elsewhere: Mutex<BTreeSet<String>>,
@@ -228,7 +228,7 @@ impl Journal {
         // Not beside the commit: a recorded end that is ahead of the journal must prove that the journal is outdated.
         match self.record_ends(volume) {
             Err(error) if error.is_full() => Ok(Commit::NoSpace),
-            recorded => recorded.map(|()| commit),
+            recorded => recorded,
         }
     }
 
@@ -338,12 +338,12 @@ impl Journal {
         .await
     }
 
-    /// Records how far a journal on another volume reaches.
-    fn record_ends(&self, volume: &Volume) -> Result<(), StorageError> {
+    /// Ends a commit to another volume: records how far the journal reaches.
+    fn record_ends(&self, volume: &Volume) -> Result<Commit, StorageError> {
         // Also keeps an earlier end from overwriting a later one.
         let _maintenance = self.maintenance.lock();
         if self.is_closed.load(Ordering::Acquire) {
-            return Ok(());
+            return Ok(Commit::NoSpace);
         }
         if fs::metadata(&volume.directory).is_err() {
             tracing::error!(
@@ -352,7 +352,8 @@ impl Journal {
                 "the journal's directory is gone, so a crash could lose records; stop the node cleanly and restore it"
             );
         }
-        live_files::record_ends(&self.log_dir, self.files.each_ref().map(JournalFile::end))
+        live_files::record_ends(&self.log_dir, self.files.each_ref().map(JournalFile::end))?;
+        Ok(Commit::Durable)
     }
 
     /// Waits until [`Journal::maintain`] has work.

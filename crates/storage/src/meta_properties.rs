@@ -53,7 +53,9 @@ impl MetaProperties {
                 .ok_or_else(|| format!("{key} is missing"))
         };
         if !matches!(value("version")?, "1" | "2") {
-            return Err("unknown version".to_owned());
+            return Err(
+                "unknown version; use the release that wrote it, or remove the file if it is damaged".to_owned()
+            );
         }
         let node_id = value("node.id")?.parse().map_err(|_| "node.id is not a number".to_owned())?;
         let directory_id = value("directory.id")?.parse().map_err(|error| format!("directory.id is {error}"))?;

@@ -49,8 +49,13 @@ impl JournalContents {
             };
             let is_missing = recorded.salt.is_some() && bytes.is_empty();
             let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
-            let is_stale = decoded.end.salt == recorded.end.salt && decoded.end.position < recorded.end.position;
-            for (log, entries) in decoded.entries {
+            let recorded_end = if decoded.end.salt == recorded.end.salt { recorded.end.position } else { 0 };
+            let is_stale = decoded.end.position < recorded_end;
+            let has_recorded_ends = recorded.salt.is_some() && !path.starts_with(log_dir);
+            for (log, mut entries) in decoded.entries {
+                for entry in &mut entries {
+                    entry.is_unrecorded = has_recorded_ends && recorded_end <= entry.file_position;
+                }
                 contents.entries.entry(log).or_default().extend(entries);
             }
             contents.unreadable_files.extend(decoded.is_unreadable.then(|| path.clone()));

@@ -36,6 +36,11 @@ pub(super) struct Entry {
     pub position: u64,
     pub offsets: Range<Offset>,
     pub bytes: Bytes,
+    /// Where it is in its journal file.
+    pub file_position: u64,
+    /// Whether it lies beyond the end that the log directory has recorded for a journal on another volume. Either its
+    /// commit was in flight, or the log directory is from a snapshot.
+    pub is_unrecorded: bool,
 }
 
 /// What a file holds.
@@ -206,6 +211,8 @@ fn decode_entry(file: &Bytes, position: usize, entries: &mut BTreeMap<String, Ve
                 position: u64::from_be_bytes(take(&mut body)?),
                 offsets: offset(&mut body)?..offset(&mut body)?,
                 bytes: file.slice_ref(body),
+                file_position: position as u64,
+                is_unrecorded: false,
             };
             entries.entry(log.to_owned()).or_default().push(entry);
         }

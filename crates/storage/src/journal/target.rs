@@ -2,12 +2,16 @@
 //!
 //! A journal from an earlier copy of the directory, or with a damaged cancel entry, has entries for bytes that were
 //! truncated or compacted since. A replay therefore never overwrites an intact batch with another one.
+//!
+//! Conversely, a segment from a snapshot may end with batches that were truncated since. Entries that the log directory
+//! has no record of therefore follow only a batch of their own leader epoch, which shows that the histories match.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
 use vltava_host::fs;
 use vltava_protocol::batch::batches;
+use vltava_types::Offset;
 
 use super::format::Entry;
 use crate::StorageError;
@@ -46,11 +50,10 @@ impl Target {
         self.file.path()
     }
 
-    /// Writes consecutive entries. Returns false if the segment lacks the bytes before them, or has other batches in
-    /// their place.
+    /// Writes consecutive entries. Returns false if the segment lacks the bytes before them, or may have another history.
     pub fn write(&mut self, run: &[Entry]) -> Result<bool, StorageError> {
         let position = run[0].position;
-        if self.length < position || self.has_other_batches(run)? {
+        if self.length < position || !self.fits(run)? {
             return Ok(false);
         }
         // Write even if the segment seems to match: after a failed sync, the page cache can hold bytes that the disk
@@ -62,9 +65,11 @@ impl Target {
         Ok(true)
     }
 
-    fn has_other_batches(&self, run: &[Entry]) -> Result<bool, StorageError> {
+    fn fits(&self, run: &[Entry]) -> Result<bool, StorageError> {
         let first = &run[0];
-        let mut journaled = run.iter().flat_map(|entry| batches(&entry.bytes).map_while(Result::ok));
+        let mut journaled = run.iter().flat_map(|entry| batches(&entry.bytes).map_while(Result::ok)).peekable();
+        let epoch = journaled.peek().map(|batch| batch.header.partition_leader_epoch);
+        let mut is_continuation = !first.is_unrecorded || first.offsets.start == Offset(0);
         let mut scan = Scan::new(&self.file, self.scan_from, self.length, Scan::SHORT);
         while let Some(stored) = none_if_corrupt(scan.next())? {
             let differs = if stored.position < first.position {
@@ -76,9 +81,11 @@ impl Target {
                 batch.header.crc != stored.header.crc || batch.header.size() != stored.header.size()
             };
             if differs {
-                return scan.crc_is_valid(&stored);
+                return Ok(is_continuation && !scan.crc_is_valid(&stored)?);
             }
+            is_continuation |= Some(stored.header.partition_leader_epoch) == epoch
+                && (stored.position == first.position || stored.end() == first.position);
         }
-        Ok(false)
+        Ok(is_continuation)
     }
 }

@@ -217,7 +217,7 @@ fn problems_in_the_log_directorys_files_are_reported() {
             fs::create_dir_all(directory.join("old-1.0123456789abcdef0123456789abcdef-delete")).expect("created");
         },
         expect![[r#"
-            CORRUPT meta.properties: the file cannot be read: unknown version
+            CORRUPT meta.properties: the file cannot be read: unknown version; use the release that wrote it, or remove the file if it is damaged
             CORRUPT vltava-failed: a write or flush failed in this directory; the page cache may differ from the disk
             note cleaner-offset-checkpoint: the checkpoint cannot be read: unknown version
             note : not shut down cleanly: the next start recovers the logs

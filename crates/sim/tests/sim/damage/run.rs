@@ -233,10 +233,10 @@ impl Run {
         if log_dirs.is_some_and(|log_dirs| log_dirs.iter().any(|log_dir| !log_dir.online))
             && let Ok(survey) = vltava_storage::Survey::of(&self.damaged_directory())
         {
-            let exists = vltava_host::fs::metadata(self.damaged_directory().join("meta.properties")).is_ok();
+            let text = vltava_host::fs::read(self.damaged_directory().join("meta.properties")).unwrap_or_default();
             if survey.has_malformed_meta_properties && self.case.kind == WHOLE_DISK {
                 self.on_failure(self.victim, "it runs without the directory of a malformed meta.properties");
-            } else if exists && survey.meta_properties.is_none() && !survey.has_malformed_meta_properties {
+            } else if matches!(text.strip_prefix(b"version="), Some([b'3'..=b'9', b'\n', ..])) {
                 // A flipped bit has raised the version, and a broker must leave a later release's directory alone.
                 self.on_failure(self.victim, "it runs without the directory of a meta.properties of a later version");
             }

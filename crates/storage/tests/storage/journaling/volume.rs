@@ -94,6 +94,32 @@ async fn a_snapshot_that_lacks_only_the_last_commit_is_outdated() {
 }
 
 #[tokio::test]
+async fn a_snapshot_of_the_log_directory_is_continued_only_by_its_own_history() {
+    for is_truncated in [false, true] {
+        let (disks, log_dir, mut log) = Disks::running().await;
+        log.write_buffered().expect("written");
+        let files = [segment(&disks.data), disks.data.join("vltava-live-journals")];
+        let snapshots = files.each_ref().map(|file| fs::read(file).expect("read"));
+        let epoch = i32::from(is_truncated);
+        if is_truncated {
+            log.truncate_to(Offset(2)).expect("truncated");
+            append(&mut log, 1, epoch);
+        }
+        // A sync ends the run of entries.
+        log_dir.journal().request_checkpoint();
+        log_dir.journal().maintain().await.expect("there is space");
+        log.flush().expect("flushed");
+        append_and_commit(&log_dir, &mut log, 1, epoch);
+        drop((log, log_dir));
+        files.iter().zip(snapshots).for_each(|(file, snapshot)| fs::write(file, snapshot).expect("written"));
+        fs::remove_if_present(&disks.data.join("orders-0/leader-epoch-checkpoint")).expect("removed");
+        let expected = if is_truncated { ALL.to_owned() } else { format!("{ALL} 3..=3@0") };
+        assert_eq!(disks.restart(Some(&disks.journals)).await, (expected, is_truncated));
+        assert_eq!(disks.has_set_aside(), is_truncated);
+    }
+}
+
+#[tokio::test]
 async fn a_moved_volume_and_a_lost_link_are_found_by_the_salt() {
     let disks = Disks::crashed().await;
     let moved = disks.root.path().join("moved");
