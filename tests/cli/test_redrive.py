@@ -96,6 +96,15 @@ def test_kafkas_dead_letters_do_not_stand_for_the_records_of_a_recreated_topic(a
     assert redrive(queue, "--allow-newer") == {"sent": 1}
 
 
+def test_kafkas_dead_letter_of_a_recreated_topic_is_no_duplicate_of_the_earlier_topics(address):
+    queue, now = Queue(address, "again").create(), int(time.time() * 1000)
+    queue.produce([{"value": "new", "timestamp": now}], "again")
+    dead = letter(queue, 0, None, **{"vltava.copied": "false"})
+    # The producer's clock is a second ahead.
+    queue.produce([dead | {"timestamp": now - age} for age in (60_000, 1000, 0)], "dlq.again")
+    assert redrive(queue, "--skip-failed") == {"sent": 1, "duplicates": 1, "skipped": 1}
+
+
 def test_what_cannot_be_sent_is_named(address):
     queue = Queue(address, "gone").create()
     queue.produce([letter(queue, 7, None, **{"vltava.copied": "false"}), letter(queue, 1, "b", topic="absent"),

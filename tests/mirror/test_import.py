@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from confluent_kafka import ShareConsumer
+from confluent_kafka import Consumer, ShareConsumer, TopicCollection
 from confluent_kafka.admin import AdminClient
 from mirroring import TIMEOUT, commit, committed, producer, purge, run
 from sources import jars
@@ -64,7 +64,8 @@ def state(cluster):
     lines = ["acls list", "quotas list", "users list", "configs describe topic table"]
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     partitions = {topic: cluster.topic(topic)[0]["replicas"] for topic in TOPICS}
-    identity = admin.describe_cluster().result(TIMEOUT).cluster_id, committed(cluster, "readers", "orders")
+    topic_ids = [str(it.result(TIMEOUT).topic_id) for it in admin.describe_topics(TopicCollection(TOPICS)).values()]
+    identity = admin.describe_cluster().result(TIMEOUT).cluster_id, topic_ids, committed(cluster, "readers", "orders")
     rows = [row for line in lines for row in json.loads(run(cluster, line).stdout)]
     rows = sorted(str(row) for row in rows if "BROKER" not in row.get("source", ""))
     # Compaction may go on at any time.
@@ -75,7 +76,7 @@ def state(cluster):
 def fill(kafka):
     """Returns a producer with an open transaction."""
     create_topic(kafka, "orders", segment_ms="300")
-    create_topic(kafka, "ledger", segment_ms="300")
+    create_topic(kafka, "ledger", segment_ms="300", segment_bytes=str(1 << 20), preallocate="true")
     create_topic(kafka, "table", cleanup_policy="compact", segment_ms="1", min_cleanable_dirty_ratio="0.01")
     writer, transactions = producer(kafka), producer(kafka, "ledger")
     for step in range(6):
@@ -153,6 +154,10 @@ def test_a_cluster_is_taken_over_and_given_back(new_kafka, take_over, release, e
 
     vltava.start().wait_in_sync(*TOPICS)
     assert state(vltava) == before
+    # No replica was fetched again.
+    for node in vltava.brokers:
+        segments = sorted(it for directory in directories(node) for it in directory.glob("orders-0/*.log"))
+        assert segments[0].stat().st_nlink == 2
     assert f'"{min(brokers, 2)}"' in run(vltava, "configs describe broker default").stdout
     # The producer that Kafka knew goes on with its transaction.
     deliver(transactions, "ledger", [{"value": b"later"}])
@@ -260,6 +265,28 @@ def test_the_most_recent_metadata_wins_and_a_lost_voter_is_the_operators_choice(
     del vltava.brokers[2]
     vltava.start()
     assert [[it[2] for it in values(vltava, topic)] for topic in ["orders", "late"]] == [[b"early", b"late"], [b"late"]]
+    assert "paused" in run(vltava, "balancer status").stdout
+    assert "vltava.log.cleanup.paused.until.ms" in run(vltava, "configs describe broker default").stdout
+
+
+@pytest.mark.long
+def test_a_member_of_a_consumer_protocol_group_goes_on(new_kafka, take_over):
+    kafka = new_kafka().start()
+    create_topic(kafka, "orders")
+    settings = {"group.id": "readers", "group.protocol": "consumer", "auto.offset.reset": "earliest"}
+    with closing(Consumer({"bootstrap.servers": kafka.bootstrap, **settings})) as member:
+        assignments = []
+        member.subscribe(["orders"], on_assign=lambda _, partitions: assignments.extend(partitions))
+
+        def passes(cluster, value):
+            produce(cluster, "orders", [{"value": value}])
+            record = wait_for("a record", lambda: (it := member.poll(1)) and not it.error() and it, TIMEOUT)
+            member.commit(record, asynchronous=False)
+            return record.value() == value
+
+        assert passes(kafka, b"before")
+        kafka.destroy()
+        assert passes(take_over(kafka).start(), b"after") and len(assignments) == 1
 
 
 @pytest.mark.long
@@ -350,9 +377,13 @@ def test_a_replica_that_has_lost_a_segment_does_not_take_it_from_the_others(new_
         return [(path.rename(path.with_suffix(f"{path.suffix}-lost")), path) for path in files]
 
     lost = lose("table", 1)
-    assert "table-0 lacks offsets 1 to 1" in refusal(take_over(kafka).brokers[0])
+    assert "table-0 lacks offsets 1 to 1" in import_kafka(take_over(kafka).brokers[0], "--dry-run")
     for hidden, path in lost:
-        hidden.rename(path)
+        if path.suffix != ".log":
+            hidden.rename(path)
+    assert "table-0 lacks offsets 1 to 1" in refusal(take_over(kafka).brokers[0])
+    (hidden, path), = (it for it in lost if it[1].suffix == ".log")
+    hidden.rename(path)
     for topic in topics:
         lose(topic, 0)
     if end == "stopped":
@@ -360,6 +391,7 @@ def test_a_replica_that_has_lost_a_segment_does_not_take_it_from_the_others(new_
     vltava = take_over(kafka, vltava_import_leave_behind="missing-records" if end == "stopped" else "").start()
     vltava.wait_in_sync(*topics)
     assert [values(vltava, topic) for topic in topics] == before
+    assert "orders-0 lacks offsets 0 to 0" in vltava.brokers[0].log_text()
 
 
 @pytest.mark.long

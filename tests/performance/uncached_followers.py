@@ -85,7 +85,8 @@ def catch_up(cluster: Cluster, node: Broker, batches: int, is_uncached: bool) ->
         finally:
             stop.set()
         rate = size / 1e6 / (time.monotonic() - begun)
-        return {"MB/s": rate, "from the disk": (bytes_read(node) - read) / size, "producer's p99, ms": producer.result()}
+        share = (bytes_read(node) - read) / size
+        return {"MB/s": rate, "from the disk": share, "producer's p99, ms": producer.result()}
 
 
 def follow(cluster: Cluster, is_uncached: bool) -> dict[str, float]:

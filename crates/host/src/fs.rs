@@ -107,6 +107,19 @@ pub fn has_hard_link(metadata: &Metadata) -> bool {
     }
 }
 
+/// The file's length, or less if it is sparse.
+#[must_use]
+pub fn allocated_bytes(metadata: &Metadata) -> u64 {
+    #[cfg(not(vltava_sim))]
+    {
+        metadata.len().min(std::os::unix::fs::MetadataExt::blocks(metadata) * 512)
+    }
+    #[cfg(vltava_sim)]
+    {
+        metadata.len()
+    }
+}
+
 /// The device and the inode, which all names of a file share. Always `None` in the simulator.
 #[must_use]
 pub fn file_id(metadata: &Metadata) -> Option<(u64, u64)> {

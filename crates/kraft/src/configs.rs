@@ -10,7 +10,7 @@ use crate::conversion::{Adjustment, Converted, Options, is_left_out};
 use crate::state::TOPIC_RESOURCE;
 use crate::{KafkaMetadata, Refusal, Unsupported};
 
-const BROKER_RESOURCE: i8 = 4;
+pub(crate) const BROKER_RESOURCE: i8 = 4;
 const CLIENT_METRICS_RESOURCE: i8 = 16;
 const GROUP_RESOURCE: i8 = 32;
 

@@ -56,8 +56,17 @@ pub struct Converted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Adjustment {
-    LeftBehind { kind: Unsupported, detail: String },
-    Config { owner: String, name: String, outcome: &'static str },
+    LeftBehind {
+        kind: Unsupported,
+        detail: String,
+    },
+    Config {
+        owner: String,
+        name: String,
+        outcome: &'static str,
+    },
+    /// Describes offsets that a log lacks, probably for a good reason.
+    Gap(String),
 }
 
 /// Whether only Kafka's own features use the topic. It is not imported.
@@ -204,6 +213,7 @@ impl fmt::Display for Adjustment {
                 write!(formatter, "the import leaves behind {} ({detail}); {}", kind.subject(), kind.consequence())
             }
             Self::Config { owner, name, outcome } => write!(formatter, "the config {name} of {owner} {outcome}"),
+            Self::Gap(detail) => formatter.write_str(detail),
         }
     }
 }

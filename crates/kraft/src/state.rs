@@ -64,6 +64,15 @@ impl KafkaMetadata {
         replicas.filter(|id| self.brokers.contains_key(id)).copied().collect()
     }
 
+    /// The dynamic config of a topic, or else the first of these dynamic configs of brokers that is set.
+    #[must_use]
+    pub fn topic_config(&self, topic: &str, name: &str, broker: BrokerId, broker_name: &str) -> Option<&str> {
+        let get = |kind, owner: String, name: &str| self.configs.get(&(kind, owner))?.get(name);
+        let of_broker = |owner| get(crate::configs::BROKER_RESOURCE, owner, broker_name);
+        let found = get(TOPIC_RESOURCE, topic.to_owned(), name);
+        found.or_else(|| of_broker(broker.to_string())).or_else(|| of_broker(String::new())).map(String::as_str)
+    }
+
     #[must_use]
     pub fn is_tiered(&self, topic: &str) -> bool {
         self.configs.get(&(TOPIC_RESOURCE, topic.to_owned())).is_some_and(crate::configs::enables_tiering)

@@ -22,7 +22,7 @@ use crate::log_dir::{
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, PartitionName, StorageError};
 
 pub use crate::log_dir::KafkaLock;
-pub use contents::{Contents, ImportError, KafkaLog};
+pub use contents::{Contents, Gap, ImportError, KafkaLog};
 pub use linking::LinkPlan;
 
 /// Begins the subdirectory's name at every stage.
@@ -201,7 +201,11 @@ impl KafkaDirectory {
     /// The size of Kafka's files that no log uses, and that a finalization frees.
     pub fn held_bytes(&self) -> Result<u64, StorageError> {
         let files = files_below(Vec::from_iter(self.stage.map(|_| self.originals())))?;
-        Ok(files.iter().filter(|(_, metadata)| !fs::has_hard_link(metadata)).map(|(_, metadata)| metadata.len()).sum())
+        Ok(files
+            .iter()
+            .filter(|(_, metadata)| !fs::has_hard_link(metadata))
+            .map(|(_, metadata)| fs::allocated_bytes(metadata))
+            .sum())
     }
 
     /// The subdirectory, or the directory itself before the import.

@@ -272,10 +272,12 @@ impl Redrive<'_> {
         let mut verdicts = Vec::new();
         for record in records {
             let Some(letter) = Letter::of_group(record, &self.request.queue) else { continue };
-            let (is_duplicate, offset) = (duplicates.check(&letter), letter.record.offset.0);
+            let (earlier, offset) = (duplicates.check(&letter), letter.record.offset.0);
             let verdict = if !is_wanted(offset) {
                 continue;
-            } else if is_duplicate {
+            } else if let Some(earlier) = earlier
+                && (self.options.allows_newer || !self.sources.was_recreated(&mut self.admin, &letter, earlier).await?)
+            {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
@@ -286,7 +288,7 @@ impl Redrive<'_> {
                     Err(cause) => self.fail(&letter, &cause, notices)?,
                 }
             };
-            let is_unverified = matches!(verdict, Verdict::Send(_)) && letter.topic_id.is_none() && !letter.has_copy();
+            let is_unverified = matches!(verdict, Verdict::Send(_)) && letter.is_unverifiable();
             if is_unverified && !std::mem::replace(&mut self.has_named_unverified, true) {
                 notices.notice(format!(
                     "warning: Apache Kafka's dead letters, such as {}, name only an offset. If their topic was deleted \

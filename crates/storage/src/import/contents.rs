@@ -65,13 +65,21 @@ pub struct KafkaLog {
     /// Where the log starts by Kafka's checkpoints. That is below `log_start_offset` if the first segments are gone.
     pub(super) recorded_start_offset: Offset,
     is_clean: bool,
-    /// The base offsets of the segments that Kafka has replaced or deleted, and whose files still await their removal.
-    retired: BTreeSet<Offset>,
     /// The base offsets of the indexes without a segment.
     orphans: BTreeSet<Offset>,
     pub(super) recovery_point: Offset,
     pub(super) high_watermark: Offset,
     pub(super) cleaned_below: Option<Offset>,
+}
+
+/// Offsets that a log lacks, although nothing shows that Kafka has removed them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gap {
+    pub offsets: Range<Offset>,
+    /// Whether an undamaged log can have it. A replica may have copied a compacted log, the cleaner may have been
+    /// interrupted, or a crash may have come between a deletion and its checkpoints.
+    pub may_be_harmless: bool,
 }
 
 impl KafkaDirectory {
@@ -102,7 +110,7 @@ impl KafkaDirectory {
             if name == METADATA_TOPIC_DIRECTORY {
                 continue;
             }
-            let LogFiles { segments, retired, indexed } = LogFiles::of(directory)?;
+            let LogFiles { segments, deleted, indexed } = LogFiles::of(directory)?;
             // Kafka writes the id before the first record.
             let has_topic_id = partition_metadata::read(directory)?.is_some();
             if !has_topic_id && segments.values().any(|(_, bytes)| *bytes > 0) {
@@ -114,13 +122,12 @@ impl KafkaDirectory {
             // Kafka moves the first epoch's start along with the log start. Either file may lag after a crash.
             let epochs = EpochCheckpoint::new(directory).read()?.unwrap_or_default();
             let recorded = starts.get(&partition).max(epochs.entries().first().map(|epoch| epoch.start_offset));
-            let is_orphan = |it: &Offset| !segments.contains_key(it) && !retired.contains(it);
+            let is_orphan = |it: &Offset| !segments.contains_key(it) && !deleted.contains(it);
             logs.push(KafkaLog {
                 log_start_offset,
                 recorded_start_offset: recorded.filter(|it| *it < first).unwrap_or(log_start_offset),
                 is_clean,
                 orphans: indexed.into_iter().filter(is_orphan).collect(),
-                retired,
                 recovery_point: recovery_points.get(&partition).unwrap_or_default(),
                 high_watermark: high_watermarks.get(&partition).unwrap_or_default(),
                 cleaned_below: cleaned.get(&partition),
@@ -135,20 +142,17 @@ impl KafkaDirectory {
 }
 
 impl KafkaLog {
-    /// The first offsets that the log lacks, and that nothing shows Kafka to have removed. Either a segment is lost, or
-    /// the replica has copied a compacted log. A tiered log may start before its first local segment.
-    pub fn unexplained_gap(&self, is_tiered: bool) -> Result<Option<Range<Offset>>, StorageError> {
-        if self.is_clean && !is_tiered && self.recorded_start_offset < self.log_start_offset {
-            return Ok(Some(self.recorded_start_offset..self.log_start_offset));
+    /// A tiered log may start before its first local segment.
+    pub fn unexplained_gaps(&self, is_tiered: bool, is_compacted: bool) -> Result<Vec<Gap>, StorageError> {
+        let start = Some(self.recorded_start_offset..self.log_start_offset).filter(|it| !it.is_empty() && !is_tiered);
+        let mut found = Vec::from_iter(start.map(|offsets| Gap { offsets, may_be_harmless: !self.is_clean }));
+        for offsets in self.gaps()?.into_iter().filter(|gap| self.log_start_offset < gap.end) {
+            let has_orphan = self.orphans.range(offsets.clone()).next().is_some();
+            if has_orphan || self.cleaned_below < Some(offsets.end) {
+                found.push(Gap { offsets, may_be_harmless: is_compacted && !has_orphan });
+            }
         }
-        // The cleaner replaces segments in their order, and writes its checkpoint only after the last.
-        let last_replaced = self.retired.iter().rfind(|base_offset| self.segments.contains_key(base_offset));
-        let is_compacted = |gap: &Range<Offset>| {
-            let segment = self.segments.range(..=gap.start).next_back().map(|(base_offset, _)| base_offset);
-            (Some(gap.end) <= self.cleaned_below || segment <= last_replaced)
-                && self.orphans.range(gap.clone()).next().is_none()
-        };
-        Ok(self.gaps()?.into_iter().find(|gap| self.log_start_offset < gap.end && !is_compacted(gap)))
+        Ok(found)
     }
 
     /// The offsets between one segment's last batch and the next segment. A corrupt segment is left to recovery.
@@ -177,8 +181,8 @@ fn read_identity(path: PathBuf) -> Result<MetaProperties, ImportError> {
 #[derive(Default)]
 struct LogFiles {
     segments: BTreeMap<Offset, (PathBuf, u64)>,
-    /// See [`KafkaLog::retired`].
-    retired: BTreeSet<Offset>,
+    /// Kafka renames a segment for deletion before its indexes.
+    deleted: BTreeSet<Offset>,
     indexed: BTreeSet<Offset>,
 }
 
@@ -192,7 +196,7 @@ impl LogFiles {
                 LOG_SUFFIX => _ = files.segments.insert(base_offset, (path.clone(), segment_size(&path)?)),
                 OFFSET_INDEX_SUFFIX | TIME_INDEX_SUFFIX => _ = files.indexed.insert(base_offset),
                 _ if suffix.split_once('.') == Some((LOG_SUFFIX, DELETED_SUFFIX)) => {
-                    files.retired.insert(base_offset);
+                    files.deleted.insert(base_offset);
                 }
                 _ => {}
             }

@@ -2,7 +2,7 @@
 //!
 //! The result needs no special case in recovery. Kafka's cleaner leaves gaps between segments, where Vltava's keeps an
 //! empty batch, and where recovery would see lost records. So each gap gets a segment with such a batch. The caller
-//! has refused those that may be lost records ([`KafkaLog::unexplained_gap`]).
+//! has reported those that may be lost records ([`KafkaLog::unexplained_gaps`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -9,13 +9,16 @@ use tokio::time::{sleep, timeout};
 use vltava_client::admin::Partition;
 use vltava_client::{Admin, ClientError, Fetched, Offset, ProducerRecord, RecordHeader};
 use vltava_protocol::batch::Record;
-use vltava_types::{ErrorCode, TopicId};
+use vltava_types::{ErrorCode, TimestampMs, TopicId};
 
 use super::letter::Letter;
 use crate::failures::is_denied;
 use crate::lookup::find_topic;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How far a producer's clock may be ahead of the broker's.
+const CLOCK_SKEW_MS: i64 = 5000;
 
 #[derive(Default)]
 pub struct Sources {
@@ -65,7 +68,7 @@ impl Sources {
         // Without a topic id, only the contents or the time can show that the topic was recreated.
         let is_another = |record: &Record| match has_copy {
             true => (&record.key, &record.value) != (&dead.key, &dead.value),
-            false => dead.timestamp < record.timestamp && !allows_newer,
+            false => is_newer(record, dead.timestamp) && !allows_newer,
         };
         let (key, value, headers) = match (source, dead) {
             (Some(record), _) if letter.topic_id.is_some() || !is_another(record) => {
@@ -85,6 +88,24 @@ impl Sources {
         let headers = headers.iter().map(|it| RecordHeader { key: it.key.to_vec().into(), value: copy(&it.value) });
         let (key, value, headers) = (copy(key), copy(value), headers.collect());
         Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
+    }
+
+    /// Whether the dead letter names a record that did not exist at the time of an equal, `earlier` one.
+    pub async fn was_recreated(
+        &mut self,
+        admin: &mut Admin,
+        letter: &Letter<'_>,
+        earlier: TimestampMs,
+    ) -> anyhow::Result<bool> {
+        let Some((partition, offset)) = letter.source.as_ref().filter(|_| letter.is_unverifiable()) else {
+            return Ok(false);
+        };
+        admin.restart_time_limit();
+        if self.refuse_missing(admin, partition).await?.is_some() {
+            return Ok(false);
+        }
+        let record = self.read(admin, partition, *offset).await?;
+        Ok(record.is_some_and(|record| is_newer(record, earlier) && !is_newer(record, letter.record.timestamp)))
     }
 
     async fn read(
@@ -108,6 +129,10 @@ impl Sources {
         let records = self.cached.as_ref().map_or(&[][..], |(_, _, fetched)| &fetched.records);
         Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
     }
+}
+
+const fn is_newer(record: &Record, dead_letter: TimestampMs) -> bool {
+    dead_letter.0.saturating_add(CLOCK_SKEW_MS) < record.timestamp.0
 }
 
 /// `None` if the offset is outside the log.

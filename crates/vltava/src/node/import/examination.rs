@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
-use vltava_kraft::{Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
-use vltava_storage::import::{Contents, KafkaDirectory, KafkaLock, Stage};
+use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
+use vltava_storage::import::{Contents, Gap, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
 use vltava_types::BrokerId;
 
@@ -59,17 +59,10 @@ impl Examination {
         let mut local = Converted::default();
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
-            if !vltava_kraft::is_left_out(topic)
-                && let Some(gap) = log.unexplained_gap(metadata.is_tiered(topic))?
-            {
-                let (path, last) = (log.directory.display(), gap.end.plus(-1));
-                let detail = format!(
-                    "{path} lacks offsets {} to {last}, and nothing shows that Kafka has removed them. That is harmless \
-                     if this replica has copied a compacted log. Otherwise a segment is lost: replace that directory \
-                     with a copy from an in-sync replica or a backup",
-                    gap.start
-                );
-                local.leave_behind(Unsupported::MissingRecords, detail, &options);
+            if !vltava_kraft::is_left_out(topic) {
+                for gap in log.unexplained_gaps(metadata.is_tiered(topic), is_compacted(&config, &metadata, topic))? {
+                    report_gap(&log.directory, &gap, &options, &mut local);
+                }
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
             for (path, _) in log.segments.values() {
@@ -106,6 +99,29 @@ impl Examination {
         converted.adjustments.iter().for_each(|adjustment| tracing::warn!("{adjustment}"));
         Ok(())
     }
+}
+
+fn report_gap(directory: &Path, gap: &Gap, options: &Options, local: &mut Converted) {
+    const REMEDY: &str = "replace that directory with a copy from an in-sync replica or a backup";
+    let lack = format!("{} lacks offsets {} to {}", directory.display(), gap.offsets.start, gap.offsets.end.plus(-1));
+    if gap.may_be_harmless {
+        let detail = format!(
+            "{lack}. Compaction or a deletion has probably removed them. If a segment was lost instead, {REMEDY} before \
+             the import"
+        );
+        local.adjustments.push(Adjustment::Gap(detail));
+    } else {
+        let detail = format!(
+            "{lack}. That is harmless if the topic is no longer compacted, but once was. Otherwise a segment is lost: {REMEDY}"
+        );
+        local.leave_behind(Unsupported::MissingRecords, detail, options);
+    }
+}
+
+fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
+    let dynamic = metadata.topic_config(topic, "cleanup.policy", config.node_id, "log.cleanup.policy");
+    let policy = dynamic.or(config.properties.get("log.cleanup.policy").map(String::as_str));
+    policy.is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Returns the directory of Kafka's metadata log.
