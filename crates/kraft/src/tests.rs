@@ -113,6 +113,10 @@ fn what_cannot_be_imported_is_refused_by_name() {
         (partition(1, &[2]), "t-0 is being reassigned"),
         (partition(2, &[]), "its topic is unknown"),
         (config("t", "remote.storage.enable", "true"), "add tiered-segments to"),
+        (
+            record(10, &[&text("User:a"), &text("User:a"), &[1], &[0; 24], &text("id"), &[0]]),
+            "add delegation-tokens to",
+        ),
         (config("t", "cleanup.policy", "shred"), "the config cleanup.policy of topic t"),
     ];
     for (record, expected) in cases {

@@ -22,7 +22,7 @@ use crate::log_dir::{
 use crate::{METADATA_TOPIC_DIRECTORY, MetaProperties, PartitionName, StorageError};
 
 pub use crate::log_dir::KafkaLock;
-pub use contents::{Contents, Gap, ImportError, KafkaLog};
+pub use contents::{Contents, Gap, GapKind, ImportError, KafkaLog};
 pub use linking::LinkPlan;
 
 /// Begins the subdirectory's name at every stage.

@@ -275,15 +275,17 @@ impl Redrive<'_> {
             let (earlier, offset) = (duplicates.check(&letter), letter.record.offset.0);
             let verdict = if !is_wanted(offset) {
                 continue;
-            } else if let Some(earlier) = earlier
-                && (self.options.allows_newer || !self.sources.was_recreated(&mut self.admin, &letter, earlier).await?)
-            {
+            } else if earlier.is_some() && !letter.is_unverifiable() {
                 Verdict::Duplicate
             } else if self.unused_skips.remove(&(letter.record.partition, offset)) {
                 Verdict::Skip
             } else {
                 let restored = self.restore(&letter).await;
                 match restored.with_context(|| format!("stopped at dead letter {}", letter.name()))? {
+                    // In a recreated topic, an equal dead letter names a newer record.
+                    Ok(_) if earlier.is_some_and(|earlier| self.sources.had_record_at(&letter, earlier)) => {
+                        Verdict::Duplicate
+                    }
                     Ok(record) => Verdict::Send(record),
                     Err(cause) => self.fail(&letter, &cause, notices)?,
                 }

@@ -77,9 +77,16 @@ pub struct KafkaLog {
 #[non_exhaustive]
 pub struct Gap {
     pub offsets: Range<Offset>,
-    /// Whether an undamaged log can have it. A replica may have copied a compacted log, the cleaner may have been
-    /// interrupted, or a crash may have come between a deletion and its checkpoints.
-    pub may_be_harmless: bool,
+    pub kind: GapKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapKind {
+    LostSegment,
+    /// Kafka may have crashed between a deletion and its checkpoints.
+    LateStart,
+    /// The replica may have copied a compacted log, or its cleaner may have been interrupted.
+    BetweenSegments,
 }
 
 impl KafkaDirectory {
@@ -143,13 +150,20 @@ impl KafkaDirectory {
 
 impl KafkaLog {
     /// A tiered log may start before its first local segment.
-    pub fn unexplained_gaps(&self, is_tiered: bool, is_compacted: bool) -> Result<Vec<Gap>, StorageError> {
-        let start = Some(self.recorded_start_offset..self.log_start_offset).filter(|it| !it.is_empty() && !is_tiered);
-        let mut found = Vec::from_iter(start.map(|offsets| Gap { offsets, may_be_harmless: !self.is_clean }));
+    pub fn unexplained_gaps(&self, is_tiered: bool) -> Result<Vec<Gap>, StorageError> {
+        let has_orphan = |offsets: &Range<Offset>| self.orphans.range(offsets.clone()).next().is_some();
+        let mut found = vec![];
+        if let Some(offsets) =
+            Some(self.recorded_start_offset..self.log_start_offset).filter(|it| !it.is_empty() && !is_tiered)
+        {
+            let kind = if self.is_clean || has_orphan(&offsets) { GapKind::LostSegment } else { GapKind::LateStart };
+            found.push(Gap { offsets, kind });
+        }
         for offsets in self.gaps()?.into_iter().filter(|gap| self.log_start_offset < gap.end) {
-            let has_orphan = self.orphans.range(offsets.clone()).next().is_some();
-            if has_orphan || self.cleaned_below < Some(offsets.end) {
-                found.push(Gap { offsets, may_be_harmless: is_compacted && !has_orphan });
+            if has_orphan(&offsets) {
+                found.push(Gap { offsets, kind: GapKind::LostSegment });
+            } else if self.cleaned_below < Some(offsets.end) {
+                found.push(Gap { offsets, kind: GapKind::BetweenSegments });
             }
         }
         Ok(found)

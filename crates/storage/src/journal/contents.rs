@@ -42,19 +42,19 @@ impl JournalContents {
         let mut contents = Self { log_dir: log_dir.to_owned(), ..Self::default() };
         for (name, recorded) in FILE_NAMES.into_iter().zip(live_files::read(log_dir)?) {
             let path = volume::locate(log_dir, name, recorded.salt, journal_dir);
+            let is_elsewhere = path != log_dir.join(name);
             let bytes = match fs::read(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-                Err(_) if !path.starts_with(log_dir) && mount::is_declared_lost(log_dir) => Vec::new(),
+                Err(_) if is_elsewhere && mount::is_declared_lost(log_dir) => Vec::new(),
                 read => read.at(&path)?,
             };
             let is_missing = recorded.salt.is_some() && bytes.is_empty();
             let decoded = format::decode_with(&Bytes::from(bytes), recorded.salt);
             let recorded_end = if decoded.end.salt == recorded.end.salt { recorded.end.position } else { 0 };
             let is_stale = decoded.end.position < recorded_end;
-            let has_recorded_ends = recorded.salt.is_some() && !path.starts_with(log_dir);
             for (log, mut entries) in decoded.entries {
                 for entry in &mut entries {
-                    entry.is_unrecorded = has_recorded_ends && recorded_end <= entry.file_position;
+                    entry.is_unrecorded = is_elsewhere && recorded_end <= entry.file_position;
                 }
                 contents.entries.entry(log).or_default().extend(entries);
             }

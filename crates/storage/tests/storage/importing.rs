@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use vltava_host::fs;
-use vltava_storage::import::{Gap, KafkaDirectory, LinkPlan};
+use vltava_storage::import::{Gap, GapKind, KafkaDirectory, LinkPlan};
 use vltava_storage::{LoadedLog, LogDir};
 use vltava_types::{BrokerEpoch, Offset};
 
@@ -83,28 +83,27 @@ fn a_gap_is_explained_by_the_cleaners_checkpoint_or_the_log_start_offset() {
         let text = format!("0\n1\norders 0 {offset}\n");
         fs::write(root.path().join(format!("{checkpoint}-checkpoint")), text).expect("written");
         let originals = files(&root.path().join("orders-0"));
-        assert_eq!(gaps(root.path(), false, false), expected);
+        assert_eq!(gaps(root.path(), false), expected);
         assert_eq!(files(&root.path().join("orders-0")), originals);
     }
 }
 
-/// A question mark follows those that may be harmless.
-fn gaps(root: &Path, is_tiered: bool, is_compacted: bool) -> String {
+/// An exclamation mark follows those of a lost segment.
+fn gaps(root: &Path, is_tiered: bool) -> String {
     let contents = KafkaDirectory::new(root, true).expect("readable").examine().expect("examined");
-    let gaps = contents.logs[0].unexplained_gaps(is_tiered, is_compacted).expect("readable");
-    let show =
-        |gap: &Gap| format!("{}..{}{}", gap.offsets.start, gap.offsets.end, if gap.may_be_harmless { "?" } else { "" });
-    Vec::from_iter(gaps.iter().map(show)).join(" ")
+    let gaps = contents.logs[0].unexplained_gaps(is_tiered).expect("readable");
+    let mark = |gap: &Gap| if gap.kind == GapKind::LostSegment { "!" } else { "" };
+    Vec::from_iter(gaps.iter().map(|gap| format!("{}..{}{}", gap.offsets.start, gap.offsets.end, mark(gap)))).join(" ")
 }
 
 #[test]
 fn leftover_files_tell_a_compacted_segment_from_a_lost_one() {
     for (cleaned_below, files, expected) in [
         (12, &[][..], ""),
-        (12, &[(8, "index")], "8..12"),
+        (12, &[(8, "index")], "8..12!"),
         (12, &[(8, "timeindex"), (8, "log.deleted")], ""),
-        (6, &[], "8..12?"),
-        (0, &[(8, "index")], "2..6? 8..12"),
+        (6, &[], "8..12"),
+        (0, &[(8, "index")], "2..6 8..12!"),
     ] {
         let root = tempfile::tempdir().expect("a temporary directory");
         write_kafka(root.path(), &[(0, &[0]), (6, &[6]), (12, &[12])], true);
@@ -113,7 +112,7 @@ fn leftover_files_tell_a_compacted_segment_from_a_lost_one() {
         for (offset, suffix) in files {
             write(format!("orders-0/{offset:020}.{suffix}"), String::new());
         }
-        assert_eq!(gaps(root.path(), false, true), expected, "{files:?}");
+        assert_eq!(gaps(root.path(), false), expected, "{files:?}");
     }
 }
 
@@ -128,8 +127,8 @@ async fn a_lost_first_segment_does_not_pass_for_a_deletion() {
             fs::write(root.path().join("log-start-offset-checkpoint"), text).expect("written");
         }
         let start = checkpointed.unwrap_or(0).max(2);
-        assert_eq!(gaps(root.path(), false, true), format!("{start}..4{}", if is_clean { "" } else { "?" }));
-        assert_eq!(gaps(root.path(), true, false), "");
+        assert_eq!(gaps(root.path(), false), format!("{start}..4{}", if is_clean { "!" } else { "" }));
+        assert_eq!(gaps(root.path(), true), "");
         assert_eq!(import(root.path(), is_clean).await.log.missing_from(), Some(Offset(start)));
     }
 }

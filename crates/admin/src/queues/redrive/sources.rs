@@ -90,22 +90,15 @@ impl Sources {
         Ok(Ok(ProducerRecord { topic: topic.clone(), partition: Some(*index), timestamp: None, key, value, headers }))
     }
 
-    /// Whether the dead letter names a record that did not exist at the time of an equal, `earlier` one.
-    pub async fn was_recreated(
-        &mut self,
-        admin: &mut Admin,
-        letter: &Letter<'_>,
-        earlier: TimestampMs,
-    ) -> anyhow::Result<bool> {
-        let Some((partition, offset)) = letter.source.as_ref().filter(|_| letter.is_unverifiable()) else {
-            return Ok(false);
-        };
-        admin.restart_time_limit();
-        if self.refuse_missing(admin, partition).await?.is_some() {
-            return Ok(false);
-        }
-        let record = self.read(admin, partition, *offset).await?;
-        Ok(record.is_some_and(|record| is_newer(record, earlier) && !is_newer(record, letter.record.timestamp)))
+    /// Whether the record that was just restored for this dead letter already existed at `time`.
+    pub fn had_record_at(&self, letter: &Letter<'_>, time: TimestampMs) -> bool {
+        let record = letter.source.as_ref().and_then(|(_, offset)| self.cached_record(*offset));
+        record.is_some_and(|record| !is_newer(record, time))
+    }
+
+    fn cached_record(&self, offset: Offset) -> Option<&Record> {
+        let records = &self.cached.as_ref()?.2.records;
+        records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index])
     }
 
     async fn read(
@@ -126,8 +119,7 @@ impl Sources {
                 "{topic} has changed; run the command again"
             );
         }
-        let records = self.cached.as_ref().map_or(&[][..], |(_, _, fetched)| &fetched.records);
-        Ok(records.binary_search_by_key(&offset, |record| record.offset).ok().map(|index| &records[index]))
+        Ok(self.cached_record(offset))
     }
 }
 

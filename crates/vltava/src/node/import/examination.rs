@@ -8,7 +8,7 @@ use bytes::Bytes;
 use vltava_broker::config::{BrokerConfig, HostPort};
 use vltava_host::fs;
 use vltava_kraft::{Adjustment, Converted, InternalLog, KafkaMetadata, LogEnd, Options, Replay, Unsupported};
-use vltava_storage::import::{Contents, Gap, KafkaDirectory, KafkaLock, Stage};
+use vltava_storage::import::{Contents, Gap, GapKind, KafkaDirectory, KafkaLock, Stage};
 use vltava_storage::{METADATA_TOPIC_DIRECTORY, Survey};
 use vltava_types::BrokerId;
 
@@ -60,8 +60,8 @@ impl Examination {
         for log in contents.iter().flat_map(|contents| &contents.logs) {
             let topic = &log.partition.topic;
             if !vltava_kraft::is_left_out(topic) {
-                for gap in log.unexplained_gaps(metadata.is_tiered(topic), is_compacted(&config, &metadata, topic))? {
-                    report_gap(&log.directory, &gap, &options, &mut local);
+                for gap in log.unexplained_gaps(metadata.is_tiered(topic))? {
+                    report_gap(&log.directory, &gap, is_compacted(&config, &metadata, topic), &options, &mut local);
                 }
             }
             let Some(mut internal) = InternalLog::of(topic) else { continue };
@@ -101,21 +101,21 @@ impl Examination {
     }
 }
 
-fn report_gap(directory: &Path, gap: &Gap, options: &Options, local: &mut Converted) {
+fn report_gap(directory: &Path, gap: &Gap, is_compacted: bool, options: &Options, local: &mut Converted) {
     const REMEDY: &str = "replace that directory with a copy from an in-sync replica or a backup";
     let lack = format!("{} lacks offsets {} to {}", directory.display(), gap.offsets.start, gap.offsets.end.plus(-1));
-    if gap.may_be_harmless {
-        let detail = format!(
-            "{lack}. Compaction or a deletion has probably removed them. If a segment was lost instead, {REMEDY} before \
-             the import"
-        );
-        local.adjustments.push(Adjustment::Gap(detail));
-    } else {
-        let detail = format!(
-            "{lack}. That is harmless if the topic is no longer compacted, but once was. Otherwise a segment is lost: {REMEDY}"
-        );
-        local.leave_behind(Unsupported::MissingRecords, detail, options);
-    }
+    let cause = match gap.kind {
+        GapKind::LostSegment => "A segment is lost",
+        GapKind::BetweenSegments if !is_compacted => {
+            "That is harmless if the topic was once compacted. Otherwise a segment is lost"
+        }
+        GapKind::BetweenSegments | GapKind::LateStart => {
+            let detail =
+                format!("{lack}. Kafka has probably removed them. If a segment was lost instead, first {REMEDY}");
+            return local.adjustments.push(Adjustment::Gap(detail));
+        }
+    };
+    local.leave_behind(Unsupported::MissingRecords, format!("{lack}. {cause}: {REMEDY}"), options);
 }
 
 fn is_compacted(config: &BrokerConfig, metadata: &KafkaMetadata, topic: &str) -> bool {
