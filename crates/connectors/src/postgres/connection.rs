@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use postgres_protocol::escape::escape_literal;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type as Sql};
 use tokio_postgres::{Client, Error, Row, Statement};
 
@@ -66,6 +67,18 @@ impl Connection {
         let outcome = statements.await;
         let ended = self.client.batch_execute(if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" }).await;
         outcome.and_then(|value| Ok(ended.map(|()| value)?))
+    }
+
+    /// Runs a statement with `IF NOT EXISTS`. That fails if another session is creating the same table, but only once the
+    /// table exists.
+    pub(super) async fn define(&self, sql: &str) -> Result<(), Error> {
+        const RACES: [SqlState; 3] =
+            [SqlState::UNIQUE_VIOLATION, SqlState::DUPLICATE_TABLE, SqlState::DUPLICATE_OBJECT];
+        let run = async || self.alone(self.client.execute_typed(sql, &[])).await.map(drop);
+        match run().await {
+            Err(error) if error.code().is_some_and(|code| RACES.contains(code)) => run().await,
+            outcome => outcome,
+        }
     }
 
     pub(super) async fn prepare(&self, sql: &str) -> Result<Query, Error> {

@@ -190,7 +190,7 @@ fn find_sql() -> String {
 }
 
 async fn create(connection: &Connection) -> Result<Storage, tokio_postgres::Error> {
-    match run(connection, &format!("CREATE TABLE IF NOT EXISTS {TABLE} {COLUMNS}")).await {
+    match connection.define(&format!("CREATE TABLE IF NOT EXISTS {TABLE} {COLUMNS}")).await {
         Err(error)
             if matches!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME)) =>
         {
