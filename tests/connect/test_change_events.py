@@ -236,19 +236,6 @@ def envelope(operation, after):
     return {"before": None, "after": after, "source": {"connector": "postgresql", "lsn": 1}, "op": operation}
 
 
-def test_a_table_that_another_session_is_creating_rejects_no_record(make_worker, cluster, database, name):
-    waiting = f"SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'CREATE%{name}%'"
-    with database.session() as other:
-        other.stdin.write(f"BEGIN; CREATE TABLE {name} (id integer PRIMARY KEY, body text); SELECT 1;\n")
-        other.stdin.flush()
-        other.stdout.readline()
-        send(cluster, name, [change(0, 1, "c", "first")])
-        make_worker(PLAIN_JSON).start(debezium_sink(database, name, name) | {"schema.evolution": "basic"})
-        wait_for("the sink's statement", lambda: database.sql(waiting), TIMEOUT)
-        other.communicate("COMMIT;")
-    expect_rows(database, f"SELECT * FROM {name}", "1|first")
-
-
 def test_what_cannot_be_restored_is_a_gap(make_worker, cluster, database, name):
     database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, n integer, body text)")
     update = envelope("u", {"id": 1, "n": 2, "body": "__debezium_unavailable_value"})
@@ -263,6 +250,24 @@ def change(partition, key, operation, body=None, **keys):
     value = envelope(operation, body and {"id": key, "body": body})
     headers = {f"__debezium.{name}": json.dumps({"id": other}) for name, other in keys.items()}
     return partition, json.dumps({"id": key}), json.dumps(value), headers
+
+
+def test_two_sinks_create_the_table_of_moved_rows_at_once(make_worker, cluster, database, name):
+    database = database.create(name)
+    database.sql(f"CREATE TABLE {name} (id integer PRIMARY KEY, body text); INSERT INTO {name} VALUES (1, 'large')")
+    waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'CREATE%moved_rows%'"
+    with database.session() as other:
+        other.stdin.write("""BEGIN; CREATE TABLE vltava_moved_rows (target text, old_key text, origin text,
+            place bigint, time_ms bigint, expires timestamptz, content jsonb); SELECT 1;\n""")
+        other.stdin.flush()
+        other.stdout.readline()
+        moved = change(0, 2, "c", "__debezium_unavailable_value", oldkey=1)
+        send(cluster, name, [change(0, 1, "d", newkey=2), moved])
+        worker = make_worker(PLAIN_JSON).start(debezium_sink(database, name, name))
+        wait_for("the sink's statement", lambda: database.sql(waiting), TIMEOUT)
+        other.communicate("COMMIT;")
+    expect_rows(database, f"SELECT * FROM {name}", "2|large")
+    assert "cannot create the table" not in worker.log_text()
 
 
 @pytest.mark.long

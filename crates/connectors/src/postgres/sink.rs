@@ -303,7 +303,8 @@ impl Session {
                 Ok(Step::Alter(..)) | Err(SinkError::Rejected { .. }) if count > 0 => break,
                 Ok(Step::Alter(change, gap)) => {
                     tracing::info!(statement = ?change, "changing the database's schema");
-                    self.connection.define(&change).await.map_err(|error| options.classify(error, 0))?;
+                    let changed = self.connection.alone(self.connection.client.execute_typed(&change, &[])).await;
+                    changed.map_err(|error| options.classify(error, 0))?;
                     self.gaps.extend(gap);
                     if self.last_change.replace(change.clone()).as_ref() == Some(&change) {
                         return Err(anyhow!("this statement had no effect: {change}").into());
