@@ -7,7 +7,7 @@ import struct
 import time
 from collections import Counter
 from collections.abc import Callable, Generator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -291,7 +291,16 @@ class Billing(Application):
         retry(site, producer.init_transactions)
         settings = {"group.id": "billing", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
         with closing(Consumer(site.login(self.user) | settings)) as orders:
-            orders.assign([TopicPartition("orders", partition) for partition in range(2)])
+            partitions = [TopicPartition("orders", partition) for partition in range(2)]
+
+            def has_coordinator() -> bool:
+                """librdkafka does not repeat an assignment's request for offsets after NOT_COORDINATOR."""
+                with suppress(KafkaException):
+                    return bool(site.is_lost or orders.committed(partitions, 5))
+                return False
+
+            wait_for("the group's coordinator", has_coordinator, TIMEOUT)
+            orders.assign(partitions)
             group = orders.consumer_group_metadata()
 
             def transact(order: Record, end: Callable[[float], None]) -> None:
