@@ -75,10 +75,11 @@ fn run_in(
         let mut signals = Signals::new()?;
         // Check the ports before any file changes, because the files may belong to a running cluster.
         ports::check(arguments).await?;
+        // A secure cluster creates its directory for the owner alone.
+        let (plans, security) = prepare(arguments)?;
         if let Err(error) = directory::ignore_in_git(&arguments.data_dir) {
             tracing::warn!(%error, "cannot write .gitignore in {}", arguments.data_dir.display());
         }
-        let (plans, security) = prepare(arguments)?;
         let mut brokers = Vec::with_capacity(plans.len());
         for plan in plans {
             brokers.push(Broker::start(Plan { tether: tether.cloned(), ..plan }).await?);
