@@ -331,6 +331,11 @@ def test_options_that_are_not_implemented_are_refused(started, database):
         assert status == 400 and expected in body["message"], settings
 
 
+def test_a_setting_that_drops_every_delete_is_named(make_worker, database, name):
+    worker = make_worker(PLAIN_JSON).start(debezium_sink(database, name, name) | unwrap(drop_tombstones="true"))
+    wait_for("the warning", lambda: "drop.tombstones drops every delete" in worker.log_text(), TIMEOUT)
+
+
 @pytest.mark.long
 def test_transforms_in_a_sink(started, run, cluster, database):
     """Debezium writes a table for each case, and a file sink of each side transforms the same records."""

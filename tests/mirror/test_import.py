@@ -20,6 +20,7 @@ from harness import doctor
 from harness.commands import run_vltava
 from harness.kafka import KafkaCluster
 from harness.processes import binary, wait_for
+from harness.sasl import MODULES
 from harness.secure import AUTHORIZER
 from harness.startup import refusal
 from harness.takeover import checksums, directories, import_kafka, successor
@@ -311,6 +312,31 @@ def test_a_stale_replica_that_starts_first_wins_no_unclean_election(new_kafka, t
     time.sleep(2)
     current.resume()
     assert values(vltava.start(), "orders") == [(0, None, b"late")]
+
+
+@pytest.mark.long
+def test_only_a_node_that_logs_in_can_report_to_the_voters(new_kafka, take_over):
+    kafka = new_kafka(separate_controller=True).start()
+    create_topic(kafka, "orders")
+    produce(kafka, "orders", [{"value": b"x"}])
+    kafka.destroy()
+
+    def secured(password):
+        login = f'{MODULES}.plain.PlainLoginModule required username="node" password="{password}" user_node="right";'
+        return take_over(kafka, listener_security_protocol_map="PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+                         sasl_enabled_mechanisms="PLAIN", sasl_mechanism_controller_protocol="PLAIN",
+                         listener_name_controller_plain_sasl_jaas_config=login)
+
+    vltava, originals = secured("right"), checksums(kafka)
+    (controller,) = vltava.controllers
+    controller.start()
+    for (stranger,) in [secured("wrong").brokers, take_over(kafka).brokers]:
+        refused = controller.log_text().count("refused")
+        stranger.start()
+        wait_for("the refusal", lambda refused=refused: controller.log_text().count("refused") > refused)
+        stranger.kill()
+    assert "node 1 has not reported" in controller.log_text() and checksums(kafka) == originals
+    assert values(vltava.start(), "orders") == [(0, None, b"x")]
 
 
 def test_a_single_node_without_kafkas_directory_does_not_start_empty(new_cluster):

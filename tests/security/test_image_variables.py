@@ -157,7 +157,9 @@ def test_bitnamis_users_log_in_to_a_cluster_whose_nodes_log_in_too(tmp_path, nod
             assert not accepts(port, "user", "bitnami", enabled)
             assert not accepts(port, "controller_user", "controller-secret", enabled)
         assert accepts(broker.port, "broker", "broker-secret", mechanism)
-        assert not accepts(secure.listener_port(cluster.nodes[0], "CONTROLLER"), "bob", "second", mechanism)
+        # As in Kafka, SCRAM users belong to the cluster, so they are also clients of the controller's listener.
+        controller_port = secure.listener_port(cluster.nodes[0], "CONTROLLER")
+        assert accepts(controller_port, "bob", "second", mechanism) == (mechanism != "PLAIN")
         assert "-secret" not in broker.log_text() and "not a broker setting" not in broker.log_text()
 
 

@@ -26,6 +26,8 @@ def services() -> list[str]:
         package = re.search(r"^package ([\w.]+);", text, re.MULTILINE)[1]
         found = re.findall(r"^service (\w+) \{.*?rpc (\w+)", text, re.MULTILINE | re.DOTALL)
         paths += [f"/{package}.{service}/{method}" for service, method in found]
+    # It is served only during an import, whose tests cover it.
+    paths.remove("/vltava.import.Import/Announce")
     assert len(paths) >= 6
     return paths
 
